@@ -25,6 +25,7 @@ import pytest
 from consumers.infrahub.sandbox.server import RunningSandbox
 from ledger.plan.checksum import plan_checksum
 from ledger.store.embedded import Dsns, EmbeddedPostgres
+from scripts.paths import ROOT
 from tests.canary import canaries, remains
 from tests.canary.canaries import PLANTED, Found, search
 from tests.canary.echoing import ECHOES, EchoingDestination
@@ -170,7 +171,7 @@ def test_g12_a_defect_leaves_a_traceback_without_secrets(place: Workplace) -> No
     done = subprocess.run(
         [sys.executable, str(defective), "-v", *order],
         cwd=place.folder,
-        env={**place.environment, "PYTHONPATH": str(Path(__file__).parents[2])},
+        env={**place.environment, "PYTHONPATH": str(ROOT)},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         check=False,

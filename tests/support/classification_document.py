@@ -8,7 +8,6 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterable
-from pathlib import Path
 
 from consumers.infrahub.answers import MAX_NESTING, read_answer
 from consumers.infrahub.bodies import MAX_BYTES, MAX_ITEMS
@@ -16,9 +15,10 @@ from consumers.infrahub.classification import TABLE, Row, Verdict, classify
 from consumers.infrahub.errors import StaleDestinationIdError
 from consumers.infrahub.exchange import NEVER_SENT, Event
 from consumers.infrahub.observation import observe
+from scripts.paths import ROOT
 from tests.support.answer_cells import cells
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "classification.md"
+PAGE = ROOT / "docs/classification.md"
 
 _HEAD = f"""# What an answer of the destination proves
 

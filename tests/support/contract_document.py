@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from pathlib import Path
 from typing import Any
 
+from scripts.paths import ROOT
 from tests.contract.cases.catalogue import CASES, Case, groups
 from tests.contract.cases.intended import INTENDED
 from tests.contract.cases.not_compared import NOT_COMPARED
 from tests.contract.cases.recording import read_answers, recorded_version
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "contract.md"
+PAGE = ROOT / "docs/contract.md"
 
 _HEAD = """# One contract, two servers
 

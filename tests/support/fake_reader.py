@@ -8,7 +8,6 @@ import uuid
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from pathlib import Path
 from typing import Any
 
 from ledger.binding import DestinationBinding
@@ -16,8 +15,9 @@ from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.model import PlannedOperation
 from ledger.schema import DestinationSchema, Kind, parse_schema
+from scripts.paths import ROOT
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = ROOT / "examples/data"
 _NAMESPACE = uuid.UUID("6f1f3a0e-5a52-4f0e-9d86-3a3c9a3f7b11")
 
 

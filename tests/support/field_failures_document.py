@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-CATALOGUE = ROOT / "docs" / "field-failures.toml"
-PAGE = ROOT / "docs" / "field-failures.md"
+from scripts.paths import ROOT
+
+CATALOGUE = ROOT / "docs/field-failures.toml"
+PAGE = ROOT / "docs/field-failures.md"
 OWN_TESTS = "tests/field_failures/"
 NUMBERS = [f"FF{number:02}" for number in range(1, 41)]
 

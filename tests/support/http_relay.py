@@ -14,11 +14,12 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Literal
 from urllib.parse import urlsplit
 
-CERTIFICATE = Path(__file__).with_name("localhost.pem")
+from scripts.paths import ROOT
+
+CERTIFICATE = ROOT / "tests/support/localhost.pem"
 """What the relay shows where it is asked to speak TLS; it stands for its own authority."""
 
 Kind = Literal[

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from consumers.infrahub.sandbox.server import RunningSandbox
 from ledger.store.embedded import EmbeddedPostgres
+from scripts.paths import ROOT
 from tests.support.command_line import PROGRAM, TOKEN, CommandLine
 from tests.support.store import until
 
@@ -22,7 +23,7 @@ START_WITHIN = 180.0
 """Seconds for a process to say that it serves; the first one makes its database."""
 _PATIENT = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60", "APPLY_LEDGER_WRITER__LEASE_TTL": "120"}
 """A test holds an answer until it has looked at the page, however long a browser takes for it."""
-SCHEMA = Path(__file__).resolve().parents[1] / "data" / "schema-api.json"
+SCHEMA = ROOT / "tests/data/schema-api.json"
 
 
 @dataclass

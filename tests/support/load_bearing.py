@@ -14,7 +14,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from scripts.paths import ROOT
+
 PARTS = ("ledger", "producers", "consumers", "sql", "tests", "docs", "pyproject.toml", "README.md")
 
 

@@ -14,9 +14,10 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "logging.md"
-MEANINGS = ROOT / "docs" / "log-events.toml"
+from scripts.paths import ROOT
+
+PAGE = ROOT / "docs/logging.md"
+MEANINGS = ROOT / "docs/log-events.toml"
 LEVELS = {"error": "error", "exception": "error", "warning": "warning", "info": "info"}
 _ORDER = ("error", "warning", "info")
 

@@ -10,7 +10,6 @@ import json
 import sys
 from collections.abc import Callable, Mapping
 from importlib.metadata import version
-from pathlib import Path
 from typing import Any
 
 from ledger.cli.kafka_settings import KafkaSettings
@@ -18,8 +17,9 @@ from ledger.commit import PlanCommit
 from ledger.commit_message import CLOUD_EVENTS_VERSION, COMMIT_TYPE, CONTENT_TYPE, MAX_MESSAGE_BYTES
 from ledger.event_message import EVENT_TYPE, HEADERS, OPTIONAL_HEADERS
 from ledger.events import BODIES, SCHEMA_VERSION
+from scripts.paths import ROOT
 
-FOLDER = Path(__file__).resolve().parents[2] / "docs" / "messages"
+FOLDER = ROOT / "docs/messages"
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _KEY = {
     "type": "string",

@@ -6,13 +6,13 @@
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
 from ledger.metrics.declaring import Label, Metric
 from ledger.metrics.ledger_state import ASK_EVERY, ASK_WITHIN
 from ledger.metrics.table import METRICS
+from scripts.paths import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "metrics.md"
+PAGE = ROOT / "docs/metrics.md"
 
 INTRODUCTION = (
     "# Metrics",

@@ -16,9 +16,9 @@ from pathlib import Path
 from consumers.infrahub.classification import TABLE
 from ledger.errors import ApplyLedgerError
 from ledger.store.sqlstates import OWN_STATES, STANDARD_STATES
+from scripts.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
-BY_HAND = ROOT / "docs" / "refusals.toml"
+BY_HAND = ROOT / "docs/refusals.toml"
 PACKAGES = ("ledger", "producers", "consumers")
 
 

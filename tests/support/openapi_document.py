@@ -6,15 +6,15 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any, cast
 
 from ledger.api.application import create_app
 from ledger.api.limits import ApiLimits, StreamSlots
 from ledger.api.metrics import ApiMetrics
 from ledger.api.service import ApiService
+from scripts.paths import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "openapi.json"
+PAGE = ROOT / "docs/openapi.json"
 
 
 def document() -> dict[str, Any]:

@@ -6,10 +6,11 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "output.md"
+from scripts.paths import ROOT
+
+PAGE = ROOT / "docs/output.md"
 SAME = "the same"
 _ROW = re.compile(
     r"^\| `(?P<command>[^|`]+)` \| (?P<json>[^|]*) \| `(?P<stream>[^|`]*)` \| (?P<records>[^|]*) \|$", re.MULTILINE

@@ -14,8 +14,9 @@ from ledger.plan.checksum import plan_checksum
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, counts, coverage_bytes
 from ledger.plan.model import Action, PlannedOperation, RelationshipReference
 from ledger.schema import Attribute, DestinationSchema, KeyPath, Kind, Relationship, parse_key_path, parse_schema
+from scripts.paths import ROOT
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = ROOT / "examples/data"
 DESTINATION_ID = "18d52a8a-7e7d-9bf5-3967-c51149d169da"
 RUN_ID = "20261129T1804-9f3ac210"
 

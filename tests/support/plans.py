@@ -16,8 +16,9 @@ from ledger.plan.layout import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.model import Action, PlanManifest, PlannedOperation, SourceSnapshotRecord
 from ledger.plan.snapshot import ColumnType, SnapshotWriter
 from ledger.plan.writer import write_plan_artifact
+from scripts.paths import ROOT
 
-GOLDEN = Path(__file__).parent.parent / "data" / "golden-plan"
+GOLDEN = ROOT / "tests/data/golden-plan"
 GOLDEN_NAMES = ("golden-one-create", "every-shape")
 RUN_ID = "20260726T1804-9f3ac210"
 CONFIG_VERSION = "5f2c9b1e7a4d3c8f"

@@ -22,9 +22,10 @@ from ledger.destination import DestinationOpener
 from ledger.events import OUTCOME_KINDS, StoredEvent
 from ledger.plan.model import PlannedOperation
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.committed_plans import CREATED_AT, SOURCE, commit_of, in_order, save
 
-REAL_SCHEMA = Path(__file__).parents[1] / "data" / "schema-api.json"
+REAL_SCHEMA = ROOT / "tests/data/schema-api.json"
 TOKEN = "sandbox-token"
 
 

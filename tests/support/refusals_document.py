@@ -8,15 +8,15 @@ from __future__ import annotations
 import importlib
 import pkgutil
 import sys
-from pathlib import Path
 
 import consumers
 import ledger
 import producers
 from ledger.errors import ApplyLedgerError
+from scripts.paths import ROOT
 from tests.support.next_actions import advice_of, next_actions
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "refusals.md"
+PAGE = ROOT / "docs/refusals.md"
 MOST_ADVICE = 4
 
 

@@ -17,9 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-CATALOGUE = ROOT / "docs" / "rules.toml"
-PAGE = ROOT / "docs" / "rules.md"
+from scripts.paths import ROOT
+
+CATALOGUE = ROOT / "docs/rules.toml"
+PAGE = ROOT / "docs/rules.md"
 SHOWN = 3
 """Tests that are named for a rule on either side; how many more there are is said."""
 SERIES = {"G": 12, "P": 149, "A": 92, "C": 57, "H": 32}

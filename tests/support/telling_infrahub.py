@@ -14,13 +14,13 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
-from pathlib import Path
 from typing import Any
 
+from scripts.paths import ROOT
 from tests.support.lab_schema import lab_document
 
 TOKEN = "canary-77d1-token-of-the-doctor"
-CERTIFICATE = Path(__file__).with_name("localhost.pem")
+CERTIFICATE = ROOT / "tests/support/localhost.pem"
 
 _WRONG_TOKEN = {
     "data": None,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,8 +12,8 @@ from compose_spec import PyCompose
 
 from ledger.cli.main import application
 from ledger.cli.settings import load_settings
+from scripts.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 TEXT = re.sub(r"(?m)^ *#.*$", "", (ROOT / "docker-compose.yml").read_text(encoding="utf-8"))
 COMPOSE: dict[str, Any] = yaml.safe_load(TEXT)
 SERVICES: dict[str, dict[str, Any]] = COMPOSE["services"]

@@ -18,8 +18,9 @@ from ledger.cli.settings import PREFIX, Settings, load_settings
 from ledger.exit_codes import ExitCode
 from ledger.metrics.declaring import Metric
 from ledger.metrics.table import METRICS
+from scripts.paths import ROOT
 
-FOLDER = Path(__file__).resolve().parents[2] / "docs" / "deploy"
+FOLDER = ROOT / "docs/deploy"
 UNITS = sorted(FOLDER.glob("*.service"))
 
 SERIES: Mapping[str, Metric] = {name: metric for metric in METRICS for name in metric.series}

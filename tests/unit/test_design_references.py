@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from scripts.paths import ROOT
+
 REFERENCE = re.compile(r"\bdesign(?: section)? (\d+(?:\.\d+)?)")
 
 
 def test_every_reference_to_the_design_can_be_looked_up() -> None:
-    text = (ROOT / "docs" / "design.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/design.md").read_text(encoding="utf-8")
     known = set(re.findall(r"^## (\d+)\.", text, re.MULTILINE)) | set(re.findall(r"\*\*(\d+\.\d+) ", text))
     missing = {
         f"{path.relative_to(ROOT)}: design {number}"

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from consumers.errors import LeaseLostError
 from ledger.exit_codes import MEANING, ExitCode
 from ledger.store.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
+from scripts.paths import ROOT
 
-README = Path(__file__).resolve().parents[2] / "README.md"
+README = ROOT / "README.md"
 
 
 def test_every_code_has_a_meaning() -> None:

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from scripts.paths import ROOT
+
 DOCUMENTS = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#{1,6} +(.+?) *$", re.MULTILINE)
@@ -54,7 +55,7 @@ def test_a_broken_link_is_noticed() -> None:
 
 def test_the_guide_and_the_readme_lead_to_every_page() -> None:
     """A page that nothing leads to is read by nobody."""
-    start = (ROOT / "README.md", ROOT / "docs" / "guide.md", ROOT / "docs" / "adr" / "README.md")
+    start = (ROOT / "README.md", ROOT / "docs/guide.md", ROOT / "docs/adr/README.md")
     linked = {
         (document.parent / target.partition("#")[0]).resolve()
         for document in start

@@ -5,11 +5,11 @@ from __future__ import annotations
 import ast
 import os
 import subprocess
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from scripts.paths import ROOT
+
 NAMED = "APPLY_LEDGER_TEST_INFRAHUB_ADDRESS=https://test.example"
 
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Any
 
 import yaml
 
+from scripts.paths import ROOT
 from tests.live.server.installation import POM, read_pins
 
-ROOT = Path(__file__).resolve().parents[2]
 COMPOSE: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text(encoding="utf-8"))
 PROFILE = {name: service for name, service in COMPOSE["services"].items() if service.get("profiles") == ["infrahub"]}
 

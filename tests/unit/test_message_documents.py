@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from pathlib import Path
 from typing import Any
 
 import jsonschema_rs
@@ -13,6 +12,7 @@ import pytest
 from ledger.commit_message import encode_commit
 from ledger.event_message import encode_event
 from ledger.events import BODIES
+from scripts.paths import ROOT
 from tests.support.events import EventLog
 from tests.support.message_documents import DOCUMENTS, FOLDER, asyncapi, commit_schema, event_schema, render
 from tests.support.store import make_commit
@@ -67,7 +67,7 @@ def test_every_reference_within_the_documents_leads_somewhere() -> None:
                 assert (FOLDER / reference).is_file(), f"{name}: {reference}"
 
 
-ASYNCAPI_SCHEMA = Path(__file__).parents[1] / "support" / "asyncapi" / "schema-3.0.0.json"
+ASYNCAPI_SCHEMA = ROOT / "tests/support/asyncapi/schema-3.0.0.json"
 """Of the specification; its licence stands beside it."""
 
 

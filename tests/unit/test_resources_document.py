@@ -6,7 +6,9 @@ import ast
 import re
 from pathlib import Path
 
-TESTS = Path(__file__).parents[1]
+from scripts.paths import ROOT
+
+TESTS = ROOT / "tests"
 PAGE = TESTS.parent / "docs" / "resources.md"
 _NAMED = re.compile(r"`([a-z_0-9/]+\.py)(?:::(test_[a-z_0-9]+))?`")
 

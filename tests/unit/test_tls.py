@@ -11,9 +11,10 @@ import pytest
 from consumers.infrahub.transport import tls_context
 from ledger.broker import BrokerSecurity
 from ledger.tls import trusting
+from scripts.paths import ROOT
 from tests.support.scripted_infrahub import lab_settings
 
-CERTIFICATE = Path(__file__).parents[1] / "support" / "localhost.pem"
+CERTIFICATE = ROOT / "tests/support/localhost.pem"
 
 CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
     "destination": lambda: tls_context(lab_settings(url="https://infrahub.test")),

@@ -8,10 +8,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from scripts.paths import ROOT
 from tests.bench.live.sizes import Sizes
 from tests.live.infrahub import LiveBranch, LiveInfrahub
 
-SYNC = Path(__file__).resolve().parents[3] / ".state/infrahub-sync/bin/infrahub-sync"
+SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
 """Where make installs the program that we are compared with."""
 OURS = Path(sys.executable).with_name("apply-ledger")
 """The program of the environment that the tests run in, which has more in it than a user's."""

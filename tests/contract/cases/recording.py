@@ -12,17 +12,17 @@ import secrets
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import Any
 
 import httpx
 
+from scripts.paths import ROOT
 from tests.contract.cases.case import Case
 from tests.contract.cases.catalogue import CASES
 from tests.contract.cases.schema import SERVED_FILE, ensure_probe_kinds, served_probe_kinds
 from tests.contract.cases.talk import Place, hold
 
-ANSWERS_FILE = Path(__file__).parents[1] / "recorded" / "answers.json"
+ANSWERS_FILE = ROOT / "tests/contract/recorded/answers.json"
 
 Transcript = list[dict[str, Any]]
 

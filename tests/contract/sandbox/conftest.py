@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from consumers.infrahub.sandbox import RunningSandbox
+from scripts.paths import ROOT
 from tests.support.graphql_client import GraphQLClient
 from tests.support.sandbox_schema import sandbox_schema
 
-REAL_SCHEMA = Path(__file__).parents[2] / "data" / "schema-api.json"
+REAL_SCHEMA = ROOT / "tests/data/schema-api.json"
 
 
 @pytest.fixture

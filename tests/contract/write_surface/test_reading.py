@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from graphql import GraphQLSchema, parse, validate
@@ -16,13 +15,14 @@ from consumers.infrahub.sandbox.graphql_schema import build_schema
 from consumers.infrahub.sandbox.model import read_model
 from ledger.destination import FieldSelection
 from ledger.schema import DestinationSchema, parse_schema
+from scripts.paths import ROOT
 from tests.contract.write_surface.applying import observed
 from tests.contract.write_surface.conftest import Lab
 from tests.support.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 
-REAL = Path(__file__).parents[2] / "data" / "schema-api.json"
+REAL = ROOT / "tests/data/schema-api.json"
 
 
 async def test_pages_bring_every_object_once(lab: Lab) -> None:

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from scripts.paths import ROOT
 from tests.faults.campaign.report import Report
 
-_ROOT = Path(__file__).resolve().parents[3]
 _LONGEST_EPISODE = 300.0
 _LINE_LIMIT = 1 << 24
 
@@ -61,7 +61,7 @@ async def _lane(
         sys.executable,
         *("-m", "tests.faults.campaign.lane", "--folder", str(folder), "--seed", str(seed)),
         *(["--keep"] if keep else []),
-        cwd=_ROOT,
+        cwd=ROOT,
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=log,

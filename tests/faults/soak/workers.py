@@ -13,12 +13,12 @@ from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
+from scripts.paths import ROOT
 from tests.faults.facts import Freeze
 from tests.faults.soak.script import Strike
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _STOPS_WITHIN = 60.0
-_ROOT = Path(__file__).resolve().parents[3]
 
 
 class WorkerProcess:
@@ -41,7 +41,7 @@ class WorkerProcess:
             self._began_at = log.tell()
             self._process = subprocess.Popen(
                 [*_PROGRAM, "work"],
-                cwd=_ROOT,
+                cwd=ROOT,
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -14,13 +13,12 @@ from consumers.intake.taking import MessageTaker, ReceivedMessage
 from ledger.commit import PlanCommit
 from ledger.store.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.commit_topic import CommitTopic
 from tests.support.store import BINDING, make_commit
 from tests.support.waiting import until, until_true
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
-
-ROOT = Path(__file__).parents[3]
 
 
 def commits(count: int) -> list[PlanCommit]:

@@ -18,12 +18,13 @@ from ledger.audit.export.writing import export_binding
 from ledger.audit.publish import publish_checkpoint
 from ledger.audit.signed_note import SigningKey
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 
 pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
 STRANGER = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(1, 33))))
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "chain.md"
+PAGE = ROOT / "docs/chain.md"
 Change = Callable[[list[dict[str, Any]]], object]
 
 

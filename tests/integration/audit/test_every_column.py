@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,13 +16,14 @@ from ledger.audit.publish import publish_checkpoint
 from ledger.errors import ApplyLedgerError
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
+from scripts.paths import ROOT
 from tests.support.recorded_runs import BINDING
 from tests.support.store import connection_to
 from tests.support.tampering_campaign import KEY
 
 pytestmark = pytest.mark.integration
 
-_PAGE = Path(__file__).parents[3] / "docs" / "audit.md"
+_PAGE = ROOT / "docs/audit.md"
 
 _WHOLE_TABLES = {"event_kind", "schema_migration", "intake_refusal", "relay", "worker", "api_token"}
 """Of which an audit of a binding compares nothing."""

@@ -24,13 +24,14 @@ from ledger.audit.export.writing import export_binding
 from ledger.audit.publish import publish_checkpoint
 from ledger.audit.signed_note import SigningKey
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.forged_exports import cover_up, edit_rows
 from tests.support.told_story import CREATED, TOLD_PLANS, UPDATED
 
 pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "audit.md"
+DOCUMENT = ROOT / "docs/audit.md"
 
 
 @pytest.fixture

@@ -19,10 +19,11 @@ from consumers.infrahub.sandbox.server import RunningSandbox
 from ledger.binding import DestinationBinding
 from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.command_here import CommandHere
 from tests.support.command_line import TOKEN, CommandLine
 
-SCHEMA = Path(__file__).resolve().parents[2] / "data" / "schema-api.json"
+SCHEMA = ROOT / "tests/data/schema-api.json"
 
 
 @pytest.fixture(scope="package")

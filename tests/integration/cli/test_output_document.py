@@ -6,16 +6,16 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
+from scripts.paths import ROOT
 from tests.support.command_here import CommandHere
 from tests.support.output_document import documented, shape_of
 
 pytestmark = pytest.mark.integration
 
-CLI = Path(__file__).resolve().parents[3] / "ledger" / "cli"
+CLI = ROOT / "ledger/cli"
 READ_FROM_THE_CODE = {"kafka init", "verify --from-kafka", "replay --onto"}
 """What these print needs brokers, or an Infrahub in which nothing is."""
 

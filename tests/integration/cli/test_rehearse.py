@@ -16,10 +16,11 @@ import pytest
 from consumers.infrahub.sandbox.server import RunningSandbox
 from ledger.store.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.command_here import CommandHere
 from tests.support.command_line import TOKEN, CommandLine
 
-SCHEMA = Path(__file__).resolve().parents[2] / "data" / "schema-api.json"
+SCHEMA = ROOT / "tests/data/schema-api.json"
 pytestmark = pytest.mark.integration
 
 

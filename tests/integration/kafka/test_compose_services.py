@@ -13,15 +13,14 @@ import pytest
 import yaml
 
 from ledger.store.ledger import Ledger
+from scripts.paths import ROOT
 from tests.support.kafka_broker import CLUSTER_ID, KafkaCluster
 from tests.support.postgres import PostgresServer, binaries_of
 from tests.support.store import BINDING
 
 pytestmark = [pytest.mark.integration]
 
-COMPOSE: dict[str, Any] = yaml.safe_load(
-    (Path(__file__).resolve().parents[3] / "docker-compose.yml").read_text(encoding="utf-8")
-)
+COMPOSE: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text(encoding="utf-8"))
 PASSWORD = "it's a $tr\\ange one"
 
 

@@ -20,13 +20,14 @@ from ledger.plan.verify import verify_plan
 from ledger.schema import parse_schema
 from producers.errors import PlanRefusedError
 from producers.planning import PlannedRun
+from scripts.paths import ROOT
 from tests.support.fake_reader import FakeDestination
 from tests.support.planning import NETBOX, edited, entries, netbox, operations, plan
 
 pytestmark = pytest.mark.timeout(600)
 """Every test plans a whole inventory; a loaded machine is no failure."""
 
-SCHEMA_DOCUMENT = json.loads((Path(__file__).parents[2] / "data" / "schema-api.json").read_text(encoding="utf-8"))
+SCHEMA_DOCUMENT = json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8"))
 CREATED = {"create": 3291, "update": 0, "remove": 0, "skip": 0, "none": 1}
 
 

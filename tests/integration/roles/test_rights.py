@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import uuid
-from pathlib import Path
 from typing import Any
 
 import asyncpg
@@ -14,13 +13,14 @@ from ledger.store.ledger import Ledger
 from ledger.store.migrate import migrate
 from ledger.store.records import Lease
 from ledger.store.writer import WriterStore
+from scripts.paths import ROOT
 from tests.integration.roles.conftest import OWNER
 from tests.integration.roles.rights import EXPECTED, granted, table
 from tests.support.store import BINDING, applied, chain_is_whole, claim, connection_to, open_writer, unknown
 
 pytestmark = pytest.mark.integration
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "roles.md"
+PAGE = ROOT / "docs/roles.md"
 
 
 @pytest.mark.rules("G8")

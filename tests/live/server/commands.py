@@ -6,9 +6,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from scripts.paths import ROOT
 from tests.live.server.installation import java
 
-ROOT = Path(__file__).resolve().parents[3]
 TOKEN = "06438eb2-8019-4776-878c-0941b1f1d1ec"
 """The administrator's token of a server that is thrown away and listens on loopback alone."""
 _AGENT = "44af444d-3b26-410d-9546-b758657e026c"

@@ -5,14 +5,14 @@ from __future__ import annotations
 import ast
 import importlib
 import re
-from pathlib import Path
 
 import pytest
 
 from ledger.api.rights import BASE, RIGHTS
 from ledger.cli.commands import COMMANDS
+from scripts.paths import ROOT
 
-PAGE = (Path(__file__).resolve().parents[3] / "docs" / "audit.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/audit.md").read_text(encoding="utf-8")
 TABLE = PAGE[PAGE.index("| question | command |") :].split("\n\n")[0].splitlines()[2:]
 ROWS = [[cell.strip() for cell in line.strip("|").split("|")] for line in TABLE]
 

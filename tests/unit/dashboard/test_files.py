@@ -13,6 +13,7 @@ from ledger.dashboard.assets import FOLDER as STATIC
 from ledger.dashboard.assets import Assets
 from ledger.dashboard.templating import FOLDER as TEMPLATES
 from ledger.dashboard.templating import new_environment
+from scripts.paths import ROOT
 
 VENDOR = STATIC / "vendor"
 _ROW = re.compile(r"^\| `([^`]+)` \| (\S+) (\S+), .*?\| `([0-9a-f]{64})` \| (.+?), `([^`]+)` \|$", re.MULTILINE)
@@ -49,9 +50,9 @@ def test_own_scripts_write_no_markup_and_ask_nobody_else() -> None:
 
 
 def test_the_wheel_takes_all_of_it_along() -> None:
-    build = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
+    build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
     assert "ledger" in build["targets"]["wheel"]["packages"]
     assert "exclude" not in build["targets"]["wheel"]
     # hatchling leaves out what version control does
-    ignored = [line.strip() for line in (Path(__file__).parents[3] / ".gitignore").read_text().splitlines()]
+    ignored = [line.strip() for line in (ROOT / ".gitignore").read_text().splitlines()]
     assert not any(re.search(r"vendor|static|\.html|\.js|\.css", line) for line in ignored)

@@ -6,7 +6,6 @@ import json
 import socket
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,10 +15,11 @@ from consumers.infrahub.doctor.kinds import key_of
 from consumers.infrahub.settings import InfrahubSettings
 from ledger.checkup import CheckResult, Said, Verdict, run_checks
 from ledger.schema import DestinationSchema, parse_schema
+from scripts.paths import ROOT
 from tests.support.lab_schema import attribute, lab_document, lab_schema
 from tests.support.telling_infrahub import CERTIFICATE, TOKEN, TellingInfrahub, telling_infrahub
 
-REAL = parse_schema(json.loads((Path(__file__).parents[2] / "data" / "schema-api.json").read_text(encoding="utf-8")))
+REAL = parse_schema(json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8")))
 ALL = [
     "host name",
     "port",

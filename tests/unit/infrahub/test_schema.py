@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 import httpx
@@ -11,11 +10,12 @@ import pytest
 
 from consumers.infrahub.errors import DestinationReadError
 from ledger.schema import parse_schema
+from scripts.paths import ROOT
 from tests.contract.cases.schema import sandbox_document
 from tests.support.lab_schema import lab_document, lab_schema
 from tests.support.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, open_surface, text
 
-REAL = json.loads((Path(__file__).parents[2] / "data" / "schema-api.json").read_text(encoding="utf-8"))
+REAL = json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8"))
 
 
 class Answering(ScriptedInfrahub):

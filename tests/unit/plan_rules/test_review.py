@@ -15,8 +15,8 @@ from ledger.plan.review import (
     read_saved_plan,
     review_document,
 )
+from scripts.paths import ROOT
 from tests.support.plan_rules import (
-    DATA,
     DESTINATION_ID,
     RUN_ID,
     create,
@@ -261,7 +261,7 @@ class TestFormats:
     @pytest.mark.rules("A80", "A81", "A85")
     @pytest.mark.parametrize("name", ["golden-one-create", "every-shape"])
     def test_plans_of_infrahub_sync_can_be_reviewed(self, tmp_path: Path, name: str) -> None:
-        shutil.copytree(DATA / "golden-plan" / name, tmp_path / "run")
+        shutil.copytree(ROOT / "tests/data/golden-plan" / name, tmp_path / "run")
         saved = read_saved_plan(tmp_path / "run")
         assert saved.problems == ()
         text = shown(tmp_path / "run", detail=True)

@@ -11,10 +11,11 @@ import yaml
 from producers.config import load_configuration
 from producers.config_model import FilterOperation
 from producers.planning import PlannedRun
+from scripts.paths import ROOT
 from tests.support.fake_reader import FakeDestination
 from tests.support.planning import operations, plan
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "concepts" / "mapping.md"
+PAGE = ROOT / "docs/concepts/mapping.md"
 TEXT = PAGE.read_text(encoding="utf-8")
 
 

@@ -1,0 +1,1 @@
+"""Development tools: documentation generators, server launchers and mutation tests."""
