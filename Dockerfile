@@ -1,4 +1,4 @@
-# The program and what it needs at run time, run by a user of its own. See docker-compose.yml and docs/deployment.md.
+# The program and what it needs at run time, run by a user of its own. See docker-compose.yml and docs/how-to/deployment.md.
 FROM python:3.13-slim AS packages
 COPY requirements.lock /
 # every file is checked against its digest in the lock; the next stage can install nothing else

@@ -30,31 +30,31 @@ $(BIN)/.installed: requirements.lock pyproject.toml
 
 demo: $(BIN)/.installed ## plan, commit, apply and verify real inventories (about four minutes after installation)
 	@rm -rf $(STATE) && mkdir -p $(STATE)
-	@$(CLEAN) $(BIN)/python -m tests.demo --state $(STATE)
+	@$(CLEAN) $(BIN)/python -m examples.demo --state $(STATE)
 
 demo-kafka: $(BIN)/.installed ## three sources, two destinations, two workers, a real Kafka broker; one worker is killed (about two minutes)
 	@rm -rf $(STATE) && mkdir -p $(STATE)
-	@bash tests/support/require_kafka.sh
-	@$(CLEAN) $(BIN)/python -m tests.demo.kafka --state $(STATE)
+	@bash scripts/require_kafka.sh
+	@$(CLEAN) $(BIN)/python -m examples.demo.kafka --state $(STATE)
 
 # a file's tests stay together; the long ones come first in the order of their folders
 TEST_JOBS = 2
 test: $(BIN)/.installed ## lint, types, import rules and every test
 	@rm -rf $(STATE) && mkdir -p $(STATE)
-	@bash tests/support/require_postgresql_15.sh
-	@bash tests/support/require_kafka.sh
-	@bash tests/support/require_chromium.sh
+	@bash scripts/require_postgresql_15.sh
+	@bash scripts/require_kafka.sh
+	@bash scripts/require_chromium.sh
 	@$(MAKE) --no-print-directory lint
 	@$(CLEAN) $(BIN)/python -m pytest -n $(TEST_JOBS) --dist loadfile --no-loadscope-reorder $(PYTEST_ARGS)
 
 # a server of our own, installed once, started for the tests and stopped after them; or the test server that is named
 LIVE_HOME := .state/infrahub
-LIVE_SERVER = $(CLEAN) $(BIN)/python -m tests.live.server
+LIVE_SERVER = $(CLEAN) $(BIN)/python -m scripts.servers.infrahub
 LIVE_LIMIT = 360
-LIVE_PATHS = tests/live tests/bench/live tests/contract
+LIVE_PATHS = tests/e2e/live benchmarks/live tests/contract
 # what is fetched for it comes the user's way: their proxies, their caches
-LIVE_INSTALL = $(BIN)/python -m tests.live.server install $(LIVE_HOME)
-LIVE_START = $(LIVE_HOME) --schema tests/data/schema.yml --limit $(LIVE_LIMIT)
+LIVE_INSTALL = $(BIN)/python -m scripts.servers.infrahub install $(LIVE_HOME)
+LIVE_START = $(LIVE_HOME) --schema examples/data/schema.yml --limit $(LIVE_LIMIT)
 LIVE_PYTEST = $(if $(LIVE_ROWS),env APPLY_LEDGER_TEST_LIVE_ROWS=$(LIVE_ROWS)) $(BIN)/python -m pytest
 LIVE_TESTS = $(LIVE_PYTEST) $(LIVE_PATHS)
 # the contract cases write to the default branch: on a server that is named they are asked for by name
@@ -62,7 +62,7 @@ NAMED_PATHS = $(if $(APPLY_LEDGER_TEST_INFRAHUB_MAIN),$(LIVE_PATHS),$(filter-out
 
 # infrahub-sync, which the bench compares us with, in an environment of its own
 SYNC := .state/infrahub-sync
-$(SYNC)/.installed: tests/bench/live/requirements.txt | $(BIN)/.installed
+$(SYNC)/.installed: benchmarks/live/requirements.txt | $(BIN)/.installed
 	@rm -rf $(SYNC)
 	@$(BIN)/python -m venv $(SYNC)
 	@$(SYNC)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
@@ -80,7 +80,7 @@ $(OURS)/.installed: requirements.lock pyproject.toml | $(BIN)/.installed
 live: $(BIN)/.installed $(SYNC)/.installed ## the tests that meet a real Infrahub, which is installed, started and stopped (LIVE_ROWS=all: whole inventories)
 	@rm -rf $(STATE) && mkdir -p $(STATE)
 ifeq ($(APPLY_LEDGER_TEST_INFRAHUB_ADDRESS),)
-	@bash tests/support/require_infrahub.sh $(BIN)/python
+	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
 	@$(LIVE_SERVER) run $(LIVE_START) -- $(LIVE_TESTS) -m live $(PYTEST_ARGS)
 else
@@ -90,12 +90,12 @@ endif
 
 live-crash: $(BIN)/.installed ## kill -9 of a real Infrahub's API and database in the middle of an apply
 	@rm -rf $(STATE) && mkdir -p $(STATE)
-	@bash tests/support/require_infrahub.sh $(BIN)/python
+	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
 	@$(LIVE_SERVER) run $(LIVE_START) -- $(LIVE_TESTS) -m live_crash $(PYTEST_ARGS)
 
 live-start: $(BIN)/.installed $(SYNC)/.installed ## start the server of make live ahead of it, and leave it running
-	@bash tests/support/require_infrahub.sh $(BIN)/python
+	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
 	@$(LIVE_SERVER) start $(LIVE_START)
 
@@ -109,38 +109,38 @@ lint: $(BIN)/.installed ## ruff, mypy --strict, import-linter
 	$(BIN)/lint-imports
 
 rules: $(BIN)/.installed ## write the pages of docs/ that are made from code and tests anew
-	@$(BIN)/python -m tests.support.rules_document
-	@$(BIN)/python -m tests.support.refusals_document
-	@$(BIN)/python -m tests.support.field_failures_document
-	@$(BIN)/python -m tests.support.classification_document
-	@$(BIN)/python -m tests.support.message_documents
-	@$(BIN)/python -m tests.support.contract_document
-	@$(BIN)/python -m tests.support.openapi_document
-	@$(BIN)/python -m tests.support.metrics_document
-	@$(BIN)/python -m tests.support.cli_document
-	@$(BIN)/python -m tests.support.log_events_document
-	@$(BIN)/python -m tests.support.schema_document
+	@$(BIN)/python -m scripts.docs.rules
+	@$(BIN)/python -m scripts.docs.errors
+	@$(BIN)/python -m scripts.docs.field_failures
+	@$(BIN)/python -m scripts.docs.classification
+	@$(BIN)/python -m scripts.docs.messages
+	@$(BIN)/python -m scripts.docs.contract
+	@$(BIN)/python -m scripts.docs.openapi
+	@$(BIN)/python -m scripts.docs.metrics
+	@$(BIN)/python -m scripts.docs.cli
+	@$(BIN)/python -m scripts.docs.log_events
+	@$(BIN)/python -m scripts.docs.schema
 
 hostile: N = 10000
 hostile: SEED = 1
 hostile: JOBS = 1
 hostile: $(BIN)/.installed ## N hostile artifacts and N hostile answers (make hostile N=500000 SEED=7)
-	@$(CLEAN) $(BIN)/python -m tests.hostile.artifacts --count $(N) --seed $(SEED) --jobs $(JOBS)
-	@$(CLEAN) $(BIN)/python -m tests.hostile.answers --count $(N) --seed $(SEED)
+	@$(CLEAN) $(BIN)/python -m tests.security.fuzz.artifacts --count $(N) --seed $(SEED) --jobs $(JOBS)
+	@$(CLEAN) $(BIN)/python -m tests.security.fuzz.responses --count $(N) --seed $(SEED)
 
 mutants: $(BIN)/.installed ## mutation testing: remove each critical line, name the test that fails
-	@bash tests/support/require_postgresql_15.sh
-	@$(CLEAN) $(BIN)/python -m tests.support.load_bearing
+	@bash scripts/require_postgresql_15.sh
+	@$(CLEAN) $(BIN)/python -m scripts.mutants
 
 bench: $(BIN)/.installed ## figures beside their targets, side by side in one run (about half an hour; wants a quiet machine)
 	@mkdir -p $(STATE)
-	@$(CLEAN) $(BIN)/python -m tests.bench --state $(STATE) $(BENCH_ARGS)
+	@$(CLEAN) $(BIN)/python -m benchmarks --state $(STATE) $(BENCH_ARGS)
 
-BENCH_LIVE = $(BIN)/python -m tests.bench.live --state $(STATE) --ours $(OURS)/bin/apply-ledger $(BENCH_ARGS)
+BENCH_LIVE = $(BIN)/python -m benchmarks.live --state $(STATE) --ours $(OURS)/bin/apply-ledger $(BENCH_ARGS)
 bench-live: $(BIN)/.installed $(SYNC)/.installed $(OURS)/.installed ## the same on a real Infrahub, beside what people use today (BENCH_ARGS="--sizes small")
 	@mkdir -p $(STATE)
 ifeq ($(APPLY_LEDGER_TEST_INFRAHUB_ADDRESS),)
-	@bash tests/support/require_infrahub.sh $(BIN)/python
+	@bash scripts/require_infrahub.sh $(BIN)/python
 	@$(LIVE_INSTALL)
 	@$(LIVE_SERVER) run $(LIVE_START) -- $(BENCH_LIVE)
 else
@@ -150,28 +150,28 @@ endif
 N ?= 100
 SEED ?= 1
 faults: $(BIN)/.installed ## the crash campaign: N episodes (100) of a SEED (1), kill -9 of writers and database
-	@bash tests/support/require_postgresql_15.sh
+	@bash scripts/require_postgresql_15.sh
 	@mkdir -p $(STATE)
-	@$(CLEAN) $(BIN)/python -m tests.faults.campaign --count $(N) --seed $(SEED) $(FAULTS_ARGS)
+	@$(CLEAN) $(BIN)/python -m tests.resilience.faults.campaign --count $(N) --seed $(SEED) $(FAULTS_ARGS)
 
 SECONDS ?= 600
 soak: $(BIN)/.installed ## SECONDS (600) of a SEED (1): three workers, a broker and a database are killed at random, then every account is checked
-	@bash tests/support/require_kafka.sh
-	@$(CLEAN) $(BIN)/python -m tests.faults.soak --seconds $(SECONDS) --seed $(SEED) $(SOAK_ARGS)
+	@bash scripts/require_kafka.sh
+	@$(CLEAN) $(BIN)/python -m tests.resilience.faults.soak --seconds $(SECONDS) --seed $(SEED) $(SOAK_ARGS)
 
 tamper: $(BIN)/.installed ## N random edits (1000) of a ledger with all rights, of a SEED (1): verify must find each
-	@$(CLEAN) $(BIN)/python -m tests.support.tampering_campaign --count $(if $(filter command,$(origin N)),$(N),1000) --seed $(SEED)
+	@$(CLEAN) $(BIN)/python -m tests.security.tampering_campaign --count $(if $(filter command,$(origin N)),$(N),1000) --seed $(SEED)
 
 streams: $(BIN)/.installed ## 50 readers of the event stream during 20,000 operations, the server restarted twice (STREAMS_ARGS)
-	@$(CLEAN) $(BIN)/python -m tests.streams $(STREAMS_ARGS)
+	@$(CLEAN) $(BIN)/python -m benchmarks.streams $(STREAMS_ARGS)
 
 screenshots: $(BIN)/.installed ## draw every page of the dashboard into .state/screenshots, to be looked at
-	@bash tests/support/require_chromium.sh
-	@$(CLEAN) $(BIN)/python -m tests.browser.screenshots --to $(STATE)
+	@bash scripts/require_chromium.sh
+	@$(CLEAN) $(BIN)/python -m tests.e2e.browser.screenshots --to $(STATE)
 
 lock: ## resolve requirements.lock anew (needs uv)
 	uv pip compile pyproject.toml --group dev --universal --python-version 3.11 --no-emit-index-url --generate-hashes --output-file requirements.lock
-	uv pip compile tests/bench/live/requirements.in --universal --python-version 3.11 --no-emit-index-url --generate-hashes --output-file tests/bench/live/requirements.txt
+	uv pip compile benchmarks/live/requirements.in --universal --python-version 3.11 --no-emit-index-url --generate-hashes --output-file benchmarks/live/requirements.txt
 
 clean: ## remove what the commands above made
 	rm -rf $(VENV) .state .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

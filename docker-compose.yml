@@ -1,4 +1,4 @@
-# The ledger as services: PostgreSQL, Kafka, a worker and the HTTP API. docs/deployment.md explains what is here.
+# The ledger as services: PostgreSQL, Kafka, a worker and the HTTP API. docs/how-to/deployment.md explains what is here.
 #   export POSTGRES_PASSWORD=$(openssl rand -hex 24) LEDGER_PASSWORD=$(openssl rand -hex 24)
 #   export INFRAHUB_ADDRESS=https://infrahub.example.com INFRAHUB_API_TOKEN=...
 #   docker compose up --detach --build --wait
@@ -10,7 +10,7 @@
 #
 # PostgreSQL alone: docker compose up --detach postgres
 #
-# A real Infrahub to try things on, with the profile "infrahub" (docs/live-infrahub.md):
+# A real Infrahub to try things on, with the profile "infrahub" (docs/development/live-infrahub.md):
 #   export INFRAHUB_TEST_TOKEN=$(uuidgen) INFRAHUB_TEST_PASSWORD=$(uuidgen)
 #   docker compose --profile infrahub up --detach --wait infrahub
 x-ledger: &ledger
@@ -116,7 +116,7 @@ services:
       KAFKA_LOG_DIRS: /var/lib/kafka/data
       KAFKA_AUTO_CREATE_TOPICS_ENABLE: "false"
       KAFKA_OFFSETS_RETENTION_MINUTES: "43200" # as long as commits are kept
-      # one broker: one copy. Three of them are in docs/deployment.md
+      # one broker: one copy. Three of them are in docs/how-to/deployment.md
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
@@ -158,7 +158,7 @@ services:
     # longer than writer.request_timeout: the operation in flight is finished and recorded before the end
     stop_grace_period: 60s
 
-  # it listens on this host alone and without TLS; whoever asks needs a token (`token create`), see docs/api.md
+  # it listens on this host alone and without TLS; whoever asks needs a token (`token create`), see docs/reference/api.md
   api:
     <<: *ledger
     command: [serve, --host, 0.0.0.0, --port, "8400"]

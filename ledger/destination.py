@@ -12,11 +12,11 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
-from ledger.binding import DestinationBinding
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
-from ledger.plan.model import PlannedOperation
-from ledger.schema import DestinationSchema
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
+from ledger.core.schema import DestinationSchema
+from ledger.plan.format.model import PlannedOperation
 
 
 class PeerResolver(Protocol):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
-from ledger.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
-from ledger.exit_codes import ExitCode
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
+from ledger.core.exit_codes import ExitCode
 
 
 class UnsupportedConfigurationKeyError(ConfigurationError):

@@ -8,9 +8,9 @@ from typing import cast
 import pytest
 import structlog
 
-from tests.live.infrahub import LiveBranch, LiveInfrahub, given_infrahub
-from tests.support.kafka_broker import KafkaCluster, broker_jars
-from tests.support.postgres import ROLES, VERSIONS, PostgresServer, Version, migrate_fully
+from scripts.servers.kafka_broker import KafkaCluster, broker_jars
+from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, given_infrahub
+from tests.support.servers.postgres import ROLES, VERSIONS, PostgresServer, Version, migrate_fully
 
 
 class _Servers:

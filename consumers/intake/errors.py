@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ledger.commit_message import MessageRefusedError
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
+from ledger.kafka.commit_message import MessageRefusedError
 
 
 class UndeclaredBindingError(MessageRefusedError):

@@ -34,11 +34,11 @@ from consumers.intake.errors import (
 )
 from consumers.intake.settings import IntakeSettings
 from consumers.intake.taking import ReceivedMessage
-from ledger.broker import reason_of, told_by_client
-from ledger.kafka_producer import Unreachable
-from ledger.stopping import wait_unless_stopped
-from ledger.store.errors import TransientStoreError
-from ledger.store.records import MessagePlace
+from ledger.kafka.broker import reason_of, told_by_client
+from ledger.kafka.producer import Unreachable
+from ledger.runtime.cancellation import wait_unless_stopped
+from ledger.store.db.errors import TransientStoreError
+from ledger.store.queries.records import MessagePlace
 
 _log = structlog.get_logger(__name__)
 _PASSES = (KafkaTimeoutError, IllegalStateError)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.broker import TOPIC_NAME, BrokerSecurity
+from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity
 
 
 class IntakeSettings(BaseModel):

@@ -11,12 +11,12 @@ from typing import Protocol
 import structlog
 
 from consumers.intake.errors import IntakeDefectError, UndeclaredBindingError
-from ledger import spans
-from ledger.binding import DestinationBinding
-from ledger.commit import PlanCommit
-from ledger.commit_message import Headers, decode_commit, message_key
-from ledger.errors import ApplyLedgerError, Finding
-from ledger.store.errors import (
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.events.commit import PlanCommit
+from ledger.kafka.commit_message import Headers, decode_commit, message_key
+from ledger.runtime import spans
+from ledger.store.db.errors import (
     InvalidCallError,
     LedgerPermissionError,
     MigrationError,
@@ -24,7 +24,7 @@ from ledger.store.errors import (
     UnknownBindingError,
     UnsafeServerError,
 )
-from ledger.store.records import BindingRow, MessagePlace, Receipt
+from ledger.store.queries.records import BindingRow, MessagePlace, Receipt
 
 _log = structlog.get_logger(__name__)
 

@@ -18,17 +18,17 @@ import structlog
 
 from consumers.relay.errors import EventsNotSentError, RelayedElsewhereError
 from consumers.relay.settings import RelaySettings
-from ledger.events import StoredEvent
-from ledger.stopping import wait_unless_stopped
-from ledger.store.errors import (
+from ledger.events.catalog import StoredEvent
+from ledger.runtime.cancellation import wait_unless_stopped
+from ledger.store.db.errors import (
     AlarmError,
     RelayFencedError,
     RelayHeldError,
     StoreError,
     TransientStoreError,
 )
-from ledger.store.records import BindingRow
-from ledger.store.relay import RelayClaim
+from ledger.store.queries.records import BindingRow
+from ledger.store.queries.relay import RelayClaim
 
 _log = structlog.get_logger(__name__)
 

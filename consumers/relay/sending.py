@@ -12,10 +12,10 @@ from typing import Any
 
 from consumers.relay.errors import EventsNotSentError
 from consumers.relay.settings import RelaySettings
-from ledger.broker import reason_of, told_by_client
-from ledger.event_message import encode_event
-from ledger.events import MAX_BODY_BYTES, StoredEvent
-from ledger.kafka_producer import IdempotentProducer, Unreachable
+from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
+from ledger.kafka.broker import reason_of, told_by_client
+from ledger.kafka.event_message import encode_event
+from ledger.kafka.producer import IdempotentProducer, Unreachable
 
 _FRAME = 32 * 1024
 """Room for key, headers and the frame of a batch beside the body."""

@@ -6,7 +6,7 @@ from typing import Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from ledger.broker import TOPIC_NAME, BrokerSecurity
+from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity
 
 
 class RelaySettings(BaseModel):

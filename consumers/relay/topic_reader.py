@@ -12,10 +12,10 @@ from aiokafka.errors import UnknownTopicOrPartitionError
 
 from consumers.intake.errors import BrokerUnavailableError, MissingTopicError
 from consumers.relay.settings import RelaySettings
-from ledger.broker import reason_of, told_by_client
-from ledger.commit_message import Headers
-from ledger.kafka_producer import Unreachable
-from ledger.store.records import MessagePlace
+from ledger.kafka.broker import reason_of, told_by_client
+from ledger.kafka.commit_message import Headers
+from ledger.kafka.producer import Unreachable
+from ledger.store.queries.records import MessagePlace
 
 Feed = Callable[[MessagePlace, bytes | None, bytes | None, Headers], None]
 Progress = Callable[[int, int], None]

@@ -15,16 +15,16 @@ from typing import Protocol
 
 import structlog
 
-from ledger.audit.note_files import publish_and_keep
-from ledger.audit.publish import Published
-from ledger.audit.signed_note import SigningKey, VerifyingKey
-from ledger.audit.uncovered import events_uncovered
-from ledger.binding import DestinationBinding
-from ledger.errors import ApplyLedgerError
-from ledger.stopping import wait_unless_stopped
-from ledger.store.checkpoints import CheckpointMark
+from ledger.audit.checkpoints.note_files import publish_and_keep
+from ledger.audit.checkpoints.publish import Published
+from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
+from ledger.audit.checkpoints.uncovered import events_uncovered
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
+from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.records import BindingRow
 
 _log = structlog.get_logger(__name__)
 _LOOK_EVERY = 5.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError
 
 
 class NothingToServeError(ConfigurationError):

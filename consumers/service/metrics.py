@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from importlib.metadata import version
 
-from consumers.progress import RecordedEvents, WriterObserver, WriterProgress
-from ledger.binding import DestinationBinding
-from ledger.events import NewEvent
+from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress
+from ledger.core.binding import DestinationBinding
+from ledger.events.catalog import NewEvent
 from ledger.metrics import table
 from ledger.metrics.declaring import Meters, Process
 from ledger.metrics.ledger_state import LedgerStateMetrics

@@ -9,7 +9,7 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
-from ledger.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError
 from ledger.metrics.ledger_state import ASK_WITHIN, LedgerStateMetrics
 from ledger.store.ledger import Ledger
 

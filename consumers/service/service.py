@@ -18,11 +18,11 @@ from consumers.service.errors import NothingToServeError
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.parts import Part, run_parts
 from consumers.service.sampling import SampledLedger
-from consumers.sharing import Share
-from consumers.worker import Worker
-from consumers.writer import BindingWriter
-from ledger.binding import DestinationBinding
-from ledger.store.doorbell import Doorbell
+from consumers.writer.balancing import Share
+from consumers.writer.worker import Worker
+from consumers.writer.writer import BindingWriter
+from ledger.core.binding import DestinationBinding
+from ledger.store.db.notifications import Doorbell
 from ledger.store.ledger import Ledger
 
 _SILENT_LEDGER = 10.0

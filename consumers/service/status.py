@@ -19,7 +19,7 @@ from starlette.routing import Route
 from consumers.service.errors import StatusPortError
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.parts import Part
-from ledger.http_server import address_of, listening, serve_until
+from ledger.runtime.http_server import address_of, listening, serve_until
 
 Faults = Callable[[], dict[str, str]]
 """What is wrong now, by part; empty where nothing is."""

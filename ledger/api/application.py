@@ -15,15 +15,20 @@ from fastapi.telemetry import TelemetryConfig
 from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import Response
 
-from ledger.api import audit_routes, event_routes, object_routes, order_routes, reading_routes, status_routes
-from ledger.api.callers import Callers
-from ledger.api.gate import Gate, Pages
-from ledger.api.limits import RateLimiter
-from ledger.api.problems import MEDIA_TYPE, Problem, answer_errors
-from ledger.api.rights import BASE, NOBODY_ASKED, RIGHTS, Address
-from ledger.api.service import ApiService, answer_bytes, authorise
-from ledger.api.sessions import Sessions
-from ledger.store.tokens import TokenQueries
+from ledger.api.http.auth import Callers
+from ledger.api.http.dependencies import ApiService, answer_bytes, authorise
+from ledger.api.http.limits import RateLimiter
+from ledger.api.http.middleware import Gate, Pages
+from ledger.api.http.permissions import BASE, NOBODY_ASKED, RIGHTS, Address
+from ledger.api.http.problems import MEDIA_TYPE, Problem, answer_errors
+from ledger.api.http.sessions import Sessions
+from ledger.api.routes import audit as audit_routes
+from ledger.api.routes import commands as order_routes
+from ledger.api.routes import events as event_routes
+from ledger.api.routes import objects as object_routes
+from ledger.api.routes import runs as reading_routes
+from ledger.api.routes import status as status_routes
+from ledger.store.queries.tokens import TokenQueries
 
 _PROBLEMS = {
     400: "a cursor of another list; an identity, a place, a note or a key that is none",

@@ -11,21 +11,21 @@ from dataclasses import dataclass
 from functools import partial
 
 from ledger.api.application import PagesMaker, create_app
-from ledger.api.audits import Audits
-from ledger.api.following import ProjectionFollower
-from ledger.api.gate import Gate
-from ledger.api.limits import ApiLimits, StreamSlots
-from ledger.api.metrics import ApiMetrics
-from ledger.api.orders import Orders
-from ledger.api.reading import LedgerReader
-from ledger.api.service import ApiService
-from ledger.api.streaming import HeadWatch
-from ledger.audit.keys import KeyFolder
-from ledger.errors import ConfigurationError
-from ledger.http_server import Certificate, listening
-from ledger.http_server import serve_until as serve_application
-from ledger.plan.private_copy import copy_folder
-from ledger.plan.private_folder import remove_abandoned
+from ledger.api.http.dependencies import ApiService
+from ledger.api.http.jobs import Audits
+from ledger.api.http.limits import ApiLimits, StreamSlots
+from ledger.api.http.metrics import ApiMetrics
+from ledger.api.http.middleware import Gate
+from ledger.api.http.streaming import HeadWatch
+from ledger.app.commands import Orders
+from ledger.app.queries.follower import ProjectionFollower
+from ledger.app.queries.runs import LedgerReader
+from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.core.errors import ConfigurationError
+from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.storage.private_folder import remove_abandoned
+from ledger.runtime.http_server import Certificate, listening
+from ledger.runtime.http_server import serve_until as serve_application
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.store.served import ServedLedger

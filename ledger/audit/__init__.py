@@ -4,14 +4,14 @@
 evidence; ``export`` and ``proof`` are evidence that needs neither this database nor this service.
 """
 
-from ledger.audit.errors import LedgerTamperedError, UnknownBindingToVerifyError
-from ledger.audit.heads import TrustedCheckpoint, trusted_checkpoint
-from ledger.audit.history import ObjectHistory, object_history
-from ledger.audit.publish import Published, publish_checkpoint
-from ledger.audit.replay import replay_record
-from ledger.audit.report import Break, Level, LevelReport, Status, VerifyReport
-from ledger.audit.state import ObjectState, StateChange, asserted_states, state_changes
-from ledger.audit.verify import verify_binding
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, trusted_checkpoint
+from ledger.audit.checkpoints.publish import Published, publish_checkpoint
+from ledger.audit.history.objects import ObjectHistory, object_history
+from ledger.audit.history.state import ObjectState, StateChange, asserted_states, state_changes
+from ledger.audit.model.errors import LedgerTamperedError, UnknownBindingToVerifyError
+from ledger.audit.model.records import replay_record
+from ledger.audit.model.report import Break, Level, LevelReport, Status, VerifyReport
+from ledger.audit.verification.verify import verify_binding
 
 __all__ = [
     "Break",

@@ -17,13 +17,13 @@ from typing import Annotated
 import typer
 from typer.exceptions import TyperException
 
+from ledger.app.context import Invocation
 from ledger.cli.commands import modules
-from ledger.cli.output import people, show_refusal
-from ledger.cli.session import Invocation
-from ledger.cli.streams import last_words, prepare_streams
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import MEANING, ExitCode
-from ledger.shortage import shortage_of
+from ledger.cli.terminal.output import people, show_refusal
+from ledger.cli.terminal.streams import last_words, prepare_streams
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import MEANING, ExitCode
+from ledger.runtime.resources import shortage_of
 
 CYCLE_SEARCH = (100_000, 20, 50)
 """When Python looks for unreachable cycles: at this many new objects, and at how many such looks for older ones."""
@@ -56,7 +56,7 @@ def application(arguments: Sequence[str] = ()) -> typer.Typer:
 def _show_version(wanted: bool) -> None:
     """What support asks for first: the program, the newest migration that it knows, and what runs it."""
     if wanted:
-        from ledger.store.sql_files import migrations
+        from ledger.store.db.sql_files import migrations
 
         newest = migrations()[-1].version
         typer.echo(f"apply-ledger {version('apply-ledger')} (schema {newest}, Python {platform.python_version()})")

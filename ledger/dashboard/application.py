@@ -7,26 +7,24 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from ledger.api.application import NO_TELEMETRY
-from ledger.api.callers import Callers
-from ledger.api.rights import Address, require_right
-from ledger.api.service import ApiService
-from ledger.dashboard import (
-    assets,
-    event_pages,
-    inbox_pages,
-    object_pages,
-    order_pages,
-    overview_pages,
-    run_pages,
-    session_pages,
-    verification_pages,
-    worker_pages,
-)
-from ledger.dashboard.pages import PageMaker, address_in_table
-from ledger.dashboard.refusals import answer_errors, refusal_page
-from ledger.dashboard.rights import OPEN, PAGE_RIGHTS
-from ledger.dashboard.templating import new_environment
-from ledger.errors import ApplyLedgerError
+from ledger.api.http.auth import Callers
+from ledger.api.http.dependencies import ApiService
+from ledger.api.http.permissions import Address, require_right
+from ledger.core.errors import ApplyLedgerError
+from ledger.dashboard.pages import commands as order_pages
+from ledger.dashboard.pages import events as event_pages
+from ledger.dashboard.pages import inbox as inbox_pages
+from ledger.dashboard.pages import objects as object_pages
+from ledger.dashboard.pages import overview as overview_pages
+from ledger.dashboard.pages import runs as run_pages
+from ledger.dashboard.pages import sessions as session_pages
+from ledger.dashboard.pages import verification as verification_pages
+from ledger.dashboard.pages import workers as worker_pages
+from ledger.dashboard.rendering import assets
+from ledger.dashboard.rendering.error_pages import answer_errors, refusal_page
+from ledger.dashboard.rendering.pages import PageMaker, address_in_table
+from ledger.dashboard.rendering.permissions import OPEN, PAGE_RIGHTS
+from ledger.dashboard.rendering.templating import new_environment
 
 ROUTERS: tuple[APIRouter, ...] = (
     assets.router,
@@ -43,7 +41,7 @@ ROUTERS: tuple[APIRouter, ...] = (
 
 
 class Dashboard:
-    """All pages over one ledger. Satisfies :class:`ledger.api.gate.Pages`."""
+    """All pages over one ledger. Satisfies :class:`ledger.api.http.middleware.Pages`."""
 
     def __init__(self, service: ApiService, callers: Callers) -> None:
         files = assets.Assets()

@@ -11,10 +11,10 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from ledger.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError
 from ledger.metrics import table
 from ledger.metrics.declaring import Meters
-from ledger.store.states import BindingState, ProjectionLag
+from ledger.store.queries.states import BindingState, ProjectionLag
 
 ASK_EVERY = 5.0
 """Seconds between two looks at the database."""

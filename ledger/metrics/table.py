@@ -1,4 +1,4 @@
-"""Every metric of the product. ``docs/metrics.md`` is generated from this table."""
+"""Every metric of the product. ``docs/reference/metrics.md`` is generated from this table."""
 
 from __future__ import annotations
 

@@ -10,9 +10,9 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from ledger.plan.model import PlanManifest, PlannedOperation, RelationshipReference, SourceSnapshotRecord
-    from ledger.plan.saved_plan import PlanSummary, SavedPlan, read_saved_plan
-    from ledger.plan.verify import VerificationFailure
+    from ledger.plan.artifact.saved_plan import PlanSummary, SavedPlan, read_saved_plan
+    from ledger.plan.artifact.verify import VerificationFailure
+    from ledger.plan.format.model import PlanManifest, PlannedOperation, RelationshipReference, SourceSnapshotRecord
 
 __all__ = [
     "PlanManifest",

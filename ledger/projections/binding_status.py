@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.events import TERMINAL_KINDS, StoredEvent, WriterOpened
+from ledger.events.catalog import TERMINAL_KINDS, StoredEvent, WriterOpened
 from ledger.projections.fold import Fold, Key, Projection, State, body_of, is_recognised, moment_of
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
 
 
 class ProjectionError(ApplyLedgerError):

@@ -15,9 +15,9 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
-from ledger.commit import utc_text
-from ledger.events import BODIES, SCHEMA_VERSION, Body, StoredEvent
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
+from ledger.events.commit import utc_text
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
 
 Upcast = Callable[[Mapping[str, Any]], Mapping[str, Any]]

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from ledger.events import OUTCOME_KINDS, TERMINAL_KINDS, OperationFailed, OperationUnknown, StoredEvent
+from ledger.events.catalog import OUTCOME_KINDS, TERMINAL_KINDS, OperationFailed, OperationUnknown, StoredEvent
 from ledger.projections.fold import Fold, Key, Projection, State, body_of, is_recognised, moment_of
 from ledger.projections.runs import RUN_FOLD, Commitment, Mark, RunState
 

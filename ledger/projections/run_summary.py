@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
 
-from ledger.events import StoredEvent
+from ledger.events.catalog import StoredEvent
 from ledger.projections.runs import OPERATION_FOLD, RUN_FOLD, OperationState, Outcome, RunState
 
 SUMMARY_KEYS = (

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
-from ledger.events import (
+from ledger.events.catalog import (
     OUTCOME_KINDS,
     TERMINAL_KINDS,
     OperationFailed,

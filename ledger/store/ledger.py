@@ -5,15 +5,17 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Self
 
-from ledger.store.audited_orders import AuditedOrderQueries
-from ledger.store.checkpoints import CheckpointQueries
-from ledger.store.connect import Limits
-from ledger.store.known_objects import KnownObjectQueries
-from ledger.store.live_projections import LiveProjectionQueries
-from ledger.store.object_history import ObjectHistoryQueries
-from ledger.store.orders import OrderQueries
-from ledger.store.plans import PlanQueries
-from ledger.store.records import (
+from ledger.store.db.connect import Limits
+from ledger.store.db.pool import Session
+from ledger.store.db.sql_functions import SqlFunction, defined_functions
+from ledger.store.queries.audited_orders import AuditedOrderQueries
+from ledger.store.queries.checkpoints import CheckpointQueries
+from ledger.store.queries.inbox import OrderQueries
+from ledger.store.queries.known_objects import KnownObjectQueries
+from ledger.store.queries.live_projections import LiveProjectionQueries
+from ledger.store.queries.objects import ObjectHistoryQueries
+from ledger.store.queries.plans import PlanQueries
+from ledger.store.queries.records import (
     BindingRow,
     ForeignWrite,
     InFlight,
@@ -25,11 +27,9 @@ from ledger.store.records import (
     StoredArtifact,
     StoredPlan,
 )
-from ledger.store.relay import RelayQueries
-from ledger.store.session import Session
-from ledger.store.sql_functions import SqlFunction, defined_functions
-from ledger.store.states import StateQueries
-from ledger.store.workers import WorkerQueries
+from ledger.store.queries.relay import RelayQueries
+from ledger.store.queries.states import StateQueries
+from ledger.store.queries.workers import WorkerQueries
 
 __all__ = [
     "BindingRow",

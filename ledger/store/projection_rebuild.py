@@ -11,10 +11,10 @@ from typing import Any
 from ledger.projections.errors import ProjectionCollisionError, RebuildBusyError
 from ledger.projections.fold import Projection
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.connect import HELD_LOCK_SECONDS, Limits, connect
+from ledger.store.db.connect import HELD_LOCK_SECONDS, Limits, connect
+from ledger.store.db.pool import store_errors, transaction
+from ledger.store.db.sql_files import query
 from ledger.store.projections import PAGE, Cursor, Place, ProjectionStore
-from ledger.store.session import store_errors, transaction
-from ledger.store.sql_files import query
 
 SHADOW = "rebuild"
 _LIMITS = Limits(statement=600.0, idle_in_transaction=600.0)

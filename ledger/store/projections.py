@@ -13,19 +13,19 @@ from typing import Any, Self
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
-from ledger.errors import ApplyLedgerError
-from ledger.events import StoredEvent
+from ledger.core.errors import ApplyLedgerError
+from ledger.events.catalog import StoredEvent
 from ledger.projections.binding_status import BINDINGS, BindingStatus
 from ledger.projections.errors import ProjectionCollisionError, ProjectionDriftedError, ProjectionError
 from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import RunOverview, RunSummary, summarise
 from ledger.projections.runs import RUNS, OperationState, RunState
-from ledger.store.bindings import stored_event
-from ledger.store.connect import Limits
-from ledger.store.errors import UnreadableValueError
-from ledger.store.session import Session, transaction
-from ledger.store.sql_files import query
+from ledger.store.db.connect import Limits
+from ledger.store.db.errors import UnreadableValueError
+from ledger.store.db.pool import Session, transaction
+from ledger.store.db.sql_files import query
+from ledger.store.queries.bindings import stored_event
 
 LIVE = "live"
 PAGE = 2000

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from ledger.store.ledger import Ledger
-from ledger.store.pages import PageQueries
-from ledger.store.story_pages import StoryQueries
-from ledger.store.tokens import TokenQueries
+from ledger.store.queries.pages import PageQueries
+from ledger.store.queries.timeline import StoryQueries
+from ledger.store.queries.tokens import TokenQueries
 
 
 class ServedLedger(Ledger, PageQueries, StoryQueries, TokenQueries):

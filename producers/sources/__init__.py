@@ -14,8 +14,8 @@ from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 from typing import Any, Protocol
 
-from ledger.close_match import with_close_match
-from ledger.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError
+from ledger.core.text import with_close_match
 from producers.errors import UnknownSourceSettingError
 
 ENTRY_POINT_GROUP = "apply_ledger.sources"

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, ClassVar
 
-from ledger.errors import ConfigurationError
-from ledger.plan.decode import MAX_LINE_BYTES, decode_json
-from ledger.plan.errors import JsonDocumentError
+from ledger.core.errors import ConfigurationError
+from ledger.plan.format.decode import MAX_LINE_BYTES, decode_json
+from ledger.plan.format.errors import JsonDocumentError
 from producers.errors import SourceUnreadableError
 
 MAX_NAMED = 100

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
-from consumers.infrahub.connection import open_gateway
+from consumers.infrahub.adapter.connection import open_gateway
+from consumers.infrahub.client.settings import InfrahubSettings
+from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.kinds import Identities, KindChecks
 from consumers.infrahub.doctor.reachability import ReachabilityChecks
 from consumers.infrahub.doctor.server import ServerChecks
-from consumers.infrahub.settings import InfrahubSettings
-from consumers.infrahub.transport import KEEPALIVE_SECONDS
-from ledger.checkup import Check
+from ledger.core.diagnostics import Check
 
 __all__ = ["Identities", "destination_checks"]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.answers import read_answer
+from consumers.infrahub.client.exchange import FailedExchange
+from consumers.infrahub.client.gateway import InfrahubGateway
+from consumers.infrahub.client.responses import read_answer
 from consumers.infrahub.doctor.server import ServerChecks
-from consumers.infrahub.exchange import FailedExchange
-from consumers.infrahub.gateway import InfrahubGateway
-from ledger.checkup import Said, failure, good, skipped, warning
+from ledger.core.diagnostics import Said, failure, good, skipped, warning
 
 _ACCOUNT = "query Account { AccountProfile { display_label status { value } } }"
 _GLOBAL = "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"

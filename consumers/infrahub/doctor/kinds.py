@@ -6,15 +6,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from consumers.infrahub.adapter.schema import fetch_schema
+from consumers.infrahub.client.exchange import FailedExchange
+from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
-from consumers.infrahub.exchange import FailedExchange
-from consumers.infrahub.gateway import InfrahubGateway
-from consumers.infrahub.schema import fetch_schema
-from ledger.checkup import Said, failure, good, skipped, warning
-from ledger.plan.keying import candidate_keys, cannot_be_supplied
-from ledger.plan.unfit_names import why_never_taken
-from ledger.schema import DestinationSchema, KeyPath, Kind
+from ledger.core.diagnostics import Said, failure, good, skipped, warning
+from ledger.core.schema import DestinationSchema, KeyPath, Kind
+from ledger.plan.validation.keying import candidate_keys, cannot_be_supplied
+from ledger.plan.validation.unfit_names import why_never_taken
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
 """The kinds that a configuration writes, each with the fields that identify its objects, for a schema."""

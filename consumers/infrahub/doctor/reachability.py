@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 
 import httpx
 
-from consumers.infrahub.settings import InfrahubSettings
-from consumers.infrahub.transport import tls_context
-from ledger.checkup import Said, failure, good, warning
+from consumers.infrahub.client.settings import InfrahubSettings
+from consumers.infrahub.client.transport import tls_context
+from ledger.core.diagnostics import Said, failure, good, warning
 
 _WATCHED = 5 / 3
 """For how much longer an idle connection is watched than we would use it again."""

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Any
 
-from consumers.infrahub.exchange import FailedExchange
-from consumers.infrahub.gateway import InfrahubGateway
-from ledger.checkup import Said, clock_said, failure, good, skipped, warning
+from consumers.infrahub.client.exchange import FailedExchange
+from consumers.infrahub.client.gateway import InfrahubGateway
+from ledger.core.diagnostics import Said, clock_said, failure, good, skipped, warning
 
 MEASURED_VERSION = "1.11.9"
 """The version whose every answer was compared with what is expected of it."""

@@ -11,10 +11,10 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
+from ledger.audit.checkpoints.note_files import folder_name
 from ledger.audit.export.layout import MANIFEST, files_below
-from ledger.audit.note_files import folder_name
-from ledger.plan.files import write_failures_of
-from ledger.store.records import BindingRow
+from ledger.plan.storage.files import write_failures_of
+from ledger.store.queries.records import BindingRow
 
 PIECE = 256 * 1024
 """Bytes that are written at once; a whole number of blocks."""

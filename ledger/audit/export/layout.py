@@ -13,10 +13,10 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from ledger.audit.errors import ExportUnreadableError
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.files import write_durably
-from ledger.plan.model import Sha256Hex
+from ledger.audit.model.errors import ExportUnreadableError
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.model import Sha256Hex
+from ledger.plan.storage.files import write_durably
 
 MANIFEST = "manifest.json"
 EVENTS_TABLE = "events.parquet"

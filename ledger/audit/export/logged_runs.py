@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from ledger.audit.bodies import parsed_object
 from ledger.audit.export.reading import ExportedLedger
-from ledger.events import Cut, PlanRefused, RunStarted, StoredEvent
-from ledger.plan.canonical import canonical_json_text
+from ledger.audit.model.records import parsed_object
+from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
+from ledger.plan.format.canonical import canonical_json_text
 
 _SAID = ("source", "actor", "reason", "committed_at", "commit_id", "operations_count", "plan_checksum")
 ROW_OF_COMMIT = ("run_id", "committed_position", "commit", *_SAID, "artifact_digest")

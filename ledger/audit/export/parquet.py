@@ -9,8 +9,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.audit.errors import ExportUnreadableError
 from ledger.audit.export.layout import regular_file, unreadable_export
+from ledger.audit.model.errors import ExportUnreadableError
 
 BATCH = 5_000
 _ARROW_ERRORS = (pa.ArrowException, OSError)

@@ -13,22 +13,29 @@ from uuid import UUID
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ledger.audit.bodies import parsed_object
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, OPERATIONS
 from ledger.audit.export.layout import digest_name, read_manifest, regular_file
 from ledger.audit.export.parquet import Table
 from ledger.audit.export.runs_table import RunsTable
 from ledger.audit.export.tables import OPERATIONS_IN_A_GROUP, plan_file, plan_lines
-from ledger.binding import DestinationBinding
-from ledger.errors import ApplyLedgerError
-from ledger.events import StoredEvent
-from ledger.plan.canonical import object_key
-from ledger.plan.files import read_regular
-from ledger.plan.plan_table import file_lines
-from ledger.store.audited_orders import AuditedOrder, UnorderedMark
-from ledger.store.checkpoints import CheckpointMark
-from ledger.store.records import BindingRow, CommittedOrder, PlanRows, StoredArtifact, StoredOperation, StoredPlan
+from ledger.audit.model.records import parsed_object
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
+from ledger.events.catalog import StoredEvent
+from ledger.plan.format.canonical import object_key
+from ledger.plan.storage.files import read_regular
+from ledger.plan.storage.plan_table import file_lines
+from ledger.store.queries.audited_orders import AuditedOrder, UnorderedMark
+from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.records import (
+    BindingRow,
+    CommittedOrder,
+    PlanRows,
+    StoredArtifact,
+    StoredOperation,
+    StoredPlan,
+)
 
 _BINDING_ID = 1
 MAX_PLAN_BODY = 256 * 1024 * 1024

@@ -9,11 +9,11 @@ from typing import Any
 
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, OPERATIONS
-from ledger.errors import ApplyLedgerError
-from ledger.events import StoredEvent
-from ledger.plan.asserted import old_and_new, with_coverage
-from ledger.plan.canonical import canonical_json_text, object_key
-from ledger.plan.plan_table import file_lines, write_table
+from ledger.core.errors import ApplyLedgerError
+from ledger.events.catalog import StoredEvent
+from ledger.plan.format.asserted import old_and_new, with_coverage
+from ledger.plan.format.canonical import canonical_json_text, object_key
+from ledger.plan.storage.plan_table import file_lines, write_table
 
 OPERATIONS_IN_A_GROUP = 50_000
 
@@ -30,7 +30,7 @@ def event_columns(events: Sequence[StoredEvent]) -> dict[str, list[Any]]:
 
 
 def write_operations_table(root: Path, plans: Sequence[str], *, tell: Callable[[], None] | None = None) -> int:
-    """Write the table of all operations, as :func:`~ledger.plan.plan_table.write_table` does."""
+    """Write the table of all operations, as :func:`~ledger.plan.storage.plan_table.write_table` does."""
     path = root / layout.OPERATIONS_TABLE
     return write_table(path, operation_rows(root, plans), OPERATIONS, group=OPERATIONS_IN_A_GROUP, tell=tell)
 

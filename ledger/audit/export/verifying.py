@@ -15,7 +15,8 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
-from ledger.audit.errors import ExportUnreadableError
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, require_of_these, trusted_checkpoint
+from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, VerifyingKey
 from ledger.audit.export import layout
 from ledger.audit.export.layout import digest_name, entries_below, file_record, files_below
 from ledger.audit.export.logged_runs import ROW_OF_COMMIT, LoggedRuns
@@ -23,13 +24,12 @@ from ledger.audit.export.parquet import Table
 from ledger.audit.export.reading import ExportedLedger
 from ledger.audit.export.tables import operation_rows, plan_lines
 from ledger.audit.export.writing import event_line
-from ledger.audit.heads import TrustedCheckpoint, require_of_these, trusted_checkpoint
-from ledger.audit.report import COMPARE, Level, LevelReport, VerifyReport
-from ledger.audit.signed_note import MAX_NOTE_BYTES, VerifyingKey
-from ledger.audit.verify import verify_binding
-from ledger.binding import DestinationBinding
-from ledger.errors import Finding
-from ledger.plan.plan_table import PLAN_COLUMNS, PLAN_TABLE, ROWS_IN_A_GROUP, file_lines, plan_rows
+from ledger.audit.model.errors import ExportUnreadableError
+from ledger.audit.model.report import COMPARE, Level, LevelReport, VerifyReport
+from ledger.audit.verification.verify import verify_binding
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding
+from ledger.plan.storage.plan_table import PLAN_COLUMNS, PLAN_TABLE, ROWS_IN_A_GROUP, file_lines, plan_rows
 
 Progress = Callable[[int, int], None]
 

@@ -14,8 +14,6 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.audit.bodies import parsed_object
-from ledger.audit.errors import ExportExistsError
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, RUNS
 from ledger.audit.export.layout import (
@@ -28,13 +26,14 @@ from ledger.audit.export.layout import (
 )
 from ledger.audit.export.runs_table import RUNS_IN_A_GROUP
 from ledger.audit.export.tables import event_columns, write_operations_table
-from ledger.audit.replay import replay_record
-from ledger.commit import utc_text
-from ledger.events import Cut, PlanRefused, RunStarted, StoredEvent
-from ledger.plan.files import DurableFile, write_durably, write_failures_of
-from ledger.plan.plan_table import write_plan_table, write_table
+from ledger.audit.model.errors import ExportExistsError
+from ledger.audit.model.records import parsed_object, replay_record
+from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
+from ledger.events.commit import utc_text
+from ledger.plan.storage.files import DurableFile, write_durably, write_failures_of
+from ledger.plan.storage.plan_table import write_plan_table, write_table
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
+from ledger.store.queries.records import BindingRow
 
 Progress = Callable[[int, int], None]
 

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.sandbox import RunningSandbox
 from tests.contract.cases.default_branch import require_leave
 from tests.contract.cases.recording import place_on
 from tests.contract.cases.schema import ensure_probe_kinds, sandbox_document
 from tests.contract.cases.talk import Talk
-from tests.live.infrahub import LiveInfrahub
+from tests.e2e.live.infrahub import LiveInfrahub
 
 
 @pytest.fixture(scope="module", params=["sandbox", pytest.param("real", marks=pytest.mark.live)])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from tests.live.infrahub import LiveInfrahub
+from tests.e2e.live.infrahub import LiveInfrahub
 
 MAIN = "APPLY_LEDGER_TEST_INFRAHUB_MAIN"
 """Set to anything, it is the word of whoever named a server that these tests may write to its default branch."""

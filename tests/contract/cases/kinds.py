@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ledger.schema import Attribute, Kind, Relationship, parse_schema
+from ledger.core.schema import Attribute, Kind, Relationship, parse_schema
 from tests.contract.cases.case import Case, register
 from tests.contract.cases.schema import INVENTORY_FILE
 from tests.contract.cases.talk import Talk, peer, peers

@@ -21,7 +21,7 @@ NOT_COMPARED: tuple[NotCompared, ...] = (
         "A matter of milliseconds: a real server does it in some of the attempts, so no answer can be recorded.",
         "A request that is held `amid-write` writes what it worked out before the other one was through, and doubles"
         " edges just so (`tests/contract/sandbox/test_overlaps.py`). On a real server `make live` shows the damage"
-        " (`tests/live/test_two_writers.py`).",
+        " (`tests/e2e/live/test_two_writers.py`).",
     ),
     NotCompared(
         "[haz] Two creates under one id at the same moment, of a kind without anything unique: two objects of one id.",
@@ -75,6 +75,6 @@ NOT_COMPARED: tuple[NotCompared, ...] = (
         "What `tests/contract/sandbox` and `tests/contract/write_surface` look at.",
         "They hold the sandbox's own store, journal and faults in their hands.",
         "Their answers are those of the cases. The write surface and the reader are tried on both servers by the same"
-        " tests in `tests/contract/cases`, and on the real one in `tests/live`.",
+        " tests in `tests/contract/cases`, and on the real one in `tests/e2e/live`.",
     ),
 )

@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from consumers.infrahub.pages import count_text, page_text, peers_page_text
+from consumers.infrahub.adapter.pages import count_text, page_text, peers_page_text
 from tests.contract.cases.case import case
 from tests.contract.cases.starts import a_site, a_tag
 from tests.contract.cases.talk import Reply, Talk, peer, peers, values

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.connection import InfrahubOpener, InfrahubSettings, declared
-from consumers.infrahub.own_ids import own_node_id
-from consumers.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.model import PlannedOperation
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.own_ids import own_node_id
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.cases.talk import Talk, peer, values
-from tests.support.operations import create, one
-from tests.support.scripted_infrahub import Guard
+from tests.support.fakes.scripted_infrahub import Guard
+from tests.support.plans.operations import create, one
 
 
 class Surface:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.connection import InfrahubOpener, InfrahubSettings, declared
-from consumers.infrahub.errors import StaleDestinationIdError
-from consumers.infrahub.write_surface import InfrahubWriteSurface
-from ledger.plan.model import PlannedOperation
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from consumers.infrahub.client.errors import StaleDestinationIdError
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.cases.talk import Talk, peer, values
-from tests.support.operations import update
-from tests.support.scripted_infrahub import RUN_ID, Guard
+from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
+from tests.support.plans.operations import update
 
 pytestmark = pytest.mark.contract
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.cases.surface import Surface
 from tests.contract.cases.talk import Talk, peer, values
-from tests.support.operations import create, one
+from tests.support.plans.operations import create, one
 
 pytestmark = pytest.mark.contract
 

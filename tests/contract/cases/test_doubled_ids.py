@@ -9,14 +9,14 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.connection import InfrahubSettings, open_gateway
-from consumers.infrahub.own_ids import count_of, own_id_text
+from consumers.infrahub.adapter.connection import InfrahubSettings, open_gateway
+from consumers.infrahub.adapter.own_ids import count_of, own_id_text
 from tests.contract.cases.default_branch import require_leave
 from tests.contract.cases.recording import place_on
 from tests.contract.cases.schema import ensure_probe_kinds
 from tests.contract.cases.surface import a_start
 from tests.contract.cases.talk import Talk, peer, values
-from tests.live.infrahub import LiveInfrahub
+from tests.e2e.live.infrahub import LiveInfrahub
 
 pytestmark = pytest.mark.live
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.errors import (
+from consumers.infrahub.client.errors import (
     DestinationRejectedError,
     KeyElsewhereError,
     OwnIdElsewhereError,
     UniquenessConflictError,
 )
-from ledger.plan.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.cases.surface import Surface, a_start, found, port
 from tests.contract.cases.talk import Talk, peer, values
-from tests.support.operations import create, one, update
+from tests.support.plans.operations import create, one, update
 
 pytestmark = pytest.mark.contract
 

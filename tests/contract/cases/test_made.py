@@ -7,7 +7,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.sandbox import RunningSandbox
 from tests.contract.cases.catalogue import CASES
 from tests.contract.cases.recording import held_at, place_on
 from tests.contract.cases.schema import PROBE_FILE, declared_kinds, sandbox_document

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.errors import OwnIdElsewhereError, UniquenessConflictError
+from consumers.infrahub.client.errors import OwnIdElsewhereError, UniquenessConflictError
 from tests.contract.cases.surface import Surface, a_start, found, port, stall
 from tests.contract.cases.talk import Talk, values
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.attribute_values import value_faults
-from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.normal_form import normal_form
-from ledger.schema import parse_schema
+from ledger.core.schema import parse_schema
+from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.normal_form import normal_form
 from tests.contract.cases.attribute_inputs import VALUES
 from tests.contract.cases.recording import Transcript, read_answers
 from tests.contract.cases.schema import sandbox_document

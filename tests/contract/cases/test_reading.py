@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.connection import InfrahubReader, InfrahubSettings, open_reader
+from consumers.infrahub.adapter.connection import InfrahubReader, InfrahubSettings, open_reader
 from ledger.destination import FieldSelection, ObservedObject
 from tests.contract.cases.talk import Talk, peer, peers, values
 

@@ -14,7 +14,7 @@ from tests.contract.cases.default_branch import require_leave
 from tests.contract.cases.recording import Transcript, held_at, place_on, read_answers, recorded_version
 from tests.contract.cases.schema import SERVED_FILE, ensure_probe_kinds, served_probe_kinds, without_order
 from tests.contract.cases.talk import Place
-from tests.live.infrahub import LiveInfrahub
+from tests.e2e.live.infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 """A merge takes ten seconds on a machine that does nothing else, and minutes on one that does."""

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.connection import InfrahubSettings, open_reader
-from consumers.infrahub.errors import DestinationReadError
+from consumers.infrahub.adapter.connection import InfrahubSettings, open_reader
+from consumers.infrahub.client.errors import DestinationReadError
 from ledger.destination import FieldSelection
 from tests.contract.cases.recording import place_on
 from tests.contract.cases.talk import Talk, values

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.sandbox import RunningSandbox
 from tests.contract.cases.catalogue import CASES
 from tests.contract.cases.comparing import differences, unlisted, vanished
 from tests.contract.cases.intended import INTENDED

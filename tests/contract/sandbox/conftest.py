@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.sandbox import RunningSandbox
 from scripts.paths import ROOT
-from tests.support.graphql_client import GraphQLClient
-from tests.support.sandbox_schema import sandbox_schema
+from tests.support.harness.graphql_client import GraphQLClient
+from tests.support.plans.sandbox_schema import sandbox_schema
 
-REAL_SCHEMA = ROOT / "tests/data/schema-api.json"
+REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.sandbox import FaultAnswer, FaultRule, RunningSandbox
-from tests.support.graphql_client import GraphQLClient, values
+from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 

@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox, SandboxStartError
-from ledger.errors import ConfigurationError
-from tests.support.graphql_client import GraphQLClient
-from tests.support.sandbox_schema import sandbox_schema
+from consumers.sandbox import RunningSandbox, SandboxStartError
+from ledger.core.errors import ConfigurationError
+from tests.support.harness.graphql_client import GraphQLClient
+from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 

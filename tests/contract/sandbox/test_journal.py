@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from consumers.infrahub.sandbox import FaultAnswer, FaultRule, RunningSandbox
-from consumers.infrahub.sandbox.journal import SENDER_HEADER
-from tests.support.graphql_client import GraphQLClient, values
+from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox.journal import SENDER_HEADER
+from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 

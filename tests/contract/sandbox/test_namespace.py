@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
-from tests.support.graphql_client import GraphQLClient, values
+from consumers.sandbox import RunningSandbox
+from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 

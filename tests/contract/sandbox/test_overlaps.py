@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.sandbox import FaultRule, RunningSandbox
-from consumers.infrahub.sandbox.store_file import store_file
-from tests.support.graphql_client import GraphQLClient, values
-from tests.support.sandbox_schema import sandbox_schema
+from consumers.sandbox import FaultRule, RunningSandbox
+from consumers.sandbox.store.store_file import store_file
+from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 

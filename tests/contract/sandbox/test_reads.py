@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
-from tests.support.graphql_client import GraphQLClient, values
+from consumers.sandbox import RunningSandbox
+from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 

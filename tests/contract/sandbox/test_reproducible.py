@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox, SandboxStore
-from tests.support.graphql_client import GraphQLClient, values
-from tests.support.sandbox_schema import sandbox_schema
+from consumers.sandbox import RunningSandbox, SandboxStore
+from tests.support.harness.graphql_client import GraphQLClient, values
+from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 

@@ -15,7 +15,7 @@ from infrahub_sdk.exceptions import (
     URLNotFoundError,
 )
 
-from consumers.infrahub.sandbox import FaultAnswer, FaultRule, RunningSandbox
+from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
 
 pytestmark = pytest.mark.contract
 

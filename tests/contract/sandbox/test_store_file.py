@@ -16,11 +16,11 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.sandbox.records import Node
-from consumers.infrahub.sandbox.server import load_schema_document
-from consumers.infrahub.sandbox.store import SandboxStore
-from consumers.infrahub.sandbox.store_file import store_file
-from consumers.infrahub.sandbox.store_file_errors import (
+from consumers.sandbox.model.records import Node
+from consumers.sandbox.server import load_schema_document
+from consumers.sandbox.store.store import SandboxStore
+from consumers.sandbox.store.store_file import store_file
+from consumers.sandbox.store.store_file_errors import (
     StoreFileBusyError,
     StoreFileError,
     StoreFileForeignError,
@@ -29,7 +29,7 @@ from consumers.infrahub.sandbox.store_file_errors import (
     StoreFileTornError,
 )
 from tests.contract.sandbox.conftest import REAL_SCHEMA
-from tests.support.lab_schema import lab_document
+from tests.support.plans.lab_schema import lab_document
 
 pytestmark = pytest.mark.contract
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.graphql_client import GraphQLClient, values
+from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 

@@ -9,9 +9,9 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.sandbox import create_app
+from consumers.sandbox import create_app
 from tests.contract.sandbox.conftest import REAL_SCHEMA
-from tests.support.sandbox_schema import attribute, kind, relationship
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
 
 pytestmark = pytest.mark.contract
 

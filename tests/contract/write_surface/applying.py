@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from consumers.infrahub.write_surface import InfrahubWriteSurface
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.destination import FieldSelection, ObservedObject
-from ledger.plan.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
 
 

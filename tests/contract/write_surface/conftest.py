@@ -9,11 +9,17 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.connection import InfrahubOpener, InfrahubReader, InfrahubSettings, declared, open_reader
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.infrahub.adapter.connection import (
+    InfrahubOpener,
+    InfrahubReader,
+    InfrahubSettings,
+    declared,
+    open_reader,
+)
+from consumers.sandbox import RunningSandbox
 from ledger.destination import OpenDestination
-from tests.support.sandbox_schema import sandbox_schema
-from tests.support.scripted_infrahub import RUN_ID, Guard
+from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
+from tests.support.plans.sandbox_schema import sandbox_schema
 
 
 @dataclass(frozen=True)

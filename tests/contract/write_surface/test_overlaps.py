@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub import errors
-from consumers.infrahub.sandbox.faults import FaultRule
+from consumers.infrahub.client import errors
+from consumers.sandbox.faults import FaultRule
 from ledger.destination import FieldSelection, IncompleteExtractionError
-from ledger.plan.model import PlannedOperation
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.applying import apply, observed
 from tests.contract.write_surface.conftest import Lab
-from tests.support.operations import create, many, update
+from tests.support.plans.operations import create, many, update
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.contract

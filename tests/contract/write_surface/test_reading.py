@@ -7,22 +7,22 @@ import json
 import pytest
 from graphql import GraphQLSchema, parse, validate
 
-from consumers.infrahub.mutations import mutation_text
-from consumers.infrahub.pages import count_text, page_text, peers_page_text
-from consumers.infrahub.peer_query import Component, lookup_text
-from consumers.infrahub.sandbox import RunningSandbox
-from consumers.infrahub.sandbox.graphql_schema import build_schema
-from consumers.infrahub.sandbox.model import read_model
+from consumers.infrahub.adapter.mutations import mutation_text
+from consumers.infrahub.adapter.pages import count_text, page_text, peers_page_text
+from consumers.infrahub.adapter.peer_query import Component, lookup_text
+from consumers.sandbox import RunningSandbox
+from consumers.sandbox.graphql.schema import build_schema
+from consumers.sandbox.model.model import read_model
+from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import FieldSelection
-from ledger.schema import DestinationSchema, parse_schema
 from scripts.paths import ROOT
 from tests.contract.write_surface.applying import observed
 from tests.contract.write_surface.conftest import Lab
-from tests.support.sandbox_schema import sandbox_schema
+from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 
-REAL = ROOT / "tests/data/schema-api.json"
+REAL = ROOT / "examples/data/schema-api.json"
 
 
 async def test_pages_bring_every_object_once(lab: Lab) -> None:

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.errors import PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
+from consumers.infrahub.client.errors import PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
 from ledger.destination import FieldSelection, OutcomeUnknownError, PeerPointer
-from ledger.plan.errors import UnkeyedCreateRefusedError
-from ledger.plan.model import PlannedOperation
+from ledger.plan.format.errors import UnkeyedCreateRefusedError
+from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.applying import apply, observed, surface_of
 from tests.contract.write_surface.conftest import Lab
-from tests.support.operations import create, many, one, update
+from tests.support.plans.operations import create, many, one, update
 
 pytestmark = pytest.mark.contract
 

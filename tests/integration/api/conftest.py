@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.support.api import Served, served
-from tests.support.postgres import PostgresServer
-from tests.support.recorded_runs import Recorder, make_plan, recorder
-from tests.support.told_story import told_database
+from tests.support.ledgers.audit_scenario import told_database
+from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import Served, served
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ async def api(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> As
 
 @pytest.fixture
 def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger that tells a story (tests/support/told_story.py)."""
+    """DSNs of a new copy of a ledger that tells a story (tests/support/ledgers/audit_scenario.py)."""
     yield from told_database(postgres18_server)
 
 

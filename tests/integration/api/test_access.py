@@ -10,18 +10,18 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.api.application import addresses
-from ledger.api.gate import HEADERS
-from ledger.api.limits import ApiLimits
-from ledger.api.rights import NOBODY_ASKED, RIGHTS, Address
+from ledger.api.http.limits import ApiLimits
+from ledger.api.http.middleware import HEADERS
+from ledger.api.http.permissions import NOBODY_ASKED, RIGHTS, Address
 from ledger.api.serving import ApiAddressError, UnguardedAddressError, listen
-from ledger.api.tokens import SHAPE, Role, belongs, digest, new_token
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from ledger.plan.canonical import object_key
+from ledger.app.tokens import SHAPE, Role, belongs, digest, new_token
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.plan.format.canonical import object_key
 from ledger.store.served import ServedLedger
-from tests.support.api import BASE, Served, served
-from tests.support.recorded_runs import Recorder, make_plan
-from tests.support.store import connection_to
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.store import connection_to
+from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
 

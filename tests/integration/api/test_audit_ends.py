@@ -17,22 +17,22 @@ from unittest.mock import AsyncMock, Mock
 import httpx
 import pytest
 
-from ledger.api import audit_responses, audit_work
-from ledger.api.audit_reading import AuditReader
-from ledger.api.audits import Audit
-from ledger.api.callers import Callers
-from ledger.api.errors import AuditEndedError
-from ledger.api.limits import ApiLimits
+from ledger.api.http.auth import Callers
+from ledger.api.http.errors import AuditEndedError
+from ledger.api.http.jobs import Audit
+from ledger.api.http.limits import ApiLimits
+from ledger.api.routes import audit_responses, audit_work
+from ledger.api.routes.audit_reading import AuditReader
 from ledger.api.serving import AUDITS
-from ledger.api.tokens import Role
-from ledger.audit.errors import PlanOfRunMissingError
+from ledger.app.tokens import Role
 from ledger.audit.export import archive
 from ledger.audit.export.writing import export_binding
-from ledger.events import RunStopped
+from ledger.audit.model.errors import PlanOfRunMissingError
+from ledger.events.catalog import RunStopped
 from ledger.store.ledger import Ledger
-from tests.support.api import BASE, Served, listening, served
-from tests.support.recorded_runs import Recorder, make_plan
-from tests.support.store import connection_to, until
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.store import connection_to, until
+from tests.support.web.api import BASE, Served, listening, served
 
 pytestmark = pytest.mark.integration
 

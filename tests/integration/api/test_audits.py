@@ -13,18 +13,18 @@ import httpx
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.api.limits import ApiLimits
-from ledger.api.tokens import Role
-from ledger.audit.checkpoint import Checkpoint, read_checkpoint
-from ledger.audit.keys import KeyFolder
-from ledger.audit.signed_note import SigningKey
-from ledger.events import PlanSealed, new_event
+from ledger.api.http.limits import ApiLimits
+from ledger.app.tokens import Role
+from ledger.audit.checkpoints.checkpoint import Checkpoint, read_checkpoint
+from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.events.catalog import PlanSealed, new_event
 from ledger.store.ledger import Ledger
-from tests.support.api import BASE, Served, served
-from tests.support.command_on_ledger import CommandOnLedger
-from tests.support.store import connection_to, until
-from tests.support.tampering import unguarded
-from tests.support.told_story import UPDATED
+from tests.support.harness.command_on_ledger import CommandOnLedger
+from tests.support.ledgers.audit_scenario import UPDATED
+from tests.support.ledgers.store import connection_to, until
+from tests.support.ledgers.tampering import unguarded
+from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
 

@@ -10,15 +10,15 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.api.tokens import Role
-from ledger.audit.history import ObjectHistory, object_history
-from ledger.plan.canonical import object_key
+from ledger.app.tokens import Role
+from ledger.audit.history.objects import ObjectHistory, object_history
+from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
-from tests.support.api import BASE, Served, served
-from tests.support.postgres import PostgresServer
-from tests.support.recorded_runs import Recorder, recorder
-from tests.support.store import connection_to, let_lease_run_out
-from tests.support.told_story import TAG, changed_tag, commit, told_database, told_plan
+from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, told_database, told_plan
+from tests.support.ledgers.recorded_runs import Recorder, recorder
+from tests.support.ledgers.store import connection_to, let_lease_run_out
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
 

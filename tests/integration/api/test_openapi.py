@@ -24,17 +24,17 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
-from ledger.api.tokens import Role
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from ledger.cli.api_orders import CommandOrders
-from ledger.cli.settings import DestinationSettings, Settings
-from ledger.plan.canonical import object_key
+from ledger.app.api_orders import CommandOrders
+from ledger.app.tokens import Role
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.plan.format.canonical import object_key
+from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.served import ServedLedger
 from tests.integration.api.conftest import several_runs
-from tests.support.api import BASE, listening, served
-from tests.support.postgres import run_apart
-from tests.support.recorded_runs import BINDING, make_plan, recorder
+from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
+from tests.support.servers.postgres import run_apart
+from tests.support.web.api import BASE, listening, served
 
 pytestmark = pytest.mark.integration
 

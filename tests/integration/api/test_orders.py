@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from ledger.api.tokens import Role
-from ledger.cli.api_orders import CommandOrders
-from ledger.cli.settings import DestinationSettings, Settings
-from ledger.commit import Policy
+from ledger.app.api_orders import CommandOrders
+from ledger.app.tokens import Role
+from ledger.events.commit import Policy
+from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.served import ServedLedger
 from tests.integration.api.conftest import several_runs
-from tests.support.api import BASE, Served, served
-from tests.support.recorded_runs import BINDING, Recorder, make_plan
+from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
+from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
 

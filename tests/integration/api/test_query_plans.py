@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from ledger.store.sql_files import query, sql_folder
-from tests.support.store import connection_to
+from ledger.store.db.sql_files import query, sql_folder
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 

@@ -9,14 +9,14 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.api.cursors import new_cursor
-from ledger.api.tokens import Role
-from ledger.chain import event_hash
-from ledger.commit import Policy
-from ledger.events import RunResumed
+from ledger.app.queries.cursors import new_cursor
+from ledger.app.tokens import Role
+from ledger.events.catalog import RunResumed
+from ledger.events.chain import event_hash
+from ledger.events.commit import Policy
 from ledger.projections.run_summary import fold_run
-from tests.support.api import BASE, Served
-from tests.support.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
+from tests.support.web.api import BASE, Served
 
 pytestmark = pytest.mark.integration
 
@@ -143,8 +143,8 @@ async def test_a_binding_says_who_writes_and_not_by_which_secret(api: Served, re
 
 
 async def test_orders_workers_and_refused_messages(api: Served, recording: Recorder) -> None:
-    from ledger.errors import Finding
-    from ledger.store.records import MessagePlace
+    from ledger.core.errors import Finding
+    from ledger.store.queries.records import MessagePlace
 
     finding = Finding(name="NoJson", checked="the body", expected="JSON", found="none", next_action="commit again")
     for offset in range(5):

@@ -11,16 +11,16 @@ from unittest.mock import AsyncMock
 import httpx
 import pytest
 
-from ledger.api import streaming
-from ledger.api.limits import ApiLimits
-from ledger.api.tokens import Role, new_token
-from ledger.events import RunStopped
+from ledger.api.http import streaming
+from ledger.api.http.limits import ApiLimits
+from ledger.app.tokens import Role, new_token
+from ledger.events.catalog import RunStopped
 from ledger.store.served import ServedLedger
-from tests.support.api import BASE, Served, listening, served
-from tests.support.recorded_runs import Recorder, make_plan
-from tests.support.store import until
-from tests.support.stream_readers import LIMITS, StreamReader, follow_with_restarts
-from tests.support.visitors import visitor
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.store import until
+from tests.support.web.api import BASE, Served, listening, served
+from tests.support.web.stream_readers import LIMITS, StreamReader, follow_with_restarts
+from tests.support.web.visitors import visitor
 
 pytestmark = pytest.mark.integration
 

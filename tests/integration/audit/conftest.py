@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.support.ordered_runs import record_orders
-from tests.support.postgres import ROLES, PostgresServer, migrate_fully
-from tests.support.recorded_runs import Recorder, make_plan, recorder
-from tests.support.told_story import told_database
+from tests.support.ledgers.audit_scenario import told_database
+from tests.support.ledgers.inbox_scenario import record_orders
+from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
+from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 
 
 async def record_two_runs(recording: Recorder) -> None:
@@ -54,13 +54,13 @@ def _dsns(server: PostgresServer, name: str) -> dict[str, str]:
 
 @pytest.fixture
 def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger that tells a story (tests/support/told_story.py)."""
+    """DSNs of a new copy of a ledger that tells a story (tests/support/ledgers/audit_scenario.py)."""
     yield from told_database(postgres18_server)
 
 
 @pytest.fixture
 def ordered_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger whose orders came to every end (tests/support/ordered_runs.py)."""
+    """DSNs of a new copy of a ledger whose orders came to every end (tests/support/ledgers/inbox_scenario.py)."""
 
     async def migrate_and_order(admin_dsn: str) -> None:
         await migrate_fully(admin_dsn)

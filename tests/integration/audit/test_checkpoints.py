@@ -11,18 +11,18 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Break, Level, Status, VerifyReport, verify_binding
-from ledger.audit.checkpoint import Checkpoint
-from ledger.audit.errors import CheckpointRefusedError, NoTrustedKeyError
-from ledger.audit.heads import TrustedCheckpoint, trusted_checkpoint
-from ledger.audit.publish import Published, publish_checkpoint
-from ledger.audit.signed_note import SigningKey, VerifyingKey
-from ledger.events import CheckpointPublished, new_event
-from ledger.store.errors import LedgerPermissionError
+from ledger.audit.checkpoints.checkpoint import Checkpoint
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, trusted_checkpoint
+from ledger.audit.checkpoints.publish import Published, publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
+from ledger.audit.model.errors import CheckpointRefusedError, NoTrustedKeyError
+from ledger.events.catalog import CheckpointPublished, new_event
+from ledger.store.db.errors import LedgerPermissionError
 from ledger.store.ledger import Ledger
-from tests.support.recorded_runs import BINDING, Recorder, make_plan
-from tests.support.store import connection_to
-from tests.support.tampering import cut_off, rechain, unguarded
-from tests.support.told_story import CREATED
+from tests.support.ledgers.audit_scenario import CREATED
+from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import cut_off, rechain, unguarded
 
 pytestmark = pytest.mark.integration
 
@@ -278,7 +278,7 @@ async def test_g08_verification_goes_on_from_a_trusted_checkpoint(told_dsns: dic
 
 async def publish_checkpoint_again(ledger: Ledger) -> Published:
     """After something has happened: the seal of one plan is recorded again under another id."""
-    from ledger.audit.publish import seal_of
+    from ledger.audit.checkpoints.publish import seal_of
 
     row = (await ledger.bindings())[0]
     seal = await seal_of(ledger, CREATED.checksum)
@@ -299,8 +299,8 @@ async def test_g08_a_signer_does_not_sign_what_does_not_chain(told_dsns: dict[st
 async def test_g08_a_seal_that_is_not_of_the_plan_and_a_forged_note_are_found(
     told_dsns: dict[str, str], ledger: Ledger
 ) -> None:
-    from ledger.audit.publish import seal_of
-    from ledger.events import PlanSealed
+    from ledger.audit.checkpoints.publish import seal_of
+    from ledger.events.catalog import PlanSealed
 
     row = (await ledger.bindings())[0]
     seal = PlanSealed(plan_checksum=CREATED.checksum, operations_count=3, lines_root="0" * 64)

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.writing import export_binding
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
 STRANGER = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(1, 33))))
-PAGE = ROOT / "docs/chain.md"
+PAGE = ROOT / "docs/reference/chain.md"
 Change = Callable[[list[dict[str, Any]]], object]
 
 

@@ -12,18 +12,18 @@ from typing import Any
 import pytest
 
 from ledger.audit import verify_binding
-from ledger.audit.publish import publish_checkpoint
-from ledger.errors import ApplyLedgerError
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.core.errors import ApplyLedgerError
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from scripts.paths import ROOT
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
-from tests.support.tampering_campaign import KEY
+from tests.security.tampering_campaign import KEY
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 
-_PAGE = ROOT / "docs/audit.md"
+_PAGE = ROOT / "docs/how-to/audit.md"
 
 _WHOLE_TABLES = {"event_kind", "schema_migration", "intake_refusal", "relay", "worker", "api_token"}
 """Of which an audit of a binding compares nothing."""

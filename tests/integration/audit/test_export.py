@@ -17,21 +17,21 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Level, Status, VerifyReport, replay_record
-from ledger.audit.errors import ExportExistsError, ExportUnreadableError
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import ExportManifest, read_manifest
 from ledger.audit.export.verifying import verify_export
 from ledger.audit.export.writing import export_binding
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
+from ledger.audit.model.errors import ExportExistsError, ExportUnreadableError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.support.forged_exports import cover_up, edit_rows
-from tests.support.told_story import CREATED, TOLD_PLANS, UPDATED
+from tests.support.ledgers.audit_scenario import CREATED, TOLD_PLANS, UPDATED
+from tests.support.ledgers.forged_exports import cover_up, edit_rows
 
 pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-DOCUMENT = ROOT / "docs/audit.md"
+DOCUMENT = ROOT / "docs/how-to/audit.md"
 
 
 @pytest.fixture

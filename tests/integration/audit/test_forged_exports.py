@@ -13,15 +13,15 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Level, Status, VerifyReport
-from ledger.audit.errors import CheckpointOfNoBindingError, ExportUnreadableError
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import read_manifest
 from ledger.audit.export.verifying import verify_export
 from ledger.audit.export.writing import export_binding
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
+from ledger.audit.model.errors import CheckpointOfNoBindingError, ExportUnreadableError
 from ledger.store.ledger import Ledger
-from tests.support.forged_exports import FORGERIES, cover_up, edit_rows
-from tests.support.told_story import UPDATED
+from tests.support.ledgers.audit_scenario import UPDATED
+from tests.support.ledgers.forged_exports import FORGERIES, cover_up, edit_rows
 
 pytestmark = pytest.mark.integration
 

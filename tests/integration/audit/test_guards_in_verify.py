@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ledger.audit import Level, LevelReport, Status, verify_binding
+from ledger.store.db.sql_functions import defined_functions
 from ledger.store.ledger import Ledger
-from ledger.store.sql_functions import defined_functions
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 

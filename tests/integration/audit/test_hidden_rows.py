@@ -7,18 +7,18 @@ import pytest
 from ledger.audit import Level, Status, VerifyReport, verify_binding
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
-from tests.support.tampering import unguarded
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import unguarded
 
 pytestmark = pytest.mark.integration
 
 _PAGES = (
-    "ledger.store.reading_ahead.PAGE",
-    "ledger.store.bindings.PAGE",
-    "ledger.store.plans.PAGE",
-    "ledger.store.live_projections.PAGE",
-    "ledger.audit.events._PAGE",
+    "ledger.store.db.reading_ahead.PAGE",
+    "ledger.store.queries.bindings.PAGE",
+    "ledger.store.queries.plans.PAGE",
+    "ledger.store.queries.live_projections.PAGE",
+    "ledger.audit.verification.events._PAGE",
 )
 _END_OF_PAGE = 4
 

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.errors import NeverWrittenError
-from ledger.audit.history import ObjectHistory, object_history, require_histories
-from ledger.plan.model import PlannedOperation
+from ledger.audit.history.objects import ObjectHistory, object_history, require_histories
+from ledger.audit.model.errors import NeverWrittenError
+from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
-from tests.support.operations import create, one
-from tests.support.ordered_runs import REFUSED
-from tests.support.recorded_runs import recorder
-from tests.support.told_story import CREATED, DELETED, DOUBTED, TAG, UPDATED, commit, tag, tell, told_plan
+from tests.support.ledgers.audit_scenario import CREATED, DELETED, DOUBTED, TAG, UPDATED, commit, tag, tell, told_plan
+from tests.support.ledgers.inbox_scenario import REFUSED
+from tests.support.ledgers.recorded_runs import recorder
+from tests.support.plans.operations import create, one
 
 pytestmark = pytest.mark.integration
 

@@ -11,12 +11,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import verify_binding
-from ledger.audit.errors import NoSigningKeyError
-from ledger.audit.heads import trusted_checkpoint
-from ledger.audit.signed_note import SigningKey
+from ledger.audit.checkpoints.heads import trusted_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.model.errors import NoSigningKeyError
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
-from tests.support.recorded_runs import BINDING, make_commit, make_plan
+from ledger.store.queries.records import BindingRow
+from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
 from tests.support.waiting import until, until_true
 
 pytestmark = pytest.mark.integration

@@ -6,12 +6,12 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Level
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from tests.support.audit_reports import audited, failed
-from tests.support.recorded_runs import Recorder, make_commit, make_plan
-from tests.support.store import connection_to
-from tests.support.tampering import rechain, unguarded
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from tests.support.ledgers.audit_reports import audited, failed
+from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import rechain, unguarded
 
 pytestmark = pytest.mark.integration
 

@@ -7,14 +7,14 @@ from collections.abc import AsyncIterator
 import pytest
 
 from ledger.audit import Level, verify_binding
-from ledger.audit.orders import check_orders
-from ledger.audit.report import LevelReport
-from ledger.store.audited_orders import AuditedOrder
+from ledger.audit.model.report import LevelReport
+from ledger.audit.verification.inbox import check_orders
 from ledger.store.ledger import Ledger
-from tests.support.audit_reports import audited, edit, failed
-from tests.support.ordered_runs import WAITS
-from tests.support.recorded_runs import BINDING, make_plan, recorder
-from tests.support.store import connection_to
+from ledger.store.queries.audited_orders import AuditedOrder
+from tests.support.ledgers.audit_reports import audited, edit, failed
+from tests.support.ledgers.inbox_scenario import WAITS
+from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 
@@ -125,7 +125,7 @@ async def test_what_is_ordered_and_ended_during_an_audit_looks_like_no_edit(
                 await recording.ended(WAITS, "run.applied")
             await check_orders(orders, report)
 
-        monkeypatch.setattr("ledger.audit.verify.check_orders", writer_goes_on)
+        monkeypatch.setattr("ledger.audit.verification.verify.check_orders", writer_goes_on)
         report = await verify_binding(ledger, BINDING)
     assert report.findings == ()
     assert (report.head_position, report.level(Level.ORDERS).checked) == (row.head_position, 8)

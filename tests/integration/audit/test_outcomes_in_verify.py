@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from ledger.audit import Level
-from tests.support.audit_reports import audited, failed
-from tests.support.recorded_runs import Recorder, make_plan
+from tests.support.ledgers.audit_reports import audited, failed
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
 
 pytestmark = pytest.mark.integration
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.audit import Level, LevelReport, Status, projections, verify_binding
+from ledger.audit import Level, LevelReport, Status, verify_binding
+from ledger.audit.verification import projections
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 

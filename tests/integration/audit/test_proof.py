@@ -12,21 +12,21 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.errors import (
+from ledger.audit.checkpoints.proof import prove_operation
+from ledger.audit.checkpoints.proof_check import CheckedProof, ProvenEvent, check_proof
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.model.errors import (
     NoCheckpointForProofError,
     NoTrustedKeyError,
     OperationNotProvableError,
     ProofUnreadableError,
 )
-from ledger.audit.proof import prove_operation
-from ledger.audit.proof_check import CheckedProof, ProvenEvent, check_proof
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from ledger.chain import event_hash
-from ledger.events import Overlap
+from ledger.events.catalog import Overlap
+from ledger.events.chain import event_hash
 from ledger.store.ledger import Ledger
-from tests.support.recorded_runs import Recorder, make_plan
-from tests.support.told_story import CREATED, DOUBTED, UPDATED
+from tests.support.ledgers.audit_scenario import CREATED, DOUBTED, UPDATED
+from tests.support.ledgers.recorded_runs import Recorder, make_plan
 
 pytestmark = pytest.mark.integration
 

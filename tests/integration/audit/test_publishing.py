@@ -13,24 +13,24 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import Level, Status, verify_binding
-from ledger.audit.checkpoint import Checkpoint
-from ledger.audit.errors import CheckpointRefusedError, NoteContradictsError, NothingToSignError
-from ledger.audit.heads import trusted_checkpoint
-from ledger.audit.merkle import EMPTY_ROOT
-from ledger.audit.note_files import publish_and_keep, write_note
-from ledger.audit.publish import Published, publish_checkpoint, seal_of
-from ledger.audit.signed_note import SigningKey
-from ledger.audit.uncovered import events_uncovered
-from ledger.binding import DestinationBinding
-from ledger.chain import GENESIS
-from ledger.events import NewEvent, new_event
-from ledger.exit_codes import ExitCode
+from ledger.audit.checkpoints.checkpoint import Checkpoint
+from ledger.audit.checkpoints.heads import trusted_checkpoint
+from ledger.audit.checkpoints.merkle import EMPTY_ROOT
+from ledger.audit.checkpoints.note_files import publish_and_keep, write_note
+from ledger.audit.checkpoints.publish import Published, publish_checkpoint, seal_of
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.checkpoints.uncovered import events_uncovered
+from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NothingToSignError
+from ledger.core.binding import DestinationBinding
+from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import NewEvent, new_event
+from ledger.events.chain import GENESIS
 from ledger.store.ledger import Ledger
-from ledger.store.records import Appended, BindingRow
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
-from tests.support.tampering import rechain, unguarded
-from tests.support.told_story import CREATED
+from ledger.store.queries.records import Appended, BindingRow
+from tests.support.ledgers.audit_scenario import CREATED
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import rechain, unguarded
 
 pytestmark = pytest.mark.integration
 

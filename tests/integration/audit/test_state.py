@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.errors import PlanOfRunMissingError
-from ledger.audit.state import asserted_states, state_changes
-from ledger.audit.window import before, last_position, place_of
-from ledger.errors import UsageError
+from ledger.audit.history.state import asserted_states, state_changes
+from ledger.audit.history.window import before, last_position, place_of
+from ledger.audit.model.errors import PlanOfRunMissingError
+from ledger.core.errors import UsageError
 from ledger.store.ledger import BindingRow, Ledger
-from tests.support.store import connection_to
+from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 

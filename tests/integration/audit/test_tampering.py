@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.postgres import PostgresServer
-from tests.support.tampering_campaign import IN_AN_EXPORT, run_campaign
+from tests.security.tampering_campaign import IN_AN_EXPORT, run_campaign
+from tests.support.servers.postgres import PostgresServer
 
 pytestmark = pytest.mark.integration
 

@@ -8,16 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit import two_copies, verify_binding
+from ledger.audit import verify_binding
 from ledger.audit.export.reading import ExportedLedger
 from ledger.audit.export.writing import export_binding
-from ledger.audit.two_copies import Comparison, compare_copies
-from ledger.events import new_event
+from ledger.audit.verification import compare as two_copies
+from ledger.audit.verification.compare import Comparison, compare_copies
+from ledger.events.catalog import new_event
 from ledger.store.ledger import Ledger
-from tests.support.recorded_runs import BINDING
-from tests.support.store import connection_to
-from tests.support.tampering import rechain, unguarded
-from tests.support.told_story import CREATED
+from tests.support.ledgers.audit_scenario import CREATED
+from tests.support.ledgers.recorded_runs import BINDING
+from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tampering import rechain, unguarded
 
 pytestmark = pytest.mark.integration
 
@@ -52,7 +53,7 @@ async def test_g08_copies_agree_and_a_newer_one_goes_on(ledger: Ledger, exported
     head = (await ledger.bindings())[0].head_position
     found = await _compared(ledger, exported)
     assert (found.same, found.compared, found.behind_here) == (True, head, 0)
-    from ledger.audit.publish import seal_of
+    from ledger.audit.checkpoints.publish import seal_of
 
     row = (await ledger.bindings())[0]
     seal = await seal_of(ledger, CREATED.checksum)

@@ -8,16 +8,16 @@ import asyncpg
 import pytest
 
 from ledger.audit import LedgerTamperedError, Level, Status, UnknownBindingToVerifyError, verify_binding
-from ledger.audit.replay import replay_record
-from ledger.binding import DestinationBinding
-from ledger.commit import Policy
-from ledger.errors import Finding
-from ledger.events import Cut, PlanRefused, StoredEvent
-from ledger.exit_codes import ExitCode
-from ledger.plan.canonical import canonical_json_bytes
+from ledger.audit.model.records import replay_record
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import Finding
+from ledger.core.exit_codes import ExitCode
+from ledger.events.catalog import Cut, PlanRefused, StoredEvent
+from ledger.events.commit import Policy
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
-from tests.support.audit_reports import audited, edit, failed
-from tests.support.recorded_runs import BINDING, Recorder
+from tests.support.ledgers.audit_reports import audited, edit, failed
+from tests.support.ledgers.recorded_runs import BINDING, Recorder
 
 pytestmark = pytest.mark.integration
 
@@ -298,6 +298,6 @@ async def test_g08_a_fault_of_the_audit_itself_is_no_page_that_cannot_be_read(
         if len(looked_at) == 3:
             raise ValueError("a fault of this program")
 
-    monkeypatch.setattr("ledger.audit.heads.Heads.feed", fails_once)
+    monkeypatch.setattr("ledger.audit.checkpoints.heads.Heads.feed", fails_once)
     with pytest.raises(ValueError, match="a fault of this program"):
         await audited(ledger_dsns)

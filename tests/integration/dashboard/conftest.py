@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 
 import pytest
 
-from ledger.api.tokens import Role
-from tests.support.api import Served, make_tokens, served
-from tests.support.postgres import PostgresServer
-from tests.support.shown_ledger import shown_database
+from ledger.app.tokens import Role
+from tests.support.ledgers.dashboard_scenario import shown_database
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import Served, make_tokens, served
 
 
 @pytest.fixture(scope="package")

@@ -8,13 +8,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from ledger.api.object_reading import ObjectReader
-from ledger.api.tokens import Role
-from ledger.dashboard import object_pages, overview_pages, worker_pages
-from ledger.store.session import Session
-from tests.support.api import Served
-from tests.support.shown_ledger import OBJECT_PAGES
-from tests.support.visitors import Visitor, visitor
+from ledger.app.queries.objects import ObjectReader
+from ledger.app.tokens import Role
+from ledger.dashboard.pages import objects as object_pages
+from ledger.dashboard.pages import overview as overview_pages
+from ledger.dashboard.pages import workers as worker_pages
+from ledger.store.db.pool import Session
+from tests.support.ledgers.dashboard_scenario import OBJECT_PAGES
+from tests.support.web.api import Served
+from tests.support.web.visitors import Visitor, visitor
 
 pytestmark = pytest.mark.integration
 

@@ -8,18 +8,18 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from ledger.api.tokens import Role
-from ledger.cli.api_orders import CommandOrders
-from ledger.cli.settings import DestinationSettings, Settings
-from ledger.events import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
-from ledger.store.records import InFlight, OrderState
+from ledger.app.api_orders import CommandOrders
+from ledger.app.tokens import Role
+from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
+from ledger.settings.installation import DestinationSettings, Settings
+from ledger.store.queries.records import InFlight, OrderState
 from ledger.store.served import ServedLedger
-from tests.support.api import Served, served
-from tests.support.events import BRANCH, URL
-from tests.support.ordered_runs import record_orders
-from tests.support.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder
-from tests.support.store import connection_to
-from tests.support.visitors import Visitor, visitor
+from tests.support.ledgers.events import BRANCH, URL
+from tests.support.ledgers.inbox_scenario import record_orders
+from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder
+from tests.support.ledgers.store import connection_to
+from tests.support.web.api import Served, served
+from tests.support.web.visitors import Visitor, visitor
 
 pytestmark = pytest.mark.integration
 
@@ -84,7 +84,7 @@ async def test_g03_a_refusal_stays_told_when_its_run_went_on(operator: Visitor, 
 async def test_refusals_go_on_page_by_page_behind_the_same_place(
     operator: Visitor, recording: Recorder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ledger.dashboard import inbox_pages
+    from ledger.dashboard.pages import inbox as inbox_pages
 
     monkeypatch.setattr(inbox_pages, "REFUSED_PER_PAGE", 2)
     for number in range(4):

@@ -10,18 +10,18 @@ from typing import Any, NoReturn
 
 import pytest
 
-from ledger.api.orders import CommitOrder
-from ledger.api.reading import LedgerReader
-from ledger.api.tokens import Role
-from ledger.cli.api_orders import CommandOrders
-from ledger.cli.settings import DestinationSettings, Settings
-from ledger.commit import PlanCommit, Policy
-from ledger.store.errors import LedgerUnavailableError
+from ledger.app.api_orders import CommandOrders
+from ledger.app.commands import CommitOrder
+from ledger.app.queries.runs import LedgerReader
+from ledger.app.tokens import Role
+from ledger.events.commit import PlanCommit, Policy
+from ledger.settings.installation import DestinationSettings, Settings
+from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.served import ServedLedger
 from tests.integration.api.conftest import several_runs
-from tests.support.api import Served, served
-from tests.support.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
-from tests.support.visitors import Visitor, hidden_fields, visitor
+from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
+from tests.support.web.api import Served, served
+from tests.support.web.visitors import Visitor, hidden_fields, visitor
 
 pytestmark = pytest.mark.integration
 

@@ -11,16 +11,16 @@ from unittest.mock import AsyncMock
 import pytest
 from fastapi.routing import APIRoute
 
-from ledger.api.errors import TooManyRequestsError
-from ledger.api.gate import HEADERS
-from ledger.api.tokens import Role
+from ledger.api.http.errors import TooManyRequestsError
+from ledger.api.http.middleware import HEADERS
+from ledger.app.tokens import Role
 from ledger.dashboard.application import ROUTERS
-from ledger.store.errors import LedgerUnavailableError
-from tests.support.api import Served, served
-from tests.support.page_examples import ALL, EXAMPLES
-from tests.support.postgres import ROLES, PostgresServer, migrate_fully
-from tests.support.shown_ledger import ENDLESS, REVERSED
-from tests.support.visitors import ORIGIN, visitor
+from ledger.store.db.errors import LedgerUnavailableError
+from tests.support.ledgers.dashboard_scenario import ENDLESS, REVERSED
+from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
+from tests.support.web.api import Served, served
+from tests.support.web.page_examples import ALL, EXAMPLES
+from tests.support.web.visitors import ORIGIN, visitor
 
 pytestmark = pytest.mark.integration
 

@@ -13,21 +13,23 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.api.tokens import Role
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from ledger.dashboard import event_pages, inbox_pages, object_pages
-from ledger.events import NewEvent, PlanSealed, new_event
-from ledger.plan.canonical import object_key
-from ledger.printable import visible
+from ledger.app.tokens import Role
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.core.text import visible
+from ledger.dashboard.pages import events as event_pages
+from ledger.dashboard.pages import inbox as inbox_pages
+from ledger.dashboard.pages import objects as object_pages
+from ledger.events.catalog import NewEvent, PlanSealed, new_event
+from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
-from ledger.store.records import BindingRow
-from tests.support.api import BASE, Served, served
-from tests.support.postgres import PostgresServer
-from tests.support.shown_ledger import HOSTILE, OBJECT_PAGES
-from tests.support.store import connection_to
-from tests.support.told_story import TAG, told_database
-from tests.support.visitors import Visitor, visitor
+from ledger.store.queries.records import BindingRow
+from tests.support.ledgers.audit_scenario import TAG, told_database
+from tests.support.ledgers.dashboard_scenario import HOSTILE, OBJECT_PAGES
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.postgres import PostgresServer
+from tests.support.web.api import BASE, Served, served
+from tests.support.web.visitors import Visitor, visitor
 
 pytestmark = pytest.mark.integration
 

@@ -8,13 +8,13 @@ import re
 
 import pytest
 
-from ledger.api.rights import Address
-from ledger.api.tokens import Role
+from ledger.api.http.permissions import Address
+from ledger.app.tokens import Role
 from ledger.dashboard.application import page_addresses
-from ledger.dashboard.rights import OPEN, PAGE_RIGHTS
-from tests.support.api import Served
-from tests.support.page_examples import EXAMPLES
-from tests.support.visitors import visitor
+from ledger.dashboard.rendering.permissions import OPEN, PAGE_RIGHTS
+from tests.support.web.api import Served
+from tests.support.web.page_examples import EXAMPLES
+from tests.support.web.visitors import visitor
 
 pytestmark = pytest.mark.integration
 

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.api import reading
-from ledger.api.filters import OperationFilter, RunFilter
-from ledger.api.tokens import Role
-from ledger.dashboard import run_pages
-from tests.support.api import BASE, Served
-from tests.support.visitors import Visitor, visitor
+from ledger.app.queries import runs as reading
+from ledger.app.queries.filters import OperationFilter, RunFilter
+from ledger.app.tokens import Role
+from ledger.dashboard.pages import runs as run_pages
+from tests.support.web.api import BASE, Served
+from tests.support.web.visitors import Visitor, visitor
 
 pytestmark = pytest.mark.integration
 

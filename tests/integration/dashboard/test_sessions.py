@@ -8,11 +8,11 @@ from http.cookies import SimpleCookie
 import httpx
 import pytest
 
-from ledger.api.limits import ApiLimits
-from ledger.api.tokens import Role, new_token
+from ledger.api.http.limits import ApiLimits
+from ledger.app.tokens import Role, new_token
 from ledger.store.served import ServedLedger
-from tests.support.api import BASE, Served, served
-from tests.support.visitors import ORIGIN, visitor
+from tests.support.web.api import BASE, Served, served
+from tests.support.web.visitors import ORIGIN, visitor
 
 pytestmark = pytest.mark.integration
 

@@ -14,11 +14,10 @@ import asyncpg
 import filelock
 import pytest
 
-from ledger.store.binaries import PostgresBinaries, choose_binaries, find_binaries, inspect_folder, runnable_by
-from ledger.store.cluster import LONGEST_SOCKET_FOLDER, prepare_socket_folder, socket_folder
-from ledger.store.data_folder import DataFolder
-from ledger.store.embedded import EmbeddedPostgres
-from ledger.store.embedded_errors import (
+from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, find_binaries, inspect_folder, runnable_by
+from ledger.store.embedded.cluster import LONGEST_SOCKET_FOLDER, prepare_socket_folder, socket_folder
+from ledger.store.embedded.data_folder import DataFolder
+from ledger.store.embedded.errors import (
     BinariesNotFoundError,
     BinariesUnreachableError,
     CredentialsMissingError,
@@ -29,8 +28,9 @@ from ledger.store.embedded_errors import (
     OtherMajorVersionError,
     UnsafeSocketFolderError,
 )
-from ledger.store.system_account import server_account
-from tests.support.postgres import binaries_of
+from ledger.store.embedded.server import EmbeddedPostgres
+from ledger.store.embedded.system_account import server_account
+from tests.support.servers.postgres import binaries_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.rules("G11")]
 

@@ -14,15 +14,15 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from ledger.store.embedded import Dsns, EmbeddedPostgres
-from ledger.store.system_account import server_account
+from ledger.store.embedded.server import Dsns, EmbeddedPostgres
+from ledger.store.embedded.system_account import server_account
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration]
 
 _STARTER = """
 import asyncio, sys, pathlib
-from ledger.store.embedded import EmbeddedPostgres
+from ledger.store.embedded.server import EmbeddedPostgres
 server = EmbeddedPostgres(pathlib.Path(sys.argv[1]))
 dsns = asyncio.run(server.ensure_running())
 print(server.status().pid, dsns.reader, flush=True)

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.field_failures.broker.conftest import inbox, topic
+from tests.resilience.field_failures.broker.conftest import inbox, topic
 
 __all__ = ["inbox", "topic"]

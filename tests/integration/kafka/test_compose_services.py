@@ -14,9 +14,9 @@ import yaml
 
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.support.kafka_broker import CLUSTER_ID, KafkaCluster
-from tests.support.postgres import PostgresServer, binaries_of
-from tests.support.store import BINDING
+from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster
+from tests.support.ledgers.store import BINDING
+from tests.support.servers.postgres import PostgresServer, binaries_of
 
 pytestmark = [pytest.mark.integration]
 

@@ -13,13 +13,13 @@ from consumers.relay.relaying import EventOutlet, Relay
 from consumers.relay.sending import EventSender
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
-from ledger.audit.topic import TopicAudit
-from ledger.binding import DestinationBinding
-from ledger.events import StoredEvent
-from ledger.store.errors import RelayCursorError, RelayFencedError, RelayHeldError
+from ledger.audit.verification.topic import TopicAudit
+from ledger.core.binding import DestinationBinding
+from ledger.events.catalog import StoredEvent
+from ledger.store.db.errors import RelayCursorError, RelayFencedError, RelayHeldError
 from ledger.store.ledger import Ledger
-from tests.support.commit_topic import CommitTopic
-from tests.support.store import BINDING, connection_to, make_commit
+from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.waiting import until_true
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker, pytest.mark.rules("G8", "G10")]

@@ -13,15 +13,15 @@ from consumers.intake.errors import BrokerUnavailableError
 from consumers.intake.taking import MessageTaker
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
-from consumers.topics import TopicSettings, check_topics, create_topics
-from ledger.audit.topic import TopicAudit
-from ledger.broker import BrokerSecurity
+from consumers.service.topics import TopicSettings, check_topics, create_topics
+from ledger.audit.verification.topic import TopicAudit
+from ledger.kafka.broker import BrokerSecurity
 from ledger.store.ledger import Ledger
-from producers.publish import BrokerNotReachedError, CommitPublisher, PublishSettings
+from producers.runs.publish import BrokerNotReachedError, CommitPublisher, PublishSettings
+from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.integration.kafka.test_relay import relay_everything
-from tests.support.commit_topic import CommitTopic
-from tests.support.kafka_broker import KafkaCluster, broker_jars
-from tests.support.store import BINDING, make_commit
+from tests.support.kafka.commit_topic import CommitTopic
+from tests.support.ledgers.store import BINDING, make_commit
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker, pytest.mark.rules("G12")]
 

@@ -14,10 +14,10 @@ import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from consumers.infrahub.sandbox.faults import FaultRule
-from tests.integration.cli.conftest import cli, cli_database, cli_sandbox
-from tests.support.command_line import CommandLine
-from tests.support.kafka_broker import KafkaCluster, free_ports
+from consumers.sandbox.faults import FaultRule
+from scripts.servers.kafka_broker import KafkaCluster, free_ports
+from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
+from tests.support.harness.cli import CommandLine
 
 __all__ = ["cli", "cli_database", "cli_sandbox"]
 

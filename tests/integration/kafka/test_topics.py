@@ -9,7 +9,7 @@ import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from consumers.intake.errors import BrokerUnavailableError
-from consumers.topics import (
+from consumers.service.topics import (
     TopicDiffersError,
     TopicNotCreatedError,
     TopicSettings,
@@ -17,7 +17,7 @@ from consumers.topics import (
     check_topics,
     create_topics,
 )
-from tests.support.kafka_broker import KafkaCluster
+from scripts.servers.kafka_broker import KafkaCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ledger.plan.object_store import ObjectStore
-from tests.integration.cli.conftest import cli, cli_database, cli_sandbox
+from ledger.plan.artifact.object_store import ObjectStore
+from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox
 from tests.integration.writer.conftest import branch, real, sandbox
-from tests.support.s3_server import S3Server, s3_server
+from tests.support.servers.s3_server import S3Server, s3_server
 
 __all__ = ["branch", "cli", "cli_database", "cli_sandbox", "real", "sandbox"]
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.object_store import ObjectStore
-from tests.support.command_line import CommandLine
-from tests.support.s3_server import S3Server
+from ledger.plan.artifact.object_store import ObjectStore
+from tests.support.harness.cli import CommandLine
+from tests.support.servers.s3_server import S3Server
 
 pytestmark = [pytest.mark.integration]
 

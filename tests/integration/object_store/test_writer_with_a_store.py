@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from consumers.errors import ArtifactLocationError
-from consumers.runs import RunOutcome
-from ledger.commit import PlanCommit
-from ledger.plan.errors import ArtifactInStoreDiffersError, ArtifactStoreAwayError
-from ledger.plan.layout import MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.object_store import ObjectStore, fetched_run
+from consumers.writer.runs import RunOutcome
+from consumers.writer.state.errors import ArtifactLocationError
+from ledger.events.commit import PlanCommit
+from ledger.plan.artifact.object_store import ObjectStore, fetched_run
+from ledger.plan.format.errors import ArtifactInStoreDiffersError, ArtifactStoreAwayError
+from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
 from producers.errors import AlteredPlanError
-from producers.stored_runs import store_run
-from tests.support.committed_plans import commit_of, in_order, save, tag
-from tests.support.real_writer import RealWriter
-from tests.support.s3_server import S3Server
+from producers.runs.stored_runs import store_run
+from tests.support.harness.real_writer import RealWriter
+from tests.support.plans.committed import commit_of, in_order, save, tag
+from tests.support.servers.s3_server import S3Server
 
 pytestmark = [pytest.mark.integration]
 

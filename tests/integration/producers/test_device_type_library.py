@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.gate import operation_findings
+from ledger.plan.validation.validate import operation_findings
 from producers.errors import PlanRefusedError
-from tests.support.fake_reader import FakeDestination, real_schema
-from tests.support.planning import LIBRARY, edited, entries, library, netbox, operations, plan
+from tests.support.fakes.reader import FakeDestination, real_schema
+from tests.support.plans.planning import LIBRARY, edited, entries, library, netbox, operations, plan
 
 CPU_SECONDS = 20.0
 """What planning the whole library may cost; it takes about a third of it."""

@@ -10,24 +10,24 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.observed import observed_in_snapshot
-from consumers.infrahub.rehearsed import open_rehearsal
-from consumers.rehearsal import Effect, Rehearsal
-from ledger.plan.coverage_account import read_coverage
-from ledger.plan.model import PlannedOperation
-from ledger.plan.reader import read_raw_artifact
-from ledger.plan.verify import verify_plan
-from ledger.schema import parse_schema
+from consumers.simulation.destination import open_rehearsal
+from consumers.simulation.dry_run import Effect, Rehearsal
+from consumers.simulation.observed import observed_in_snapshot
+from ledger.core.schema import parse_schema
+from ledger.plan.artifact.coverage import read_coverage
+from ledger.plan.artifact.reader import read_raw_artifact
+from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from producers.planning import PlannedRun
+from producers.planning.sync import PlannedRun
 from scripts.paths import ROOT
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import NETBOX, edited, entries, netbox, operations, plan
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import NETBOX, edited, entries, netbox, operations, plan
 
 pytestmark = pytest.mark.timeout(600)
 """Every test plans a whole inventory; a loaded machine is no failure."""
 
-SCHEMA_DOCUMENT = json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8"))
+SCHEMA_DOCUMENT = json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8"))
 CREATED = {"create": 3291, "update": 0, "remove": 0, "skip": 0, "none": 1}
 
 

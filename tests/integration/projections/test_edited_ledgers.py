@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator
 import asyncpg
 import pytest
 
-from ledger.binding import DestinationBinding
+from ledger.core.binding import DestinationBinding
 from ledger.projections.errors import ProjectionDriftedError, UnreadableDocumentError
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.errors import UnreadableCommitError, UnreadableValueError
+from ledger.store.db.errors import UnreadableCommitError, UnreadableValueError
 from ledger.store.projections import Place, ProjectionStore
 from ledger.store.served import ServedLedger
-from tests.support.recorded_runs import Recorder, make_commit, make_plan, recorder
+from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder
 
 pytestmark = pytest.mark.integration
 

@@ -15,7 +15,7 @@ from ledger.projections.run_summary import fold_run
 from ledger.store import projections
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import Place, ProjectionStore
-from tests.support.recorded_runs import Recorder, make_plan, recorder
+from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 
 pytestmark = pytest.mark.integration
 

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.store.ledger import Ledger
 from ledger.store.writer import Lease, WriterStore
-from tests.support.store import BINDING, claim, connection_to, open_writer
+from tests.support.ledgers.store import BINDING, claim, connection_to, open_writer
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.events import NewEvent, StoredEvent
-from ledger.store.errors import (
+from ledger.events.catalog import NewEvent, StoredEvent
+from ledger.store.db.errors import (
     BodyRefusedError,
     BodyTooLargeError,
     ConstraintRefusedError,
@@ -23,10 +23,10 @@ from ledger.store.errors import (
     StoreError,
     TooManyEventsError,
 )
+from ledger.store.db.sql_files import query
 from ledger.store.ledger import Ledger
-from ledger.store.sql_files import query
 from ledger.store.writer import InFlight, Lease, WriterStore
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,

@@ -7,11 +7,11 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.errors import LedgerPermissionError
+from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
 from ledger.store.writer import Lease, WriterStore
-from tests.support.store import TinyPlan, applied, connection_to, make_commit
+from tests.support.ledgers.store import TinyPlan, applied, connection_to, make_commit
 
 pytestmark = pytest.mark.integration
 

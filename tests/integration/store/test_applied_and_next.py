@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.events import NewEvent
-from ledger.store.errors import (
+from ledger.events.catalog import NewEvent
+from ledger.store.db.errors import (
     BodyTooLargeError,
     DoubtDroppedError,
     DuplicateFactError,
@@ -20,7 +20,7 @@ from ledger.store.errors import (
 )
 from ledger.store.ledger import Ledger
 from ledger.store.writer import InFlight, Lease, WriterStore
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,

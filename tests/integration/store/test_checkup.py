@@ -7,10 +7,10 @@ import uuid
 
 import pytest
 
-from ledger.checkup import Said, Verdict, run_checks
-from ledger.store.checkup import LedgerCheckup
-from tests.support.postgres import PASSWORD, PostgresServer
-from tests.support.store import connection_to
+from ledger.core.diagnostics import Said, Verdict, run_checks
+from ledger.store.diagnostics import LedgerCheckup
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.postgres import PASSWORD, PostgresServer
 
 pytestmark = pytest.mark.integration
 

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from ledger.errors import ConfigurationError
-from ledger.store.connect import Limits, check_server
-from ledger.store.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
+from ledger.core.errors import ConfigurationError
+from ledger.store.db.connect import Limits, check_server
+from ledger.store.db.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
+from ledger.store.db.migrate import migrate
+from ledger.store.db.sql_files import query
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
-from ledger.store.sql_files import query
 from ledger.store.writer import Lease, WriterStore
-from tests.support.postgres import PostgresServer
-from tests.support.store import applied, claim, connection_to, open_writer
+from tests.support.ledgers.store import applied, claim, connection_to, open_writer
+from tests.support.servers.postgres import PostgresServer
 
 pytestmark = pytest.mark.integration
 

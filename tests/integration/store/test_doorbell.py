@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from ledger.store.connect import Limits
-from ledger.store.doorbell import CHANNEL, Doorbell, Ringer
-from ledger.store.errors import LedgerUnavailableError
+from ledger.store.db.connect import Limits
+from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.db.notifications import CHANNEL, Doorbell, Ringer
 from ledger.store.ledger import Ledger
-from tests.support.postgres_relay import relay_to
-from tests.support.store import make_commit
+from tests.support.ledgers.store import make_commit
+from tests.support.proxies.postgres import relay_to
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration]

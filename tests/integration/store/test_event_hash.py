@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from ledger.chain import event_hash
-from ledger.events import StoredEvent
-from tests.support.store import (
+from ledger.events.catalog import StoredEvent
+from ledger.events.chain import event_hash
+from tests.support.ledgers.store import (
     BINDING,
 )
 

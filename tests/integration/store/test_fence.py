@@ -9,8 +9,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.exit_codes import ExitCode
-from ledger.store.errors import (
+from ledger.core.exit_codes import ExitCode
+from ledger.store.db.errors import (
     FencedWriterError,
     InvalidCallError,
     LeaseHeldError,
@@ -19,7 +19,7 @@ from ledger.store.errors import (
 )
 from ledger.store.ledger import Ledger
 from ledger.store.writer import InFlight, Lease, WriterStore
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,

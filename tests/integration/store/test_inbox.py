@@ -10,10 +10,10 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.binding import DestinationBinding
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
-from ledger.store.errors import (
+from ledger.core.binding import DestinationBinding
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.store.db.errors import (
     BodyTooLargeError,
     CommitConflictError,
     FencedWriterError,
@@ -29,7 +29,7 @@ from ledger.store.errors import (
 )
 from ledger.store.ledger import Ledger
 from ledger.store.writer import Lease, WriterStore
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,

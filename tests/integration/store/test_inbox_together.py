@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from ledger.store.errors import CommitConflictError, InvalidCallError
+from ledger.store.db.errors import CommitConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
-from tests.support.store import BINDING, chain_is_whole, make_commit
+from tests.support.ledgers.store import BINDING, chain_is_whole, make_commit
 
 pytestmark = pytest.mark.integration
 

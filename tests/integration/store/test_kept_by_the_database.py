@@ -11,12 +11,12 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.binding import DestinationBinding
-from ledger.store.errors import DoubtDroppedError, EventConflictError, InvalidCallError
+from ledger.core.binding import DestinationBinding
+from ledger.store.db.errors import DoubtDroppedError, EventConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
-from ledger.store.records import InFlight, Lease
+from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,

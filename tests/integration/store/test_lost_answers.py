@@ -7,12 +7,11 @@ from typing import Any
 
 import pytest
 
-from ledger.store.connect import Limits
-from ledger.store.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
+from ledger.store.db.connect import Limits
+from ledger.store.db.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import InFlight, Lease, WriterStore
-from tests.support.postgres_relay import PostgresRelay, relay_to
-from tests.support.store import (
+from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
@@ -24,6 +23,7 @@ from tests.support.store import (
     open_writer,
     until,
 )
+from tests.support.proxies.postgres import PostgresRelay, relay_to
 
 pytestmark = pytest.mark.integration
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from ledger.store.errors import (
+from ledger.store.db.errors import (
     EditedMigrationError,
     LedgerPermissionError,
     MigrationError,
@@ -20,12 +20,12 @@ from ledger.store.errors import (
     NotMigratedError,
     PasswordRefusedError,
 )
+from ledger.store.db.migrate import LOGIN_ROLES, migrate, set_role_passwords
+from ledger.store.db.sql_files import migrations, sql_folder
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import LOGIN_ROLES, migrate, set_role_passwords
-from ledger.store.sql_files import migrations, sql_folder
-from tests.support.postgres import VERSIONS as POSTGRES_VERSIONS
-from tests.support.postgres import PostgresServer, Version
-from tests.support.store import BINDING, connection_to, until
+from tests.support.ledgers.store import BINDING, connection_to, until
+from tests.support.servers.postgres import VERSIONS as POSTGRES_VERSIONS
+from tests.support.servers.postgres import PostgresServer, Version
 
 pytestmark = pytest.mark.integration
 

@@ -1,4 +1,4 @@
-"""A dump restored on another server is the same ledger: docs/backup.md, step by step."""
+"""A dump restored on another server is the same ledger: docs/how-to/backup.md, step by step."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit.verify import verify_binding
+from ledger.audit.verification.verify import verify_binding
+from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate
-from tests.support.postgres import ROLES, PostgresServer, migrate_fully
-from tests.support.recorded_runs import BINDING, make_plan, recorder
-from tests.support.store import connection_to
-from tests.support.told_story import told_database
+from tests.support.ledgers.audit_scenario import told_database
+from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 
 pytestmark = pytest.mark.integration
 

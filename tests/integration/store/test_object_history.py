@@ -8,10 +8,18 @@ from typing import Any
 
 import pytest
 
+from ledger.store.db.sql_files import query
 from ledger.store.ledger import ForeignWrite, LastWrite, Ledger
-from ledger.store.sql_files import query
 from ledger.store.writer import Lease, WriterStore
-from tests.support.store import BINDING, TinyPlan, applied_operation, make_commit, run_applied, run_stopped, until
+from tests.support.ledgers.store import (
+    BINDING,
+    TinyPlan,
+    applied_operation,
+    make_commit,
+    run_applied,
+    run_stopped,
+    until,
+)
 
 pytestmark = pytest.mark.integration
 

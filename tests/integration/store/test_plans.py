@@ -10,7 +10,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.store.errors import (
+from ledger.store.db.errors import (
     ArtifactConflictError,
     ConstraintRefusedError,
     InvalidCallError,
@@ -18,8 +18,8 @@ from ledger.store.errors import (
     PlanNotStoredError,
 )
 from ledger.store.ledger import Ledger, StoredArtifact
-from tests.support.postgres_relay import relay_to
-from tests.support.store import TinyPlan, connection_to
+from tests.support.ledgers.store import TinyPlan, connection_to
+from tests.support.proxies.postgres import relay_to
 
 pytestmark = pytest.mark.integration
 

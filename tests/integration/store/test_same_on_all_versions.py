@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.integration.store.test_migrations import CATALOGUE, catalogue
-from tests.support.postgres import VERSIONS, PostgresServer, migrate_fully
+from tests.support.servers.postgres import VERSIONS, PostgresServer, migrate_fully
 
 pytestmark = pytest.mark.integration
 

@@ -1,13 +1,13 @@
-"""``docs/schema.sql`` is the schema that the migrations make, and no migration itself."""
+"""``sql/schema.sql`` is the schema that the migrations make, and no migration itself."""
 
 from __future__ import annotations
 
 import pytest
 
-from ledger.store.sql_files import migrations, sql_folder
-from tests.support.postgres import PostgresServer
-from tests.support.schema_document import PAGE, dump
-from tests.support.store import connection_to
+from ledger.store.db.sql_files import migrations, sql_folder
+from scripts.docs.schema import PAGE, dump
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.postgres import PostgresServer
 
 pytestmark = pytest.mark.integration
 

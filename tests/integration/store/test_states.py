@@ -9,17 +9,17 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.sampling import SampledLedger
-from ledger.audit.publish import publish_checkpoint
-from ledger.audit.signed_note import SigningKey
-from ledger.binding import DestinationBinding
+from ledger.audit.checkpoints.publish import publish_checkpoint
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.core.binding import DestinationBinding
 from ledger.projections.registry import PROJECTIONS
+from ledger.store.db.sql_files import query
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from ledger.store.sql_files import query
 from scripts.paths import ROOT
-from tests.support.api import served
-from tests.support.recorded_runs import BINDING, make_plan, recorder
-from tests.support.store import connection_to
+from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
+from tests.support.ledgers.store import connection_to
+from tests.support.web.api import served
 
 pytestmark = pytest.mark.integration
 
@@ -134,7 +134,7 @@ async def test_a_role_that_may_only_read_can_ask(ledger_dsns: dict[str, str]) ->
 
 
 async def test_the_sizes_of_the_tables_can_be_asked_with_the_file_of_the_page(ledger_dsns: dict[str, str]) -> None:
-    text = (ROOT / "docs/deploy/sizes.sql").read_text(encoding="utf-8")
+    text = (ROOT / "examples/deploy/sizes.sql").read_text(encoding="utf-8")
     async with connection_to(ledger_dsns["admin"]) as admin:
         tables = await admin.fetch("select tablename from pg_tables where schemaname = 'ledger'")
     async with connection_to(ledger_dsns["reader"]) as reader:

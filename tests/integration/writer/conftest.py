@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
+from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
-from tests.support.real_writer import REAL_SCHEMA, TOKEN, RealWriter
+from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 
 
 @pytest.fixture(scope="module")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
-from tests.support.inventory_operations import device_type, interface_template, manufacturer
-from tests.support.real_writer import RealWriter
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from tests.support.harness.real_writer import RealWriter
+from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 
 pytestmark = pytest.mark.integration
 

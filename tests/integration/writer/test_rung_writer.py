@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from ledger.store.doorbell import Doorbell
-from tests.support.inventory_operations import manufacturer
-from tests.support.real_writer import RealWriter
+from ledger.store.db.notifications import Doorbell
+from tests.support.harness.real_writer import RealWriter
+from tests.support.plans.inventory_operations import manufacturer
 from tests.support.waiting import until, until_true
 
 pytestmark = [pytest.mark.integration]

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from consumers.settings import WriterSettings
-from consumers.sharing import Share, SharingTimes
-from consumers.stores import postgres_connector
-from consumers.worker import Worker
-from consumers.writer import BindingWriter
-from ledger.binding import DestinationBinding
+from consumers.writer.balancing import Share, SharingTimes
+from consumers.writer.state.settings import WriterSettings
+from consumers.writer.state.stores import postgres_connector
+from consumers.writer.worker import Worker
+from consumers.writer.writer import BindingWriter
+from ledger.core.binding import DestinationBinding
 from ledger.store.ledger import Ledger
-from tests.support.real_writer import TOKEN, opener_for, short_times
-from tests.support.store import BINDING
+from tests.support.harness.real_writer import TOKEN, opener_for, short_times
+from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until, until_true
 
 pytestmark = [pytest.mark.integration, pytest.mark.rules("G2")]

@@ -1,4 +1,4 @@
-"""What docs/upgrading.md says: who is refused after a migration, who goes on, and what becomes of an open run."""
+"""What docs/how-to/upgrading.md says: who is refused after a migration, who goes on, and what becomes of an open run."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from consumers.pauses import PausePoint
-from ledger.store import sql_files
-from ledger.store.errors import NewerDatabaseError, NotMigratedError
+from consumers.writer.state.failpoints import PausePoint
+from ledger.store.db import sql_files
+from ledger.store.db.errors import NewerDatabaseError, NotMigratedError
+from ledger.store.db.migrate import migrate, schema_state
+from ledger.store.db.sql_files import migrations, sql_folder
 from ledger.store.ledger import Ledger
-from ledger.store.migrate import migrate, schema_state
 from ledger.store.projections import ProjectionStore
-from ledger.store.sql_files import migrations, sql_folder
-from tests.support.inventory_operations import manufacturer
-from tests.support.real_writer import RealWriter
-from tests.support.writer_bench import Pauses
+from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.real_writer import RealWriter
+from tests.support.plans.inventory_operations import manufacturer
 
 pytestmark = pytest.mark.integration
 

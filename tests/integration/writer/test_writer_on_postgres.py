@@ -10,24 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from consumers.infrahub.sandbox import RunningSandbox
-from consumers.infrahub.sandbox.faults import FaultAnswer, FaultRule
-from consumers.pauses import PausePoint
-from consumers.worker import Worker
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
+from consumers.sandbox import RunningSandbox
+from consumers.sandbox.faults import FaultAnswer, FaultRule
+from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.worker import Worker
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
-from tests.faults.evidence import mixed_operations, require_sound
-from tests.support.inventory_operations import (
+from tests.resilience.faults.evidence import mixed_operations, require_sound
+from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.real_writer import RealWriter
+from tests.support.ledgers.store import connection_to
+from tests.support.plans.inventory_operations import (
     changed_manufacturer,
     device_type,
     gone_manufacturer,
     manufacturer,
 )
-from tests.support.real_writer import RealWriter
-from tests.support.store import connection_to
 from tests.support.waiting import until_true
-from tests.support.writer_bench import Pauses
 
 pytestmark = pytest.mark.integration
 

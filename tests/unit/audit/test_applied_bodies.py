@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.bodies import is_canonical
-from ledger.audit.plain_events import is_plain_body
-from ledger.events import OperationApplied
+from ledger.audit.model.records import is_canonical
+from ledger.audit.verification.batches import is_plain_body
+from ledger.events.catalog import OperationApplied
 
 _NUMBERS = st.integers(-(10**6), 10**19)
 _NODES = st.one_of(st.uuids().map(str), st.text(max_size=12))

@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.before_images import coverage_of
-from ledger.plan.asserted import coverage_order
-from ledger.plan.canonical import operation_id
+from ledger.audit.history.before_images import coverage_of
+from ledger.plan.format.asserted import coverage_order
+from ledger.plan.format.canonical import operation_id
 from ledger.store.ledger import Ledger
-from ledger.store.records import StoredPlan
+from ledger.store.queries.records import StoredPlan
 
 
 @dataclass

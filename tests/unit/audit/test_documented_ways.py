@@ -8,11 +8,11 @@ import re
 
 import pytest
 
-from ledger.api.rights import BASE, RIGHTS
+from ledger.api.http.permissions import BASE, RIGHTS
 from ledger.cli.commands import COMMANDS
 from scripts.paths import ROOT
 
-PAGE = (ROOT / "docs/audit.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/how-to/audit.md").read_text(encoding="utf-8")
 TABLE = PAGE[PAGE.index("| question | command |") :].split("\n\n")[0].splitlines()[2:]
 ROWS = [[cell.strip() for cell in line.strip("|").split("|")] for line in TABLE]
 

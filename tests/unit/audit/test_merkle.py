@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.merkle import EMPTY_ROOT, Frontier, InclusionProof, leaf_hash, node_hash, root_from_path
+from ledger.audit.checkpoints.merkle import EMPTY_ROOT, Frontier, InclusionProof, leaf_hash, node_hash, root_from_path
 
 
 def _root(leaves: list[bytes]) -> bytes:

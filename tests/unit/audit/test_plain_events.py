@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.audit.outcome_order import OutcomeOrder, PlannedOrder, planned_record
-from ledger.audit.plain_events import PlainEvents, Stretch
-from ledger.audit.projections import FoldedProjection, Sum
-from ledger.chain import ChainVerifier, event_hash
-from ledger.events import StoredEvent
-from ledger.hashed_event import event_of, hashed_bytes, position_of
+from ledger.audit.verification.batches import PlainEvents, Stretch
+from ledger.audit.verification.outcome_order import OutcomeOrder, PlannedOrder, planned_record
+from ledger.audit.verification.projections import FoldedProjection, Sum
+from ledger.events.catalog import StoredEvent
+from ledger.events.chain import ChainVerifier, event_hash
+from ledger.events.encoding import event_of, hashed_bytes, position_of
 from ledger.projections.registry import PROJECTIONS
-from tests.support.events import BRANCH, RUN, URL, EventLog, operation_id, rechained
+from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog, operation_id, rechained
 
 
 def _log(count: int = 6) -> list[StoredEvent]:

@@ -7,11 +7,11 @@ import json
 import pytest
 
 from ledger.audit import Break, LedgerTamperedError, Level, LevelReport, Status, VerifyReport, replay_record
-from ledger.audit.report import COUNTS, MAX_FINDINGS, SAYS
-from ledger.cli.verification_record import recorded
-from ledger.cli.verify_report import print_report
-from ledger.exit_codes import ExitCode
-from tests.support.events import BRANCH, RUN, URL, EventLog
+from ledger.audit.model.report import COUNTS, MAX_FINDINGS, SAYS
+from ledger.cli.terminal.verification_record import recorded
+from ledger.cli.terminal.verify_report import print_report
+from ledger.core.exit_codes import ExitCode
+from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog
 
 
 @pytest.mark.rules("G8")

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.run_story import policy_words, steps
-from ledger.store.pages import RunMark
+from ledger.audit.history.timeline import policy_words, steps
+from ledger.store.queries.pages import RunMark
 
 AT = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit.checkpoint import Checkpoint, read_checkpoint
-from ledger.audit.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError, NoteUnreadableError
-from ledger.audit.keys import KeyFolder, trusted_keys
-from ledger.audit.signed_note import SigningKey, VerifyingKey, parse_note, parse_verifying_key, sign_note
+from ledger.audit.checkpoints.checkpoint import Checkpoint, read_checkpoint
+from ledger.audit.checkpoints.keys import KeyFolder, trusted_keys
+from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_note, parse_verifying_key, sign_note
+from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError, NoteUnreadableError
 
 # The example of the format's first implementation (Go, golang.org/x/mod/sumdb/note).
 _NEUMANN = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit import spill
-from ledger.audit.spill import ObjectSpill
+from ledger.audit.history import spill
+from ledger.audit.history.spill import ObjectSpill
 
 _KEYS = st.integers(0, 40).map(lambda number: hashlib.sha256(str(number).encode()).digest())
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit import subject_states
-from ledger.audit.subject_states import SubjectStates
+from ledger.audit.verification import subject_states
+from ledger.audit.verification.subject_states import SubjectStates
 from ledger.projections.fold import Key, State
 
 

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.audit.uncovered import events_behind, events_uncovered
-from ledger.events import CheckpointPublished
-from ledger.store.checkpoints import CheckpointMark
+from ledger.audit.checkpoints.uncovered import events_behind, events_uncovered
+from ledger.events.catalog import CheckpointPublished
+from ledger.store.queries.checkpoints import CheckpointMark
 
 
 @pytest.mark.rules("G8")

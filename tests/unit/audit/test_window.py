@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ledger.audit.window import place_of
+from ledger.audit.history.window import place_of
 
 SECOND = datetime(2026, 11, 30, 15, 16, 33, tzinfo=UTC)
 

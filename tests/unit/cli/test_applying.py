@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-from consumers import errors as writer_errors
-from consumers.errors import DispatchRefusedError, LeaseLostError
-from consumers.infrahub.errors import DestinationReadError
-from ledger.binding import DestinationBinding
-from ledger.cli import applying
-from ledger.cli.run_display import ALLOWING, next_commands, show_result
-from ledger.cli.run_results import RunResult
-from ledger.errors import ApplyLedgerError, Finding
-from ledger.store.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
-from tests.support.run_documents import run_document
+from consumers.infrahub.client.errors import DestinationReadError
+from consumers.writer.state import errors as writer_errors
+from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
+from ledger.app import apply as applying
+from ledger.app.runs import RunResult
+from ledger.cli.terminal.runs import ALLOWING, next_commands, show_result
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, Finding
+from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
+from tests.support.ledgers.run_documents import run_document
 
 BINDING = DestinationBinding(url="http://one.example:8000", branch="main")
 

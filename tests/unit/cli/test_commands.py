@@ -57,6 +57,6 @@ def test_a_plan_waits_for_the_modules_of_no_other_command() -> None:
     code = "import sys; from ledger.cli.main import main; main(['plan', '--help']); print(*sys.modules)"
     ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     loaded = ran.stdout.splitlines()[-1].split()
-    assert "ledger.cli.plan_commands" in loaded
+    assert "ledger.cli.commands.plan" in loaded
     assert not {f"ledger.cli.{module}" for module in COMMANDS if module != "plan_commands"} & set(loaded)
     assert not {"asyncpg", "infrahub_sdk", "ledger.audit", "opentelemetry.sdk"} & set(loaded)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.event_words import event_words
+from ledger.cli.terminal.events import event_words
 
 
 @pytest.mark.parametrize(

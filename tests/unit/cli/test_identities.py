@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.audit.identities import identities_of
-from ledger.errors import UsageError
+from ledger.audit.history.lookup import identities_of
+from ledger.core.errors import UsageError
 
 
 def test_pairs_are_text_first_and_then_what_they_look_like() -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.cli.session import LedgerMissingError, require_ledger
-from ledger.cli.settings import Settings
+from ledger.app.context import LedgerMissingError, require_ledger
+from ledger.settings.installation import Settings
 
 
 @pytest.mark.rules("G11")

@@ -9,7 +9,7 @@ import sys
 import pytest
 import structlog
 
-from ledger.cli.session import _set_up_logging
+from ledger.app.context import _set_up_logging
 
 SECRET = "canary-9a41-token"
 

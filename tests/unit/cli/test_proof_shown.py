@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.proof_check import CheckedProof
-from ledger.cli import offline_verification
-from ledger.cli.output import OutputForm
-from ledger.errors import Finding
-from ledger.exit_codes import ExitCode
+from ledger.audit.checkpoints.proof_check import CheckedProof
+from ledger.cli.terminal import offline_verification
+from ledger.cli.terminal.output import OutputForm
+from ledger.core.errors import Finding
+from ledger.core.exit_codes import ExitCode
 
 FACTS: dict[str, Any] = {
     "run_id": "run-1",
@@ -34,7 +34,7 @@ def _outcome(kind: str, **body: Any) -> dict[str, Any]:
 
 def _shown(monkeypatch: pytest.MonkeyPatch, path: Path, checked: CheckedProof) -> int:
     path.write_text(json.dumps({}))
-    monkeypatch.setattr("ledger.audit.proof_check.check_proof", lambda _data, _keys: checked)
+    monkeypatch.setattr("ledger.audit.checkpoints.proof_check.check_proof", lambda _data, _keys: checked)
     return offline_verification.show_proof(path, [], OutputForm.TABLE)
 
 

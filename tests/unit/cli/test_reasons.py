@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.cli.main import main
-from ledger.exit_codes import ExitCode
+from ledger.core.exit_codes import ExitCode
 
 
 @pytest.mark.rules("G11")

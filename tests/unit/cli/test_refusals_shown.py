@@ -7,8 +7,8 @@ import io
 import pytest
 from rich.console import Console
 
-from ledger.cli.output import show_refusal
-from ledger.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
+from ledger.cli.terminal.output import show_refusal
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
 
 
 class SeveralError(RefusalGroup):

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.run_display import ATTEMPT_LIMIT, STEP_LIMIT, print_run
-from tests.support.run_documents import run_document
+from ledger.cli.terminal.runs import ATTEMPT_LIMIT, STEP_LIMIT, print_run
+from tests.support.ledgers.run_documents import run_document
 
 WRITER = {"host": "there", "since": "2026-11-30T02:52:00.000000+00:00", "epoch": 3}
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from ledger.cli.run_lookup import NEWEST, RunNotFoundError, find_run_directory, plan_command
-from ledger.exit_codes import ExitCode
+from ledger.app.lookup import NEWEST, RunNotFoundError, find_run_directory, plan_command
+from ledger.core.exit_codes import ExitCode
 
 KNOWN = [f"20261130T15{minute:02}-{minute:08x}" for minute in range(8)]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.cli.verification_record import shown_dsn
+from ledger.cli.terminal.verification_record import shown_dsn
 
 SECRET = "canary-77aa"  # looked for in what is shown
 

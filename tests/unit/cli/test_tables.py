@@ -11,9 +11,10 @@ from rich.console import Console
 from typer.testing import CliRunner
 
 from ledger.cli import main as program
-from ledger.cli import output, run_display
-from ledger.cli.output import OutputForm, write_rows
-from tests.support.run_documents import run_document
+from ledger.cli.terminal import output
+from ledger.cli.terminal import runs as run_display
+from ledger.cli.terminal.output import OutputForm, write_rows
+from tests.support.ledgers.run_documents import run_document
 
 EVENT: dict[str, Any] = {
     "position": 1_000_000,

@@ -10,10 +10,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from pydantic import SecretStr
 
 from ledger.audit import Level, LevelReport, VerifyReport
-from ledger.audit.signed_note import SigningKey
-from ledger.cli.settings import Settings
-from ledger.cli.verification_record import export_subject, ledger_subject, recorded, shown_dsn
-from ledger.cli.verify_report import print_report
+from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.cli.terminal.verification_record import export_subject, ledger_subject, recorded, shown_dsn
+from ledger.cli.terminal.verify_report import print_report
+from ledger.settings.installation import Settings
 
 KEY = SigningKey("audit", Ed25519PrivateKey.from_private_bytes(bytes(range(32)))).public
 

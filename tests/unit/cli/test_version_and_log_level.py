@@ -8,11 +8,11 @@ from importlib.metadata import version
 import pytest
 import structlog
 
+from ledger.app.context import Invocation
 from ledger.cli.main import main
-from ledger.cli.session import Invocation
-from ledger.errors import ConfigurationError
-from ledger.exit_codes import ExitCode
-from ledger.store.sql_files import migrations
+from ledger.core.errors import ConfigurationError
+from ledger.core.exit_codes import ExitCode
+from ledger.store.db.sql_files import migrations
 
 
 def test_the_version_is_that_of_the_package_and_names_the_schema(capsys: pytest.CaptureFixture[str]) -> None:

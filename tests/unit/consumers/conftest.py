@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.writer_bench import Bench
+from tests.support.harness.memory_writer import Bench
 
 
 @pytest.fixture

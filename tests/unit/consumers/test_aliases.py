@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.errors import AliasRecordedError
-from ledger.binding import DestinationBinding
-from tests.support.committed_plans import BINDING, tag
-from tests.support.writer_bench import Bench
+from consumers.writer.state.errors import AliasRecordedError
+from ledger.core.binding import DestinationBinding
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import BINDING, tag
 
 ALIAS = DestinationBinding(url="http://10.0.0.5:8000/", branch="main")
 

@@ -9,21 +9,21 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.apply import RunApplication
-from consumers.control import RunControl
-from consumers.errors import KnowabilityError
-from consumers.history import RunHistory
-from consumers.lease import LeaseGuard, LeaseKeeper
-from consumers.outcomes import OPERATIONAL_FAILURES
-from consumers.recorder import RunRecorder
-from ledger.commit import Policy
+from consumers.writer.apply import RunApplication
+from consumers.writer.outcomes import OPERATIONAL_FAILURES
+from consumers.writer.state.control import RunControl
+from consumers.writer.state.errors import KnowabilityError
+from consumers.writer.state.history import RunHistory
+from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
+from consumers.writer.state.recorder import RunRecorder
+from ledger.core.exit_codes import ExitCode
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.exit_codes import ExitCode
-from ledger.plan.model import PlannedOperation
-from ledger.store.records import InFlight
-from tests.support.committed_plans import changed_tag, gone_tag, tag
-from tests.support.scripted_destination import refused, unknown
-from tests.support.writer_bench import Bench
+from ledger.events.commit import Policy
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.queries.records import InFlight
+from tests.support.fakes.scripted_destination import refused, unknown
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import changed_tag, gone_tag, tag
 
 
 def _bodies(bench: Bench, kind: str, run_id: str = "run-1") -> list[dict[str, Any]]:

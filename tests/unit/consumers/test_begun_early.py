@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from consumers.lease import LeaseGuard, LeaseKeeper
+from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
 from ledger.destination import PeerResolver
-from ledger.plan.model import PlannedOperation
-from ledger.store.errors import FencedWriterError, LedgerUnavailableError, QuietPeriodError, StoreError
-from ledger.store.records import InFlight
-from tests.support.committed_plans import tag
-from tests.support.scripted_destination import ScriptedDestination, refused
-from tests.support.writer_bench import Bench
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, QuietPeriodError, StoreError
+from ledger.store.queries.records import InFlight
+from tests.support.fakes.scripted_destination import ScriptedDestination, refused
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 
 def _error(kind: type[StoreError], **facts: Any) -> StoreError:

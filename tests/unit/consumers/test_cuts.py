@@ -7,10 +7,10 @@ import json
 
 import pytest
 
-from consumers import cuts
-from ledger.errors import Finding
-from ledger.plan.canonical import canonical_json_bytes
-from tests.support.memory_ledger import MemoryLedger
+from consumers.writer.state import truncation as cuts
+from ledger.core.errors import Finding
+from ledger.plan.format.canonical import canonical_json_bytes
+from tests.support.fakes.memory_ledger import MemoryLedger
 
 FINDINGS = [
     Finding(name="Fault", checked=f"row {number}", expected="a", found="b" * 100, next_action="c")

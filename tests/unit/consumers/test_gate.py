@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
-from consumers.errors import DispatchRefusedError, exit_code_of_refusal
-from consumers.infrahub.errors import DestinationReadError
-from consumers.runs import RunOutcome
-from ledger.binding import DestinationBinding
-from ledger.commit import Policy
+from consumers.infrahub.client.errors import DestinationReadError
+from consumers.writer.runs import RunOutcome
+from consumers.writer.state.errors import DispatchRefusedError, exit_code_of_refusal
+from ledger.core.binding import DestinationBinding
+from ledger.core.exit_codes import ExitCode
+from ledger.core.schema import Attribute, DestinationSchema
 from ledger.destination import DestinationAwayError, PlannedWriteDestination
-from ledger.exit_codes import ExitCode
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.checksum import plan_checksum
-from ledger.schema import Attribute, DestinationSchema
-from tests.support.committed_plans import BINDING, changed_tag, commit_of, in_order, save, tag
-from tests.support.scripted_destination import SCHEMA, TAG
-from tests.support.writer_bench import Bench
+from ledger.events.commit import Policy
+from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.format.canonical import canonical_json_bytes
+from tests.support.fakes.scripted_destination import SCHEMA, TAG
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import BINDING, changed_tag, commit_of, in_order, save, tag
 
 
 def _names(outcome: RunOutcome) -> list[str]:
@@ -182,7 +182,7 @@ async def test_an_unknown_action_is_refused_before_any_write(bench: Bench) -> No
     other = save(bench.root / "other", "run-1", in_order([tag("a"), tag("b")]))
     document = _manifest(run_dir)
     honest = commit_of(bench.root / "other", other)
-    from ledger.plan.reader import read_raw_artifact
+    from ledger.plan.artifact.reader import read_raw_artifact
 
     bench.ledger.commit(
         honest.model_copy(
@@ -387,7 +387,7 @@ async def test_the_plan_is_stored_before_the_run_starts(bench: Bench) -> None:
 
 
 def test_only_staleness_alone_has_the_exit_code_of_staleness() -> None:
-    from ledger.errors import Finding
+    from ledger.core.errors import Finding
 
     stale = Finding(name="StalePlanError", checked="a", expected="b", found="c", next_action="d")
     other = stale.model_copy(update={"name": "config_version"})

@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from consumers.errors import DispatchRefusedError, LeaseLostError
-from consumers.lease import LeaseGuard, LeaseKeeper, suspend_clock, to_its_end
-from consumers.settings import WriterSettings
-from ledger.store.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
-from tests.support.memory_ledger import MemoryLedger
+from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
+from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, suspend_clock, to_its_end
+from consumers.writer.state.settings import WriterSettings
+from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
+from tests.support.fakes.memory_ledger import MemoryLedger
+from tests.support.harness.memory_writer import Bench
 from tests.support.waiting import until
-from tests.support.writer_bench import Bench
 
 
 async def _keeper(ledger: MemoryLedger, settings: WriterSettings) -> LeaseKeeper:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.errors import RequestOutlivesLeaseError, WriterNotSetUpError
-from consumers.infrahub.connection import InfrahubOpener, declared
-from tests.support.committed_plans import tag
-from tests.support.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
-from tests.support.writer_bench import Bench
+from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.writer.state.errors import RequestOutlivesLeaseError, WriterNotSetUpError
+from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G2", "G11")

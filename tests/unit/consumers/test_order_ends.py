@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from consumers.errors import ArtifactElsewhereError
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
-from ledger.plan.model import PlannedOperation
-from tests.support.committed_plans import tag
-from tests.support.scripted_destination import refused, unknown
-from tests.support.writer_bench import Bench
+from consumers.writer.state.errors import ArtifactElsewhereError
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.plan.format.model import PlannedOperation
+from tests.support.fakes.scripted_destination import refused, unknown
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G3", "P127")

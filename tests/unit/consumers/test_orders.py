@@ -6,12 +6,12 @@ import json
 
 import pytest
 
-from consumers.pauses import PausePoint
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
-from tests.support.committed_plans import gone_tag, tag
-from tests.support.scripted_destination import refused, unknown
-from tests.support.writer_bench import Bench
+from consumers.writer.state.failpoints import PausePoint
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from tests.support.fakes.scripted_destination import refused, unknown
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import gone_tag, tag
 
 
 @pytest.mark.rules("G2")

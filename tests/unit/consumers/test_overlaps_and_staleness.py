@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from ledger.commit import Policy
-from ledger.exit_codes import ExitCode
-from ledger.plan.canonical import canonical_json_bytes, object_key
-from ledger.plan.model import PlannedOperation
-from ledger.store.records import ForeignWrite
-from tests.support.committed_plans import CREATED_AT, changed_tag, gone_tag, port, tag
-from tests.support.scripted_destination import refused
-from tests.support.writer_bench import Bench
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from ledger.plan.format.canonical import canonical_json_bytes, object_key
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.queries.records import ForeignWrite
+from tests.support.fakes.scripted_destination import refused
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import CREATED_AT, changed_tag, gone_tag, port, tag
 
 
 def _written_by_another(
@@ -112,7 +112,7 @@ async def test_an_update_of_such_a_kind_is_an_ordinary_overlap(bench: Bench) -> 
 
 
 def _update_id(kind: str, name: str) -> str:
-    from ledger.plan.canonical import operation_id
+    from ledger.plan.format.canonical import operation_id
 
     return operation_id("update", kind, {"name": name})
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.store.errors import LedgerUnavailableError
-from tests.support.committed_plans import tag
-from tests.support.writer_bench import Bench
+from ledger.store.db.errors import LedgerUnavailableError
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 
 def _counted(bench: Bench) -> list[str]:

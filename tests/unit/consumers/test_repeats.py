@@ -6,11 +6,11 @@ import itertools
 
 import pytest
 
-from ledger.commit import Policy
-from ledger.plan.model import PlannedOperation
-from tests.support.committed_plans import tag
-from tests.support.scripted_destination import unknown
-from tests.support.writer_bench import Bench
+from ledger.events.commit import Policy
+from ledger.plan.format.model import PlannedOperation
+from tests.support.fakes.scripted_destination import unknown
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 CONVERGE = Policy(on_unknown="converge")
 

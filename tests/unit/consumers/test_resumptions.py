@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from consumers.pauses import PausePoint
-from ledger.commit import Policy
-from ledger.plan.model import PlannedOperation
-from ledger.store.records import Order
-from tests.support.committed_plans import tag
-from tests.support.scripted_destination import refused
-from tests.support.writer_bench import Bench
+from consumers.writer.state.failpoints import PausePoint
+from ledger.events.commit import Policy
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.queries.records import Order
+from tests.support.fakes.scripted_destination import refused
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 TAKE_OVER = ("writer", "take-over after the writer's end")
 

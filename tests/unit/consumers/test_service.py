@@ -8,15 +8,15 @@ from collections.abc import Callable
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.errors import WriterNotSetUpError
-from consumers.worker import Worker
-from ledger.errors import ConfigurationError
-from ledger.plan.model import PlannedOperation
-from ledger.store.errors import LedgerUnavailableError
-from tests.support.committed_plans import tag
-from tests.support.scripted_destination import refused
+from consumers.writer.state.errors import WriterNotSetUpError
+from consumers.writer.worker import Worker
+from ledger.core.errors import ConfigurationError
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.db.errors import LedgerUnavailableError
+from tests.support.fakes.scripted_destination import refused
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 from tests.support.waiting import until
-from tests.support.writer_bench import Bench
 
 
 async def _serve(bench: Bench, condition: Callable[[], bool]) -> None:

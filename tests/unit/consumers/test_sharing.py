@@ -8,11 +8,11 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from consumers.sharing import Share, SharingTimes
-from ledger.binding import DestinationBinding
-from ledger.store.errors import LedgerUnavailableError
-from ledger.store.records import BindingRow
-from ledger.store.workers import OtherWorker
+from consumers.writer.balancing import Share, SharingTimes
+from ledger.core.binding import DestinationBinding
+from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.queries.records import BindingRow
+from ledger.store.queries.workers import OtherWorker
 from tests.support.waiting import until
 
 BINDINGS = [DestinationBinding(url="http://infrahub.example:8000", branch=f"b{number}") for number in range(4)]

@@ -15,17 +15,17 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.sdk.trace.sampling import Sampler
 from opentelemetry.trace import NoOpTracer, SpanContext
 
-from consumers.infrahub.exchange import FailedExchange
-from consumers.infrahub.transport import PooledTransport
+from consumers.infrahub.client.exchange import FailedExchange
+from consumers.infrahub.client.transport import PooledTransport
 from consumers.intake.taking import MessageTaker, ReceivedMessage
-from ledger import spans
-from ledger.cli.tracing import exported_spans, is_wanted
-from ledger.commit_message import encode_commit
-from ledger.store.records import MessagePlace
-from tests.support.committed_plans import BINDING, tag
-from tests.support.scripted_destination import refused
-from tests.support.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
-from tests.support.writer_bench import Bench
+from ledger.kafka.commit_message import encode_commit
+from ledger.runtime import spans
+from ledger.runtime.tracing import exported_spans, is_wanted
+from ledger.store.queries.records import MessagePlace
+from tests.support.fakes.scripted_destination import refused
+from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import BINDING, tag
 
 _COMMIT = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
 

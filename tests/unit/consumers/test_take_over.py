@@ -7,15 +7,15 @@ import json
 
 import pytest
 
-from consumers.errors import LeaseLostError
-from consumers.pauses import PausePoint
-from consumers.takeover import UnknownMarkError
-from ledger.commit import Policy
-from ledger.plan.model import PlannedOperation
-from ledger.store.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
-from ledger.store.records import InFlight
-from tests.support.committed_plans import tag
-from tests.support.writer_bench import Bench
+from consumers.writer.state.errors import LeaseLostError
+from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.takeover import UnknownMarkError
+from ledger.events.commit import Policy
+from ledger.plan.format.model import PlannedOperation
+from ledger.store.db.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
+from ledger.store.queries.records import InFlight
+from tests.support.harness.memory_writer import Bench
+from tests.support.plans.committed import tag
 
 
 class Died(BaseException):

@@ -13,12 +13,12 @@ from structlog.testing import capture_logs
 from consumers.intake.reading import Alive, Intake
 from consumers.intake.settings import IntakeSettings
 from consumers.intake.taking import MessageTaker, ReceivedMessage
-from ledger.binding import DestinationBinding
-from ledger.commit import PlanCommit
-from ledger.commit_message import encode_commit
-from ledger.store.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
-from ledger.store.records import MessagePlace, Receipt
-from tests.support.store import BINDING, make_commit
+from ledger.core.binding import DestinationBinding
+from ledger.events.commit import PlanCommit
+from ledger.kafka.commit_message import encode_commit
+from ledger.store.db.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
+from ledger.store.queries.records import MessagePlace, Receipt
+from tests.support.ledgers.store import BINDING, make_commit
 
 
 class _Inbox:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.dashboard.assets import FOLDER as STATIC
-from ledger.dashboard.assets import Assets
-from ledger.dashboard.templating import FOLDER as TEMPLATES
-from ledger.dashboard.templating import new_environment
+from ledger.dashboard.rendering.assets import FOLDER as STATIC
+from ledger.dashboard.rendering.assets import Assets
+from ledger.dashboard.rendering.templating import FOLDER as TEMPLATES
+from ledger.dashboard.rendering.templating import new_environment
 from scripts.paths import ROOT
 
 VENDOR = STATIC / "vendor"

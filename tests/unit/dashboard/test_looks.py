@@ -11,12 +11,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.api.models import BindingView, RunView, WriterView
-from ledger.dashboard.assets import Assets
-from ledger.dashboard.run_story import changes, parts, refusal_in
-from ledger.dashboard.states import STATES
-from ledger.dashboard.templating import ago, duration, href, iso_text, local_text, moment_text, new_environment, number
-from ledger.dashboard.verdicts import MOST_BUCKETS, activity, newest, verdict
+from ledger.app.queries.models import BindingView, RunView, WriterView
+from ledger.dashboard.rendering.assets import Assets
+from ledger.dashboard.rendering.run_view import changes, parts, refusal_in
+from ledger.dashboard.rendering.states import STATES
+from ledger.dashboard.rendering.templating import (
+    ago,
+    duration,
+    href,
+    iso_text,
+    local_text,
+    moment_text,
+    new_environment,
+    number,
+)
+from ledger.dashboard.rendering.verdicts import MOST_BUCKETS, activity, newest, verdict
 from ledger.projections.binding_status import RunMark
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)

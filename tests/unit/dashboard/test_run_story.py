@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.classification import TABLE, Row
-from ledger.api.models import OrderView, RunView
-from ledger.dashboard.run_story import (
+from consumers.infrahub.client.classification import TABLE, Row
+from ledger.app.queries.models import OrderView, RunView
+from ledger.dashboard.rendering.run_view import (
     is_ordered,
     only_a_fresh_plan_helps,
     pace_of,
@@ -17,8 +17,8 @@ from ledger.dashboard.run_story import (
     without_advice,
     writers_of,
 )
-from ledger.store.pages import RunMark
-from ledger.store.story_pages import OpeningMark
+from ledger.store.queries.pages import RunMark
+from ledger.store.queries.timeline import OpeningMark
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 

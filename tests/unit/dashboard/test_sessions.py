@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.api import sessions
-from ledger.api.sessions import Sessions, cookie_in, cookie_name
+from ledger.api.http import sessions
+from ledger.api.http.sessions import Sessions, cookie_in, cookie_name
 
 
 class _Clock:

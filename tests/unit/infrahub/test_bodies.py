@@ -12,13 +12,13 @@ from collections.abc import AsyncIterator, Iterator
 import httpx
 import pytest
 
-from consumers.infrahub import bodies
-from consumers.infrahub.bodies import MAX_BYTES, MAX_ITEMS, AnswerTooLarge, AnswerUndecodable, read_body
-from consumers.infrahub.exchange import Event, FailedExchange
-from consumers.infrahub.leftovers import has_leftovers
-from consumers.infrahub.transport import PooledTransport
-from tests.support.raw_http import Behaviour, answers, raw_server
-from tests.support.scripted_infrahub import TOKEN, Guard, ScriptedInfrahub, graphql, lab_settings, text
+from consumers.infrahub.client import bodies
+from consumers.infrahub.client.bodies import MAX_BYTES, MAX_ITEMS, AnswerTooLarge, AnswerUndecodable, read_body
+from consumers.infrahub.client.exchange import Event, FailedExchange
+from consumers.infrahub.client.leftovers import has_leftovers
+from consumers.infrahub.client.transport import PooledTransport
+from tests.support.fakes.scripted_infrahub import TOKEN, Guard, ScriptedInfrahub, graphql, lab_settings, text
+from tests.support.servers.raw_http import Behaviour, answers, raw_server
 from tests.unit.infrahub.test_transport import CLEAN, failure, post, transport_to
 
 WORDS = b'{"data": {"LabSite": {"count": 12345}}}'

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 import consumers.infrahub
-from consumers.infrahub.peers import InfrahubPeerResolver
-from consumers.infrahub.write_surface import InfrahubWriteSurface
+from consumers.infrahub.adapter.peers import InfrahubPeerResolver
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger import destination
 from ledger.destination import PeerResolver, PlannedWriteDestination
-from tests.support.operations import create, one
-from tests.support.scripted_infrahub import ScriptedInfrahub, applied, found, open_surface
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, found, open_surface
+from tests.support.plans.operations import create, one
 
 MODULES = sorted(Path(consumers.infrahub.__file__).parent.glob("*.py"))
 

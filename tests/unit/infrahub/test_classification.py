@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.answers import Answer, Shape, read_answer
-from consumers.infrahub.classification import TABLE, Row, Verdict, advice_while_planning, classify
-from consumers.infrahub.exchange import NEVER_SENT, Event, Exchange
-from consumers.infrahub.observation import Expectation, Finding, Observation, Result, Status, observe
+from consumers.infrahub.client.classification import TABLE, Row, Verdict, advice_while_planning, classify
+from consumers.infrahub.client.exchange import NEVER_SENT, Event, Exchange
+from consumers.infrahub.client.observation import Expectation, Finding, Observation, Result, Status, observe
+from consumers.infrahub.client.responses import Answer, Shape, read_answer
 from ledger.destination import OutcomeUnknownError
 from tests.unit.infrahub.answer_samples import SAMPLES, UPDATE, Sample
 

@@ -10,15 +10,14 @@ from infrahub_sdk import Config
 from infrahub_sdk.config import ProxyMountsConfig
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.client import new_client, sdk_fields
-from consumers.infrahub.connection import InfrahubOpener, declared
-from consumers.infrahub.errors import DestinationReadError
-from consumers.infrahub.settings import InfrahubSettings
-from consumers.infrahub.transport import PooledTransport
-from ledger.binding import DestinationBinding
-from ledger.errors import ConfigurationError
-from tests.support.operations import create
-from tests.support.scripted_infrahub import (
+from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.client.client import new_client, sdk_fields
+from consumers.infrahub.client.errors import DestinationReadError
+from consumers.infrahub.client.settings import InfrahubSettings
+from consumers.infrahub.client.transport import PooledTransport
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError
+from tests.support.fakes.scripted_infrahub import (
     RUN_ID,
     TOKEN,
     Guard,
@@ -27,6 +26,7 @@ from tests.support.scripted_infrahub import (
     lab_settings,
     open_surface,
 )
+from tests.support.plans.operations import create
 
 HOSTILE = {
     "INFRAHUB_ADDRESS": "http://elsewhere.test",

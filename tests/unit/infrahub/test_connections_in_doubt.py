@@ -11,10 +11,10 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.exchange import FailedExchange
-from consumers.infrahub.transport import LARGE_REQUEST, PooledTransport
-from tests.support.raw_http import Behaviour, RawServer, answers, raw_server
-from tests.support.scripted_infrahub import Guard, lab_settings
+from consumers.infrahub.client.exchange import FailedExchange
+from consumers.infrahub.client.transport import LARGE_REQUEST, PooledTransport
+from tests.support.fakes.scripted_infrahub import Guard, lab_settings
+from tests.support.servers.raw_http import Behaviour, RawServer, answers, raw_server
 
 MADE_UP = b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "made up"}}}}'
 TRUE = b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "true"}}}}'

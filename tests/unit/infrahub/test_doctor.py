@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
+from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.doctor import Identities, destination_checks
 from consumers.infrahub.doctor.kinds import key_of
-from consumers.infrahub.settings import InfrahubSettings
-from ledger.checkup import CheckResult, Said, Verdict, run_checks
-from ledger.schema import DestinationSchema, parse_schema
+from ledger.core.diagnostics import CheckResult, Said, Verdict, run_checks
+from ledger.core.schema import DestinationSchema, parse_schema
 from scripts.paths import ROOT
-from tests.support.lab_schema import attribute, lab_document, lab_schema
-from tests.support.telling_infrahub import CERTIFICATE, TOKEN, TellingInfrahub, telling_infrahub
+from tests.support.fakes.doctor_infrahub import CERTIFICATE, TOKEN, TellingInfrahub, telling_infrahub
+from tests.support.plans.lab_schema import attribute, lab_document, lab_schema
 
-REAL = parse_schema(json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8")))
+REAL = parse_schema(json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8")))
 ALL = [
     "host name",
     "port",

@@ -6,13 +6,13 @@ from collections import Counter
 
 import pytest
 
-from consumers.infrahub.answers import read_answer
-from consumers.infrahub.classification import TABLE, Row, Verdict, classify
-from consumers.infrahub.exchange import Event
-from consumers.infrahub.observation import Observation, observe
-from tests.hostile.answers.oracle import Form, may_be_said
-from tests.hostile.answers.served import Served
-from tests.support.answer_cells import Cell, cells
+from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify
+from consumers.infrahub.client.exchange import Event
+from consumers.infrahub.client.observation import Observation, observe
+from consumers.infrahub.client.responses import read_answer
+from tests.security.fuzz.responses.oracle import Form, may_be_said
+from tests.security.fuzz.responses.served import Served
+from tests.support.fakes.response_matrix import Cell, cells
 
 _SAID = {
     Verdict.APPLIED: "applied",

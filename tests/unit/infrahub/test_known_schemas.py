@@ -12,12 +12,12 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub import known_schemas
-from consumers.infrahub.connection import InfrahubOpener, KnownSchemas, declared, open_reader
-from consumers.infrahub.errors import DestinationNotAnsweringError, DestinationReadError
-from ledger.schema import DestinationSchema
-from tests.support.lab_schema import lab_document, lab_schema
-from tests.support.scripted_infrahub import Answer, Guard, ScriptedInfrahub, graphql, lab_settings
+from consumers.infrahub.adapter import known_schemas
+from consumers.infrahub.adapter.connection import InfrahubOpener, KnownSchemas, declared, open_reader
+from consumers.infrahub.client.errors import DestinationNotAnsweringError, DestinationReadError
+from ledger.core.schema import DestinationSchema
+from tests.support.fakes.scripted_infrahub import Answer, Guard, ScriptedInfrahub, graphql, lab_settings
+from tests.support.plans.lab_schema import lab_document, lab_schema
 
 SUMMARY = "/api/schema/summary"
 SCHEMA = "/api/schema"

@@ -7,14 +7,13 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub import errors
-from consumers.infrahub.own_ids import own_node_id
-from ledger.binding import DestinationBinding
-from ledger.commit import NAMESPACE
+from consumers.infrahub.adapter.own_ids import own_node_id
+from consumers.infrahub.client import errors
+from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
-from ledger.plan.model import PlannedOperation
-from tests.support.operations import create, one, update
-from tests.support.scripted_infrahub import (
+from ledger.events.commit import NAMESPACE
+from ledger.plan.format.model import PlannedOperation
+from tests.support.fakes.scripted_infrahub import (
     RUN_ID,
     Answer,
     ScriptedInfrahub,
@@ -26,6 +25,7 @@ from tests.support.scripted_infrahub import (
     refused,
     text,
 )
+from tests.support.plans.operations import create, one, update
 
 SITE = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
 PLACE = {"peer_kind": "LabSite", "identity": {"name": "dc1"}}

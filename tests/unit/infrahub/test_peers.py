@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
-from consumers.infrahub.peers import InfrahubPeerResolver
+from consumers.infrahub.adapter.peers import InfrahubPeerResolver
+from consumers.infrahub.client.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
+from ledger.core.schema import parse_schema
 from ledger.destination import ProvenUnwrittenError
-from ledger.schema import parse_schema
-from tests.support.lab_schema import lab_document
-from tests.support.operations import create, one
-from tests.support.scripted_infrahub import Answer, ScriptedInfrahub, applied, found, graphql, open_surface, text
+from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, applied, found, graphql, open_surface, text
+from tests.support.plans.lab_schema import lab_document
+from tests.support.plans.operations import create, one
 
 OPERATION = "op_00000000000000aa"
 

@@ -7,11 +7,11 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.errors import DestinationReadError
+from consumers.infrahub.client.errors import DestinationReadError
+from ledger.core.exit_codes import ExitCode
 from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
-from ledger.exit_codes import ExitCode
-from ledger.plan.errors import SchemaMismatchError, SecretValueRefusedError
-from tests.support.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, text
+from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
+from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, text
 
 NAME = FieldSelection(attributes=("name",))
 

@@ -16,13 +16,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consumers.infrahub.errors import DestinationReadError
-from consumers.infrahub.redaction import MASK, MAX_TEXT, Redactor
-from consumers.recorded_text import MAX_MESSAGE_CHARACTERS, recordable
+from consumers.infrahub.client.errors import DestinationReadError
+from consumers.infrahub.client.redaction import MASK, MAX_TEXT, Redactor
+from consumers.writer.state.recorded_text import MAX_MESSAGE_CHARACTERS, recordable
 from ledger.destination import OutcomeUnknownError
-from tests.hostile.answers.leaks import leaks
-from tests.support.operations import create
-from tests.support.scripted_infrahub import (
+from tests.security.fuzz.responses.leaks import leaks
+from tests.support.fakes.scripted_infrahub import (
     TOKEN,
     Answer,
     ScriptedInfrahub,
@@ -33,6 +32,7 @@ from tests.support.scripted_infrahub import (
     refused,
     text,
 )
+from tests.support.plans.operations import create
 
 pytestmark = pytest.mark.rules("G12")
 

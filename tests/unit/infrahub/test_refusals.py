@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub import refusals
-from consumers.infrahub.operation_checks import refuse_faults
-from consumers.infrahub.refusals import OperationRefusedError, refusal
+from consumers.infrahub.adapter import refusals
+from consumers.infrahub.adapter.operation_checks import refuse_faults
+from consumers.infrahub.adapter.refusals import OperationRefusedError, refusal
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
 from ledger.destination import ProvenUnwrittenError
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
-from ledger.plan import errors as planning
-from ledger.plan.keying import check_key_coverage, check_key_values
-from ledger.plan.model import PlannedOperation
-from tests.support.lab_schema import lab_schema
-from tests.support.operations import create, delete, one, update
-from tests.support.scripted_infrahub import ScriptedInfrahub, applied, open_surface
+from ledger.plan.format import errors as planning
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.validation.keying import check_key_coverage, check_key_values
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, open_surface
+from tests.support.plans.lab_schema import lab_schema
+from tests.support.plans.operations import create, delete, one, update
 
 
 def device(**payload: Any) -> PlannedOperation:

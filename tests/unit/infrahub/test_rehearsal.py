@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub import rehearsed
-from consumers.infrahub.observed import kinds_of_interest, narrowed
-from consumers.infrahub.rehearsed import open_rehearsal
-from consumers.infrahub.sandbox.seeding import Seeded
-from consumers.infrahub.write_surface import InfrahubWriteSurface
-from consumers.rehearsal import Effect, Rehearsal, RehearsalSummary
-from ledger.binding import DestinationBinding
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from consumers.sandbox.store.seeding import Seeded
+from consumers.simulation import destination as rehearsed
+from consumers.simulation.destination import open_rehearsal
+from consumers.simulation.dry_run import Effect, Rehearsal, RehearsalSummary
+from consumers.simulation.observed import kinds_of_interest, narrowed
+from ledger.core.binding import DestinationBinding
+from ledger.core.schema import parse_schema
 from ledger.destination import ObservedObject, PeerPointer
-from ledger.plan.model import PlannedOperation
-from ledger.schema import parse_schema
-from tests.support.lab_schema import attribute, lab_document, node
-from tests.support.operations import create, delete, many, one, update
+from ledger.plan.format.model import PlannedOperation
+from tests.support.plans.lab_schema import attribute, lab_document, node
+from tests.support.plans.operations import create, delete, many, one, update
 
 BINDING = DestinationBinding(url="http://real.example:8000", branch="main")
 SITE, OTHER, TAG, RACK = (f"00000000-0000-4000-8000-00000000000{n}" for n in range(1, 5))

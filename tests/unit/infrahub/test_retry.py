@@ -7,15 +7,13 @@ import math
 import httpx
 import pytest
 
-from consumers.infrahub import errors
-from consumers.infrahub.client import new_client
-from consumers.infrahub.exchange import Event, Exchange, FailedExchange
-from consumers.infrahub.gateway import InfrahubGateway
-from consumers.infrahub.transport import PooledTransport
+from consumers.infrahub.client import errors
+from consumers.infrahub.client.client import new_client
+from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange
+from consumers.infrahub.client.gateway import InfrahubGateway
+from consumers.infrahub.client.transport import PooledTransport
 from ledger.destination import OutcomeUnknownError
-from tests.support.operations import create, one
-from tests.support.raw_http import hangs, raw_server
-from tests.support.scripted_infrahub import (
+from tests.support.fakes.scripted_infrahub import (
     Answer,
     Guard,
     LeaseTooShortError,
@@ -27,6 +25,8 @@ from tests.support.scripted_infrahub import (
     open_surface,
     text,
 )
+from tests.support.plans.operations import create, one
+from tests.support.servers.raw_http import hangs, raw_server
 
 SHED_BODY = {
     "data": None,

@@ -8,14 +8,14 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.errors import DestinationReadError
-from ledger.schema import parse_schema
+from consumers.infrahub.client.errors import DestinationReadError
+from ledger.core.schema import parse_schema
 from scripts.paths import ROOT
 from tests.contract.cases.schema import sandbox_document
-from tests.support.lab_schema import lab_document, lab_schema
-from tests.support.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, open_surface, text
+from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, open_surface, text
+from tests.support.plans.lab_schema import lab_document, lab_schema
 
-REAL = json.loads((ROOT / "tests/data/schema-api.json").read_text(encoding="utf-8"))
+REAL = json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8"))
 
 
 class Answering(ScriptedInfrahub):

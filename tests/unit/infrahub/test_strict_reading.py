@@ -8,16 +8,16 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub import bodies
-from consumers.infrahub.answers import MAX_NESTING, Shape, read_answer
-from consumers.infrahub.errors import DestinationReadError, PeerNotFoundError
-from consumers.infrahub.exchange import Event, Exchange
+from consumers.infrahub.client import bodies
+from consumers.infrahub.client.errors import DestinationReadError, PeerNotFoundError
+from consumers.infrahub.client.exchange import Event, Exchange
+from consumers.infrahub.client.responses import MAX_NESTING, Shape, read_answer
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import Attribute, parse_schema
 from ledger.destination import FieldSelection, IncompleteExtractionError
-from ledger.errors import ConfigurationError
-from ledger.plan.attribute_values import value_faults
-from ledger.schema import Attribute, parse_schema
-from tests.support.lab_schema import lab_document
-from tests.support.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
+from ledger.plan.validation.attribute_values import value_faults
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
+from tests.support.plans.lab_schema import lab_document
 from tests.unit.infrahub.test_reader import everything, page, peers
 
 DEVICE = FieldSelection(attributes=("name",), many=("tags",))

@@ -12,10 +12,17 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.exchange import Event, Exchange, FailedExchange, event_of
-from consumers.infrahub.transport import KEEPALIVE_SECONDS, PooledTransport
-from tests.support.raw_http import Behaviour, answers, answers_half, closes, dribbles, hangs, raw_server
-from tests.support.scripted_infrahub import Guard, LeaseTooShortError, ScriptedInfrahub, graphql, lab_settings, text
+from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, event_of
+from consumers.infrahub.client.transport import KEEPALIVE_SECONDS, PooledTransport
+from tests.support.fakes.scripted_infrahub import (
+    Guard,
+    LeaseTooShortError,
+    ScriptedInfrahub,
+    graphql,
+    lab_settings,
+    text,
+)
+from tests.support.servers.raw_http import Behaviour, answers, answers_half, closes, dribbles, hangs, raw_server
 
 CLEAN = b'{"data": {"LabSite": {"count": 0}}}'
 

@@ -10,13 +10,12 @@ import httpx
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.infrahub import errors
-from consumers.infrahub.errors import StaleDestinationIdError
-from consumers.infrahub.write_surface import InfrahubWriteSurface
+from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
+from consumers.infrahub.client import errors
+from consumers.infrahub.client.errors import StaleDestinationIdError
 from ledger.destination import OutcomeUnknownError, PlannedWriteDestination, ProvenUnwrittenError
-from ledger.plan.model import PlannedOperation
-from tests.support.operations import create, many, one, update
-from tests.support.scripted_infrahub import (
+from ledger.plan.format.model import PlannedOperation
+from tests.support.fakes.scripted_infrahub import (
     Answer,
     Guard,
     LeaseTooShortError,
@@ -29,6 +28,7 @@ from tests.support.scripted_infrahub import (
     refused,
     text,
 )
+from tests.support.plans.operations import create, many, one, update
 
 SITE = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
 

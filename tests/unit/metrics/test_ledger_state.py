@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from ledger.binding import DestinationBinding
+from ledger.core.binding import DestinationBinding
 from ledger.metrics import ledger_state
 from ledger.metrics.declaring import Meters, Process
 from ledger.metrics.ledger_state import ASK_EVERY, LedgerStateMetrics
 from ledger.metrics.table import metrics_of
-from ledger.store.errors import LedgerUnavailableError
-from ledger.store.states import BindingState, ProjectionLag
+from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.queries.states import BindingState, ProjectionLag
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 

@@ -13,9 +13,9 @@ from consumers.intake.errors import BrokerUnavailableError
 from consumers.service import service
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.parts import Part, run_parts
-from ledger.binding import DestinationBinding
-from ledger.cli import serving
-from ledger.events import BODIES, NewEvent
+from ledger.app import service as serving
+from ledger.core.binding import DestinationBinding
+from ledger.events.catalog import BODIES, NewEvent
 from ledger.metrics import table
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")

@@ -11,12 +11,12 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from consumers.service.metrics import ServiceMetrics
-from ledger.api.metrics import ApiMetrics
+from ledger.api.http.metrics import ApiMetrics
 from ledger.metrics import table
 from ledger.metrics.declaring import Kind, Label, Meters, Metric, Process
 from ledger.metrics.table import METRICS, metrics_of
-from tests.support.log_events_document import modules_with
-from tests.support.metrics_document import PAGE, render
+from scripts.docs.log_events import modules_with
+from scripts.docs.metrics import PAGE, render
 
 
 def test_the_page_is_not_stale() -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan import verify
-from ledger.plan.snapshot_process import read_here
+from ledger.plan.artifact import verify
+from ledger.plan.storage.snapshot_process import read_here
 
 
 @pytest.fixture

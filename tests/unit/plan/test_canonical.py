@@ -16,8 +16,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan import canonical as encoding
-from ledger.plan.canonical import (
+from ledger.plan.format import canonical as encoding
+from ledger.plan.format.canonical import (
     MAX_INTEGER_DIGITS,
     MAX_VALUE_NESTING,
     canonical_identity,
@@ -29,8 +29,8 @@ from ledger.plan.canonical import (
     operation_id,
     same_bytes,
 )
-from ledger.plan.decode import MAX_NESTING
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.format.decode import MAX_NESTING
+from ledger.plan.format.errors import UnserializablePayloadValueError
 
 
 class Colour(str, enum.Enum):  # noqa: UP042  # the older form, whose str() is not its content, is the point

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from ledger.errors import ConfigurationError
-from ledger.plan.config_version import config_version, require_config_version
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.core.errors import ConfigurationError
+from ledger.plan.format.config_version import config_version, require_config_version
+from ledger.plan.format.errors import UnserializablePayloadValueError
 
 DOCUMENT: dict[str, Any] = {
     "name": "from-netbox",

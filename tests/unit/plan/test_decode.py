@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.canonical import MAX_INTEGER_DIGITS, canonical_json_bytes
-from ledger.plan.decode import MAX_LINE_BYTES, MAX_NESTING, MAX_VALUES, decode_canonical_line, decode_json
-from ledger.plan.errors import (
+from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, canonical_json_bytes
+from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_NESTING, MAX_VALUES, decode_canonical_line, decode_json
+from ledger.plan.format.errors import (
     ByteOrderMarkError,
     DuplicateJsonKeyError,
     IntegerTooLongError,

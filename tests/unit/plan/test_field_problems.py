@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from ledger.plan.field_problems import field_problems
-from ledger.plan.model import DECODED, PlanManifest, PlannedOperation
-from tests.support.plans import manifest_document, record
+from ledger.plan.format.field_problems import field_problems
+from ledger.plan.format.model import DECODED, PlanManifest, PlannedOperation
+from tests.support.plans.artifacts import manifest_document, record
 
 SAID: list[tuple[type[BaseModel], Any, str]] = [
     (PlannedOperation, record(comment="x"), "comment is no key of the format"),

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from ledger.plan import files
-from ledger.plan.errors import (
+from ledger.plan.format.errors import (
     PlanAlreadyWrittenError,
     PlanWriteFailedError,
 )
+from ledger.plan.storage import files
 
 
 def test_a_file_is_synced_before_and_its_directory_after_it_is_put_in_place(

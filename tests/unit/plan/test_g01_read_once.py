@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.reader import load_plan_artifact, parse_artifact, read_raw_artifact
-from ledger.plan.verify import verify_plan
-from tests.support.plans import CONFIG_VERSION, RUN_ID, tags, write_plan
+from ledger.plan.artifact.reader import load_plan_artifact, parse_artifact, read_raw_artifact
+from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, tags, write_plan
 
 COVERAGE = b'{"action":"none"}\n'
 COUNTS = {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 1}
@@ -20,8 +20,8 @@ COUNTS = {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 1}
 READ_VERIFY_PARSE = """
 import sys
 from pathlib import Path
-from ledger.plan.reader import parse_artifact, read_raw_artifact, require_applicable
-from ledger.plan.verify import verify_plan
+from ledger.plan.artifact.reader import parse_artifact, read_raw_artifact, require_applicable
+from ledger.plan.artifact.verify import verify_plan
 
 opened = []
 sys.addaudithook(lambda event, arguments: opened.append(str(arguments[0])) if event == "open" else None)

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.checksum import artifact_digest, checksummed_body, plan_checksum
-from ledger.plan.decode import decode_json
-from ledger.plan.errors import ManifestInvalidError, TornPlanArtifactError, UnrecognisedPlanFormatError
-from ledger.plan.manifest import decode_manifest, parse_manifest
-from ledger.plan.model import READABLE_FORMATS
-from tests.support.plans import manifest_document
+from ledger.plan.artifact.checksum import artifact_digest, checksummed_body, plan_checksum
+from ledger.plan.format.decode import decode_json
+from ledger.plan.format.errors import ManifestInvalidError, TornPlanArtifactError, UnrecognisedPlanFormatError
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.format.model import READABLE_FORMATS
+from tests.support.plans.artifacts import manifest_document
 
 SNAPSHOT = {"path": "A/BuiltinTag.parquet", "digest": "0" * 64, "row_count": 3}
 REGISTRY = {

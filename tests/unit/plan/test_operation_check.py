@@ -11,14 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.canonical import canonical_json_bytes, object_key, operation_id
-from ledger.plan.errors import PlanArtifactError
-from ledger.plan.model import DECODED, PlannedOperation
-from ledger.plan.operation_check import certainly_valid
-from ledger.plan.operations import parse_operations
-from ledger.plan.repeats import number_array, repeated
-from ledger.plan.stored_operations import StoredOperations, identifiers_of, object_keys_of
-from tests.support.plans import line, record
+from ledger.plan.artifact.operation_check import certainly_valid
+from ledger.plan.artifact.operations import parse_operations
+from ledger.plan.artifact.stored_operations import StoredOperations, identifiers_of, object_keys_of
+from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.format.errors import PlanArtifactError
+from ledger.plan.format.model import DECODED, PlannedOperation
+from ledger.plan.format.repeats import number_array, repeated
+from tests.support.plans.artifacts import line, record
 
 DEVICE = {"identity": {"name": "sw1", "site": {"identity": {"name": "a"}, "peer_kind": "Site"}}, "peer_kind": "Device"}
 

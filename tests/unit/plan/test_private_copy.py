@@ -13,15 +13,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.exit_codes import ExitCode
-from ledger.plan import private_copy
-from ledger.plan.errors import PlanArtifactUnreadableError, PlanCopyFailedError
-from ledger.plan.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.private_copy import MAX_COPIED_BYTES, PrivateCopy, copy_folder
-from ledger.plan.private_copy import private_copy as copy_of
-from ledger.plan.reader import load_plan_artifact, parse_artifact, read_raw_artifact
-from ledger.plan.verify import verify_plan
-from tests.support.plans import CONFIG_VERSION, RUN_ID, manifest_document, raw_run, tags, write_plan
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.artifact.reader import load_plan_artifact, parse_artifact, read_raw_artifact
+from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.errors import PlanArtifactUnreadableError, PlanCopyFailedError
+from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.storage import private_copy
+from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy, copy_folder
+from ledger.plan.storage.private_copy import private_copy as copy_of
+from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, manifest_document, raw_run, tags, write_plan
 
 
 @pytest.fixture(autouse=True)

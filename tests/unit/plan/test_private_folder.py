@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan import private_folder as module
-from ledger.plan.private_folder import PREFIX, private_folder, remove_abandoned
+from ledger.plan.storage import private_folder as module
+from ledger.plan.storage.private_folder import PREFIX, private_folder, remove_abandoned
 
 _HOLDER = """
 import sys
 import tempfile
 from pathlib import Path
-from ledger.plan.private_folder import private_folder
+from ledger.plan.storage.private_folder import private_folder
 with private_folder(Path(sys.argv[1])) as folder:
     (folder / "run").mkdir()
     (folder / "run" / "manifest.json").write_bytes(b"{}")

@@ -8,9 +8,10 @@ import sys
 import pytest
 
 import ledger.plan
-from ledger.plan import errors, model, reader, verify
-from ledger.plan.errors import PlanArtifactError
-from ledger.plan.layout import shown
+from ledger.plan.artifact import reader, verify
+from ledger.plan.format import errors, model
+from ledger.plan.format.errors import PlanArtifactError
+from ledger.plan.format.layout import shown
 
 PUBLIC = {
     "read_saved_plan", "SavedPlan", "PlanManifest", "PlannedOperation", "PlanSummary", "RelationshipReference",
@@ -38,7 +39,7 @@ def test_reading_and_verifying_take_what_the_specification_says() -> None:
 
 def test_the_format_loads_without_parquet_and_terminal_libraries() -> None:
     program = (
-        "import sys, ledger.plan.reader, ledger.plan.verify, ledger.plan.writer\n"
+        "import sys, ledger.plan.artifact.reader, ledger.plan.artifact.verify, ledger.plan.artifact.writer\n"
         "print([name for name in ('pyarrow', 'rich', 'infrahub_sdk', 'asyncpg', 'diffsync') if name in sys.modules])"
     )
     found = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)

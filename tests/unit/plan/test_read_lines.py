@@ -10,20 +10,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan import decode
-from ledger.plan import operations as operations_of_a_plan
-from ledger.plan.canonical import canonical_json_text
-from ledger.plan.errors import (
+from ledger.plan.artifact import operations as operations_of_a_plan
+from ledger.plan.artifact.operations import parse_operations
+from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.format import decode
+from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.errors import (
     TornPlanArtifactError,
     UnsupportedOperationActionError,
 )
-from ledger.plan.layout import OPERATIONS_FILE
-from ledger.plan.lines import MAX_COUNTED, MAX_FAULTS
-from ledger.plan.model import PlannedOperation
-from ledger.plan.operations import parse_operations
-from ledger.plan.reader import load_plan_artifact
-from tests.support.plan_lines import A, B, faults_of
-from tests.support.plans import line, manifest_document, operation, raw_run, record, tags, write_plan
+from ledger.plan.format.layout import OPERATIONS_FILE
+from ledger.plan.format.lines import MAX_COUNTED, MAX_FAULTS
+from ledger.plan.format.model import PlannedOperation
+from tests.support.plans.artifacts import line, manifest_document, operation, raw_run, record, tags, write_plan
+from tests.support.plans.lines import A, B, faults_of
 
 
 @pytest.mark.rules("A92", "G11")
@@ -34,7 +34,7 @@ def test_a_file_of_nothing_but_faults_is_not_read_to_its_end(tmp_path: Path, mon
         looked_at.append(line)
         return decode.decode_canonical_line(line, what=what)
 
-    monkeypatch.setattr("ledger.plan.operations.decode_canonical_line", noting)
+    monkeypatch.setattr("ledger.plan.artifact.operations.decode_canonical_line", noting)
     data = b"{}\n" * (2 * MAX_COUNTED)
     with pytest.raises(TornPlanArtifactError, match="more, behind which nothing was looked at") as caught:
         load_plan_artifact(raw_run(tmp_path, data, manifest_document(data)))

@@ -11,9 +11,15 @@ from typing import Any
 
 import pytest
 
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
-from ledger.plan.errors import (
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.artifact.reader import (
+    load_plan_artifact,
+    read_raw_artifact,
+    require_applicable,
+    require_plan_directory,
+)
+from ledger.plan.format.errors import (
     PathOutsideRunError,
     PlanArtifactAbsentError,
     PlanArtifactUnreadableError,
@@ -22,10 +28,9 @@ from ledger.plan.errors import (
     UnrecognisedPlanFormatError,
     UnsupportedOperationActionError,
 )
-from ledger.plan.layout import MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.reader import load_plan_artifact, read_raw_artifact, require_applicable, require_plan_directory
-from tests.support.plan_lines import A, B, C
-from tests.support.plans import line, manifest_document, raw_run, record, write_plan
+from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
+from tests.support.plans.artifacts import line, manifest_document, raw_run, record, write_plan
+from tests.support.plans.lines import A, B, C
 
 
 @pytest.mark.rules("A7", "C33", "C34", "P101", "P104")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan.describe import SENSITIVE, SecretFields, identity_text
-from ledger.plan.review_changes import masked
-from tests.support.lab_schema import lab_schema
+from ledger.plan.format.describe import SENSITIVE, SecretFields, identity_text
+from ledger.review.changes import masked
+from tests.support.plans.lab_schema import lab_schema
 
 HIDDEN = [
     "password",

@@ -13,10 +13,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan import snapshot
-from ledger.plan import snapshot_digest as digest_module
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.errors import (
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.errors import (
     PlanArtifactUnreadableError,
     PlanWriteFailedError,
     SnapshotCorruptError,
@@ -24,9 +22,11 @@ from ledger.plan.errors import (
     SnapshotValueError,
     UnserializablePayloadValueError,
 )
-from ledger.plan.model import SourceSnapshotRecord
-from ledger.plan.snapshot import ColumnType, EncodedCell, SnapshotWriter
-from ledger.plan.snapshot_digest import snapshot_digest
+from ledger.plan.format.model import SourceSnapshotRecord
+from ledger.plan.storage import snapshot
+from ledger.plan.storage import snapshot_digest as digest_module
+from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
+from ledger.plan.storage.snapshot_digest import snapshot_digest
 
 COLUMNS = {
     "name": ColumnType.TEXT,

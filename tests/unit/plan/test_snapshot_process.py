@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.snapshot_process import SnapshotReading, read_apart, read_here
-from ledger.shortage import MachineShortageError
-from tests.support.plans import GOLDEN
+from ledger.plan.storage.snapshot_process import SnapshotReading, read_apart, read_here
+from ledger.runtime.resources import MachineShortageError
+from tests.support.plans.artifacts import GOLDEN
 
 TOO_LARGE = "a table that cannot be read with 2,048 MiB of memory in 300 seconds"
 TAGS = GOLDEN / "every-shape" / "A" / "BuiltinTag.parquet"

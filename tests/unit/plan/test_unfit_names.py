@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.errors import WriteNeverTakenError
-from ledger.plan.gate import operation_findings
-from ledger.plan.model import PlannedOperation
-from ledger.plan.unfit_names import why_never_taken
-from ledger.plan.values import check_operation_values
-from ledger.schema import DestinationSchema, parse_schema
-from tests.support.lab_schema import attribute, lab_document, node
-from tests.support.operations import create, update
+from ledger.core.schema import DestinationSchema, parse_schema
+from ledger.plan.format.errors import WriteNeverTakenError
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.validation.unfit_names import why_never_taken
+from ledger.plan.validation.validate import operation_findings
+from ledger.plan.validation.values import check_operation_values
+from tests.support.plans.lab_schema import attribute, lab_document, node
+from tests.support.plans.operations import create, update
 
 METHODS = ("get", "items", "keys", "values", "update", "pop", "popitem", "copy", "clear", "setdefault", "fromkeys")
 

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.checksum import plan_checksum
-from ledger.plan.errors import PlanArtifactUnreadableError, PlanVerificationError, RunIdInvalidError
-from ledger.plan.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.reader import read_raw_artifact
-from ledger.plan.verify import GATED_CHECKS, VerificationFailure, verify_plan
-from tests.support.plans import CONFIG_VERSION, RUN_ID, golden_copy, tags, write_plan, write_snapshot
+from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.artifact.reader import read_raw_artifact
+from ledger.plan.artifact.verify import GATED_CHECKS, VerificationFailure, verify_plan
+from ledger.plan.format.errors import PlanArtifactUnreadableError, PlanVerificationError, RunIdInvalidError
+from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, golden_copy, tags, write_plan, write_snapshot
 
 COVERAGE = b'{"action":"none"}\n{"action":"skip"}\n'
 COUNTS = {"create": 0, "update": 0, "remove": 0, "skip": 1, "none": 1}

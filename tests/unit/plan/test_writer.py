@@ -11,11 +11,13 @@ from typing import Any
 
 import pytest
 
-from ledger.binding import DestinationBinding
-from ledger.plan import writer
-from ledger.plan.checksum import plan_checksum
-from ledger.plan.decode import MAX_LINE_BYTES, MAX_VALUES
-from ledger.plan.errors import (
+from ledger.core.binding import DestinationBinding
+from ledger.plan.artifact import writer
+from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.artifact.reader import load_plan_artifact, read_raw_artifact
+from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_VALUES
+from ledger.plan.format.errors import (
     DuplicateOperationIdError,
     LineTooLongError,
     ManifestInvalidError,
@@ -29,11 +31,9 @@ from ledger.plan.errors import (
     TornPlanArtifactError,
     UnserializablePayloadValueError,
 )
-from ledger.plan.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
-from ledger.plan.model import CHECKSUM_EXCLUDED, PlannedOperation, SourceSnapshotRecord
-from ledger.plan.reader import load_plan_artifact, read_raw_artifact
-from ledger.plan.verify import verify_plan
-from tests.support.plans import CONFIG_VERSION, CREATED_AT, RUN_ID, operation, record, tags, write_plan
+from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
+from ledger.plan.format.model import CHECKSUM_EXCLUDED, PlannedOperation, SourceSnapshotRecord
+from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, RUN_ID, operation, record, tags, write_plan
 
 COVERAGE = [b'{"action":"create"}\n', b'{"action":"none"}\n', b'{"action":"none"}\n']
 COUNTS = {"create": 1, "update": 0, "remove": 0, "skip": 0, "none": 2}

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.plan_rules import RUN_ID
-from tests.support.reviewed_plans import world
+from tests.support.plans.reviewed import world
+from tests.support.plans.validation import RUN_ID
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.collision import CollisionIndex
-from ledger.schema import Attribute, Relationship
-from tests.support.plan_rules import create, kind, operation, pair, real_schema, ref, schema, update
+from ledger.core.schema import Attribute, Relationship
+from ledger.plan.validation.collision import CollisionIndex
+from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, schema, update
 
 NAME = Attribute(name="name", kind="Text")
 SITE = Relationship(name="site", peer="LocationSite", cardinality="one")

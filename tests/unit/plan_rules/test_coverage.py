@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
-from ledger.plan.coverage import (
+from ledger.plan.artifact.coverage import coverage_disagreements, read_coverage
+from ledger.plan.format.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
+from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
     CoverageLine,
     Difference,
@@ -21,12 +22,11 @@ from ledger.plan.coverage import (
     counts,
     coverage_bytes,
 )
-from ledger.plan.coverage_account import coverage_disagreements, read_coverage
-from ledger.plan.errors import CoverageInvalidError
-from ledger.plan.model import PlannedOperation
-from ledger.plan.unchanged_line import Selection, UnchangedLine
-from tests.support.plan_rules import coverage_line as line
-from tests.support.plan_rules import create, operation, update
+from ledger.plan.format.errors import CoverageInvalidError
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.unchanged_line import Selection, UnchangedLine
+from tests.support.plans.validation import coverage_line as line
+from tests.support.plans.validation import create, operation, update
 
 CHANGED = {"description": Difference(observed=None, desired="")}
 

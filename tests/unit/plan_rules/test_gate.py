@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
-from ledger.plan import collision, collision_search, gate
-from ledger.plan.gate import operation_faults, operation_findings
-from ledger.plan.keying import check_key_coverage, check_key_values
-from ledger.plan.model import PlannedOperation
-from tests.support.plan_rules import create, operation, pair, real_schema, ref, update
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.validation import collision, collision_search
+from ledger.plan.validation import validate as gate
+from ledger.plan.validation.keying import check_key_coverage, check_key_values
+from ledger.plan.validation.validate import operation_faults, operation_findings
+from tests.support.plans.validation import create, operation, pair, real_schema, ref, update
 
 SCHEMA = real_schema()
 DEFAULT = {"name": "default"}

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
-from ledger.plan.keying import check_key_coverage, check_key_values, prove_create_key, usable
-from ledger.schema import Attribute, Relationship
-from tests.support.plan_rules import create, kind, operation, pair, real_schema, ref, update
+from ledger.core.schema import Attribute, Relationship
+from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
+from ledger.plan.validation.keying import check_key_coverage, check_key_values, prove_create_key, usable
+from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, update
 
 NAME = Attribute(name="name", kind="Text", optional=False)
 ADDRESS = Attribute(name="address", kind="IPHost", optional=False)

@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.attribute_values import value_faults
-from ledger.plan.canonical import canonical_json_bytes, object_key
-from ledger.plan.errors import UnserializablePayloadValueError
-from ledger.plan.normal_form import normal_form, normalise_peer_identity
-from ledger.schema import Attribute, Relationship
-from tests.support.plan_rules import kind, pair, schema
+from ledger.core.schema import Attribute, Relationship
+from ledger.plan.format.canonical import canonical_json_bytes, object_key
+from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
+from tests.support.plans.validation import kind, pair, schema
 
 KINDS = ["Text", "TextArea", "Number", "Boolean", "Dropdown", "DateTime", "URL", "Email", "List", "JSON", "Any"]
 RESPELLED = ["IPHost", "IPNetwork", "IPAddress", "MacAddress"]

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.attribute_values import value_faults
-from ledger.plan.collision import CollisionIndex
-from ledger.plan.gate import operation_findings
-from ledger.plan.model import PlannedOperation
-from ledger.plan.normal_form import normal_form
-from tests.support.plan_rules import DATA, create, pair, real_schema, ref
+from ledger.plan.format.model import PlannedOperation
+from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.collision import CollisionIndex
+from ledger.plan.validation.normal_form import normal_form
+from ledger.plan.validation.validate import operation_findings
+from tests.support.plans.validation import DATA, create, pair, real_schema, ref
 
 SCHEMA = real_schema()
 LIBRARY = "devicetype-library/day1"

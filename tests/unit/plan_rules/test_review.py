@@ -8,15 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.coverage import Difference
-from ledger.plan.errors import PlanArtifactAbsentError, UnrecognisedPlanFormatError
-from ledger.plan.model import PlannedOperation
-from ledger.plan.review import (
+from ledger.plan.format.coverage import Difference
+from ledger.plan.format.errors import PlanArtifactAbsentError, UnrecognisedPlanFormatError
+from ledger.plan.format.model import PlannedOperation
+from ledger.review import (
     read_saved_plan,
     review_document,
 )
 from scripts.paths import ROOT
-from tests.support.plan_rules import (
+from tests.support.plans.reviewed import shown
+from tests.support.plans.validation import (
     DESTINATION_ID,
     RUN_ID,
     create,
@@ -25,8 +26,7 @@ from tests.support.plan_rules import (
     save_plan,
     update,
 )
-from tests.support.plan_rules import coverage_line as line
-from tests.support.reviewed_plans import shown
+from tests.support.plans.validation import coverage_line as line
 
 DEPTHS = [False, True]
 

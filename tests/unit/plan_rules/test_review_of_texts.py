@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.coverage import Difference, MappingEntry
-from ledger.plan.review import read_saved_plan, review_document
-from ledger.schema import Attribute
-from tests.support.plan_rules import coverage_line as line
-from tests.support.plan_rules import (
+from ledger.core.schema import Attribute
+from ledger.plan.format.coverage import Difference, MappingEntry
+from ledger.review import read_saved_plan, review_document
+from tests.support.plans.reviewed import shown
+from tests.support.plans.validation import coverage_line as line
+from tests.support.plans.validation import (
     create,
     kind,
     operation,
@@ -22,7 +23,6 @@ from tests.support.plan_rules import (
     schema,
     update,
 )
-from tests.support.reviewed_plans import shown
 
 
 @pytest.mark.rules("H21", "A92")

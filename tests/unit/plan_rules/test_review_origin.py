@@ -8,10 +8,10 @@ from typing import ClassVar
 
 import pytest
 
-from ledger.errors import Finding
-from ledger.events import Overlap
-from ledger.plan.canonical import object_key
-from ledger.plan.review import (
+from ledger.core.errors import Finding
+from ledger.events.catalog import Overlap
+from ledger.plan.format.canonical import object_key
+from ledger.review import (
     EndpointCount,
     LastWriter,
     LedgerWords,
@@ -19,10 +19,10 @@ from ledger.plan.review import (
     read_saved_plan,
     review_document,
 )
-from tests.support.plan_rules import (
+from tests.support.plans.reviewed import shown
+from tests.support.plans.validation import (
     DESTINATION_ID,
 )
-from tests.support.reviewed_plans import shown
 
 DEPTHS = [False, True]
 

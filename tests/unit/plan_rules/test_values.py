@@ -6,16 +6,16 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.attribute_values import MAX_TEXT_BYTES, value_faults
-from ledger.plan.errors import (
+from ledger.core.schema import Attribute, Relationship
+from ledger.plan.format.errors import (
     NullRelationshipValueError,
     SchemaMismatchError,
     SecretValueRefusedError,
 )
-from ledger.plan.gate import unsent_nulls
-from ledger.plan.values import check_operation_values, require_known_kind
-from ledger.schema import Attribute, Relationship
-from tests.support.plan_rules import create, kind, operation, pair, ref, schema, update
+from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, value_faults
+from ledger.plan.validation.validate import unsent_nulls
+from ledger.plan.validation.values import check_operation_values, require_known_kind
+from tests.support.plans.validation import create, kind, operation, pair, ref, schema, update
 
 DEVICE = kind(
     "DcimDevice",

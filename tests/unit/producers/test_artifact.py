@@ -8,15 +8,15 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.coverage import CoverageLine
-from ledger.plan.coverage_account import read_coverage
-from ledger.plan.reader import read_raw_artifact
-from ledger.plan.snapshot_digest import snapshot_digest
-from ledger.plan.verify import verify_plan
-from producers.planning import PlannedRun
-from producers.run_directory import read_run_record
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import Rows, entry, mapped, operations, plan, small
+from ledger.plan.artifact.coverage import read_coverage
+from ledger.plan.artifact.reader import read_raw_artifact
+from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.coverage import CoverageLine
+from ledger.plan.storage.snapshot_digest import snapshot_digest
+from producers.planning.sync import PlannedRun
+from producers.runs.run_directory import read_run_record
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
 
 TAGS = entry(
     "BuiltinTag",

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from ledger.binding import DestinationBinding
-from ledger.errors import ConfigurationError, UsageError
-from producers.binding import destination_token, resolve_binding
-from producers.config_model import SyncConfiguration
-from producers.settings import protect_settings
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError, UsageError
+from producers.config.binding import destination_token, resolve_binding
+from producers.config.model import SyncConfiguration
+from producers.config.settings import protect_settings
 
 
 def _config(**settings: Any) -> SyncConfiguration:

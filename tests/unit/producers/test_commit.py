@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from ledger.binding import DestinationBinding
-from ledger.commit import Policy, commit_id
-from ledger.exit_codes import ExitCode
-from ledger.plan.canonical import canonical_json_bytes
-from ledger.plan.checksum import plan_checksum
-from ledger.plan.errors import ManifestInvalidError, PlanArtifactAbsentError
-from ledger.plan.reader import read_raw_artifact
-from producers.commit import build_commit
-from producers.config import load_configuration
+from ledger.core.binding import DestinationBinding
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy, commit_id
+from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.artifact.reader import read_raw_artifact
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.errors import ManifestInvalidError, PlanArtifactAbsentError
+from producers.config.loader import load_configuration
 from producers.errors import ConfigurationChangedError, RunDirectoryError, UnexpectedChecksumError
-from producers.planning import PlannedRun
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import CLOCK, entry, mapped, plan, small
+from producers.planning.sync import PlannedRun
+from producers.runs.commit import build_commit
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import CLOCK, entry, mapped, plan, small
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 

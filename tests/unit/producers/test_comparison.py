@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from diffsync.enum import DiffSyncFlags
 
-from producers.diffsync_plan import Compared, Side, compare, compared_text
+from producers.diff.compare import Compared, Side, compare, compared_text
 
 
 def _compared(

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 import yaml
 
-from ledger.errors import ConfigurationError, UsageError
-from ledger.exit_codes import ExitCode
-from producers.config import find_configuration, load_configuration
-from producers.config_model import SyncConfiguration
+from ledger.core.errors import ConfigurationError, UsageError
+from ledger.core.exit_codes import ExitCode
+from producers.config.loader import find_configuration, load_configuration
+from producers.config.model import SyncConfiguration
 from producers.errors import ConfigurationRefusedError
-from tests.support.planning import LIBRARY, NETBOX
+from tests.support.plans.planning import LIBRARY, NETBOX
 
 SECRET = "s3cr3t-t0ken-value"
 

@@ -8,15 +8,15 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from ledger.core.errors import ApplyLedgerError
 from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
-from ledger.errors import ApplyLedgerError
-from ledger.plan.errors import UnserializablePayloadValueError
+from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
-from producers.planning import PlanOptions, make_plan
-from producers.run_directory import read_run_record
+from producers.planning.sync import PlanOptions, make_plan
+from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
-from tests.support.fake_reader import FakeDestination, StoredObject
-from tests.support.planning import CLOCK, Rows, entry, mapped, operations, plan, small
+from tests.support.fakes.reader import FakeDestination, StoredObject
+from tests.support.plans.planning import CLOCK, Rows, entry, mapped, operations, plan, small
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 SITES = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from producers.config_model import FilterTable
+from producers.config.filters import compile_filter
+from producers.config.model import FilterTable
 from producers.errors import FilterEvaluationError
-from producers.filters import compile_filter
 
 
 def _holds(operation: str, field: Any, value: Any = None) -> bool:

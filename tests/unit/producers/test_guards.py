@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from producers.errors import PlanRefusedError, RunDirectoryError
-from producers.guards import require_no_rowcount_drop, rowcounts_of_snapshots
-from producers.run_directory import ROWCOUNTS_FILE, read_rowcounts, write_rowcounts
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import Rows, entry, mapped, plan, small
+from producers.runs.guards import require_no_rowcount_drop, rowcounts_of_snapshots
+from producers.runs.run_directory import ROWCOUNTS_FILE, read_rowcounts, write_rowcounts
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import Rows, entry, mapped, plan, small
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from ledger.schema import DestinationSchema, parse_key_path
+from ledger.core.schema import DestinationSchema, parse_key_path
 from producers.errors import MappingRefusedError
-from producers.mapping import compile_mapping
-from tests.support.fake_reader import FakeDestination, real_schema
-from tests.support.planning import entry, mapped, netbox, plan, small
+from producers.extract.mapping import compile_mapping
+from tests.support.fakes.reader import FakeDestination, real_schema
+from tests.support.plans.planning import entry, mapped, netbox, plan, small
 
 
 def _with_attribute(kind: str, name: str, attribute_kind: str) -> DestinationSchema:

@@ -8,12 +8,12 @@ from typing import Any, get_args
 
 import yaml
 
-from producers.config import load_configuration
-from producers.config_model import FilterOperation
-from producers.planning import PlannedRun
+from producers.config.loader import load_configuration
+from producers.config.model import FilterOperation
+from producers.planning.sync import PlannedRun
 from scripts.paths import ROOT
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import operations, plan
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import operations, plan
 
 PAGE = ROOT / "docs/concepts/mapping.md"
 TEXT = PAGE.read_text(encoding="utf-8")

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.coverage_account import read_coverage
+from ledger.plan.artifact.coverage import read_coverage
 from producers.errors import PlanRefusedError
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
 
 REGIONS = entry(
     "LocationRegion",

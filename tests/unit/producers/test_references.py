@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.model import PlannedOperation
-from producers.config import LoadedConfiguration
+from ledger.plan.format.model import PlannedOperation
+from producers.config.loader import LoadedConfiguration
 from producers.errors import PlanRefusedError
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
 
 SITES = entry("LocationSite", "sites", ["name"], mapped("name"))
 GROUPS = entry("IpamVLANGroup", "groups", ["name"], mapped("name"))

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from producers.errors import PlanRefusedError, RowShapeError
-from producers.run_directory import read_run_record
-from producers.source_side import ABSENT, value_or_absent
-from tests.support.fake_reader import FakeDestination
-from tests.support.planning import Rows, entry, mapped, operations, plan, small
+from producers.extract.source_side import ABSENT, value_or_absent
+from producers.runs.run_directory import read_run_record
+from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
 
 
 @pytest.mark.parametrize(

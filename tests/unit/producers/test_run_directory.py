@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from ledger.errors import ConfigurationError
-from ledger.exit_codes import ExitCode
+from ledger.core.errors import ConfigurationError
+from ledger.core.exit_codes import ExitCode
 from producers.errors import RunDirectoryError, SyncBusyError
-from producers.run_directory import (
+from producers.runs.run_directory import (
     DEFAULT_ROOT,
     RunRecord,
     cache_root,

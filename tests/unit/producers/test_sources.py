@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from ledger.errors import ConfigurationError
-from ledger.plan.decode import MAX_LINE_BYTES
+from ledger.core.errors import ConfigurationError
+from ledger.plan.format.decode import MAX_LINE_BYTES
 from producers import sources
 from producers.errors import SourceUnreadableError, UnknownSourceSettingError
 from producers.sources import ENTRY_POINT_GROUP, location_of, open_source
 from producers.sources.jsonl import JsonLinesSource
-from tests.support.memory_source import MemorySource
+from tests.support.fakes.memory_source import MemorySource
 
 
 def _source(folder: Path, **files: bytes) -> JsonLinesSource:

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from ledger.errors import ConfigurationError
-from producers.config_model import TransformTable
+from ledger.core.errors import ConfigurationError
+from producers.config.model import TransformTable
+from producers.config.transforms import apply_transforms, compile_transform
 from producers.errors import TransformEvaluationError
-from producers.transforms import apply_transforms, compile_transform
 
 
 def _applied(row: dict[str, Any], *pairs: tuple[str, str]) -> dict[str, Any]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.events import Overlap
+from ledger.events.catalog import Overlap
 from ledger.projections.run_summary import SUMMARY_KEYS, RunSummary, fold_run
-from tests.support.events import RUN, EventLog, operation_id
+from tests.support.ledgers.events import RUN, EventLog, operation_id
 
 
 def _summary(log: EventLog) -> RunSummary:

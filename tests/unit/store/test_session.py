@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import pytest
 
-from ledger.store.connect import Limits
-from ledger.store.session import Session
+from ledger.store.db.connect import Limits
+from ledger.store.db.pool import Session
 
 
 class _DeafPool:

@@ -9,12 +9,12 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.errors import ApplyLedgerError
-from ledger.exit_codes import ExitCode
-from ledger.store import errors
-from ledger.store.asked import ASKED, words_of
-from ledger.store.sql_files import migrations, query, sql_folder
-from ledger.store.sqlstates import OWN_STATES, STANDARD_STATES, is_transient, translated
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.exit_codes import ExitCode
+from ledger.store.db import errors
+from ledger.store.db.asked import ASKED, words_of
+from ledger.store.db.sql_files import migrations, query, sql_folder
+from ledger.store.db.sqlstates import OWN_STATES, STANDARD_STATES, is_transient, translated
 
 RAISED = re.compile(r"errcode = '([A-Z0-9]{5})'")
 

@@ -1,0 +1,1 @@
+"""The Infrahub HTTP client and response classification."""

@@ -1,0 +1,1 @@
+"""Dry runs and restore tests, which record nothing."""

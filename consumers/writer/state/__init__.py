@@ -1,0 +1,1 @@
+"""The writer's lease, run state and event recording."""

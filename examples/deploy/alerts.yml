@@ -1,0 +1,125 @@
+# Alert rules for Prometheus over the metrics of apply-ledger (docs/reference/metrics.md). Thresholds are starting points.
+# Every process shows the same state of the ledger, hence max by (url, branch).
+groups:
+  - name: apply-ledger
+    rules:
+      - alert: ApplyLedgerAbsent
+        expr: absent(apply_ledger_build_info)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: No process of apply-ledger is scraped.
+          description: Nothing is applied or relayed while no worker runs. Start one; orders wait in the database.
+
+      - alert: ApplyLedgerDatabaseUnreachable
+        expr: apply_ledger_database_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The ledger's database does not answer {{ $labels.instance }}.
+          description: Nothing is written to a destination without it. Run `apply-ledger doctor` on that host.
+
+      - alert: ApplyLedgerPartDown
+        expr: apply_ledger_part_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The part {{ $labels.part }} of {{ $labels.instance }} does not run.
+          description: /readyz of that process names the cause. It is started again by itself once the cause is gone.
+
+      - alert: ApplyLedgerPartRestarts
+        expr: increase(apply_ledger_part_restarts_total[30m]) > 20
+        labels: {severity: warning}
+        annotations:
+          summary: The part {{ $labels.part }} of {{ $labels.instance }} is restarted again and again.
+          description: The database or the brokers are reachable only some of the time; the log names the error.
+
+      - alert: ApplyLedgerOrdersWait
+        expr: max by (url, branch) (apply_ledger_oldest_open_order_age_seconds) > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: An order for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
+          description: >-
+            Either its run takes that long (`apply-ledger runs show RUN`), or it waits: the worker logs
+            "orders wait" with the reason.
+
+      - alert: ApplyLedgerNoWriter
+        expr: >-
+          max by (url, branch) (apply_ledger_open_orders) > 0
+          unless on (url, branch) max by (url, branch) (apply_ledger_lease_held) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Orders for {{ $labels.url }} [{{ $labels.branch }}] are open, and no scraped worker is its writer.
+          description: Start a worker that declares this destination. The page Workers of the dashboard shows who holds its lease.
+
+      - alert: ApplyLedgerRunInterrupted
+        expr: increase(apply_ledger_runs_total{ending="interrupted"}[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A run on {{ $labels.url }} [{{ $labels.branch }}] was interrupted; one operation may have written.
+          description: Look at that one object, then resume the run (docs/concepts/outcomes.md, how to go on).
+
+      - alert: ApplyLedgerRunNotApplied
+        expr: increase(apply_ledger_runs_total{ending=~"failed|refused"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A run on {{ $labels.url }} [{{ $labels.branch }}] ended as {{ $labels.ending }}.
+          description: "`apply-ledger runs show RUN` names each finding and what to do next."
+
+      - alert: ApplyLedgerMessageRefused
+        expr: increase(apply_ledger_intake_messages_total{outcome="refused"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A message of the topic of commits could not become an order.
+          description: The reason is recorded with the place of the message; the dashboard lists it under Refused.
+
+      - alert: ApplyLedgerRelayBehind
+        expr: >-
+          max by (url, branch) (apply_ledger_head_position) - max by (url, branch) (apply_ledger_relay_position) > 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The topic of events is {{ $value }} events behind the log of {{ $labels.url }} [{{ $labels.branch }}].
+          description: /readyz of the worker that relays names the cause. The log itself is complete.
+
+      - alert: ApplyLedgerCheckpointOld
+        expr: >-
+          max by (url, branch) (apply_ledger_head_position) > max by (url, branch) (apply_ledger_checkpoint_position)
+          and on (url, branch) max by (url, branch) (apply_ledger_checkpoint_age_seconds) > 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The log of {{ $labels.url }} [{{ $labels.branch }}] has new events and no checkpoint for a day.
+          description: Publish one (`apply-ledger checkpoint publish`), or find out why the worker does not.
+
+      - alert: ApplyLedgerNoCheckpoint
+        expr: >-
+          max by (url, branch) (apply_ledger_head_position) > 0
+          and on (url, branch) max by (url, branch) (apply_ledger_checkpoint_position) == 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: No checkpoint was ever published for {{ $labels.url }} [{{ $labels.branch }}].
+          description: Without one, an owner of the database can rewrite the log unnoticed (docs/concepts/checkpoints.md).
+
+      - alert: ApplyLedgerProjectionBehind
+        expr: max by (url, branch, projection) (apply_ledger_projection_lag_events) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The projection {{ $labels.projection }} is {{ $value }} events behind.
+          description: Pages and lists show an old state. /readyz of `serve` names the cause.
+
+      - alert: ApplyLedgerAuthenticationFailures
+        expr: sum(increase(apply_ledger_authentication_failures_total[15m])) > 100
+        labels: {severity: warning}
+        annotations:
+          summary: Many requests came with a token that does not work.
+          description: A client uses an expired or revoked token, or somebody guesses. api.failed_logins_per_minute limits each address.
+
+      - alert: ApplyLedgerApiErrors
+        expr: sum by (address) (increase(apply_ledger_http_requests_total{status=~"5.."}[15m])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: The API answers {{ $labels.address }} with errors of its own.
+          description: The log of `serve` names the error of each request.

@@ -1,0 +1,1 @@
+"""The application layer and public Python API."""

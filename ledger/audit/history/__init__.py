@@ -1,0 +1,1 @@
+"""Object history, blame and state at a position."""

@@ -1,0 +1,1 @@
+"""Errors and value types shared by all packages."""

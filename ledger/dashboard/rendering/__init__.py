@@ -1,0 +1,1 @@
+"""Template rendering and view models."""

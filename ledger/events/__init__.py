@@ -1,0 +1,1 @@
+"""Ledger events and their hash chain."""

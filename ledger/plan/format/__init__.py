@@ -1,0 +1,1 @@
+"""Plan records and their encoding."""

@@ -1,0 +1,1 @@
+"""Durable files and Parquet snapshots."""

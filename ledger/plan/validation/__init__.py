@@ -1,0 +1,1 @@
+"""Validation of operations against a destination schema."""

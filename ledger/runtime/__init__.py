@@ -1,0 +1,1 @@
+"""Process plumbing: event loop, cancellation, tracing, TLS and HTTP serving."""

@@ -1,0 +1,1 @@
+"""Comparison of records and ordering of operations."""

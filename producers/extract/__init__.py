@@ -1,0 +1,1 @@
+"""Extraction of source and destination objects."""

@@ -1,0 +1,1 @@
+"""Plan creation, end to end."""

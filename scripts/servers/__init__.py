@@ -1,0 +1,1 @@
+"""Launchers for real Kafka and Infrahub servers."""
