@@ -26,14 +26,14 @@ __all__ = [
 ]
 
 _HOME = {
-    "PlanManifest": "model",
-    "PlanSummary": "saved_plan",
-    "PlannedOperation": "model",
-    "RelationshipReference": "model",
-    "SavedPlan": "saved_plan",
-    "SourceSnapshotRecord": "model",
-    "VerificationFailure": "verify",
-    "read_saved_plan": "saved_plan",
+    "PlanManifest": "format.model",
+    "PlanSummary": "artifact.saved_plan",
+    "PlannedOperation": "format.model",
+    "RelationshipReference": "format.model",
+    "SavedPlan": "artifact.saved_plan",
+    "SourceSnapshotRecord": "format.model",
+    "VerificationFailure": "artifact.verify",
+    "read_saved_plan": "artifact.saved_plan",
 }
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from scripts.paths import ROOT
 
 TESTS = ROOT / "tests"
-PAGE = TESTS.parent / "docs" / "resources.md"
+PAGE = ROOT / "docs/reference/resources.md"
 _NAMED = re.compile(r"`([a-z_0-9/]+\.py)(?:::(test_[a-z_0-9]+))?`")
 
 

@@ -10,20 +10,20 @@ from importlib import import_module
 from types import ModuleType
 
 COMMANDS: Mapping[str, Sequence[str]] = {
-    "plan_commands": ("plan", "show"),
-    "rehearse_command": ("rehearse",),
-    "commit_commands": ("commit", "apply", "resume", "stop"),
-    "run_commands": ("runs",),
-    "replay_command": ("replay",),
-    "audit_commands": ("verify", "rebuild"),
-    "history_commands": ("history", "blame"),
-    "checkpoint_commands": ("checkpoint",),
-    "export_commands": ("export", "prove"),
-    "doctor_command": ("doctor",),
-    "service_commands": ("work", "up", "down", "migrate"),
-    "api_commands": ("serve", "token"),
-    "kafka_commands": ("kafka",),
-    "sandbox_command": ("sandbox",),
+    "plan": ("plan", "show"),
+    "dry_run": ("rehearse",),
+    "commit": ("commit", "apply", "resume", "stop"),
+    "runs": ("runs",),
+    "replay": ("replay",),
+    "audit": ("verify", "rebuild"),
+    "history": ("history", "blame"),
+    "checkpoint": ("checkpoint",),
+    "export": ("export", "prove"),
+    "doctor": ("doctor",),
+    "service": ("work", "up", "down", "migrate"),
+    "api": ("serve", "token"),
+    "kafka": ("kafka",),
+    "sandbox": ("sandbox",),
 }
 """Commands by module of this package, in the order in which the help lists them."""
 
@@ -47,4 +47,4 @@ def modules(arguments: Sequence[str]) -> list[ModuleType]:
     """The modules that a call needs: that of its command, or all, for help and for words that are no command."""
     called = command_of(arguments)
     wanted = [name for name, commands in COMMANDS.items() if called in commands]
-    return [import_module(f"ledger.cli.{name}") for name in wanted or COMMANDS]
+    return [import_module(f"ledger.cli.commands.{name}") for name in wanted or COMMANDS]

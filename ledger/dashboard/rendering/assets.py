@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from ledger.api.http.errors import not_there
 
-FOLDER = Path(__file__).parent / "static"
+FOLDER = Path(__file__).parents[1] / "static"
 PREFIX = "/static/"
 _MEDIA_TYPES = {
     ".css": "text/css; charset=utf-8",

@@ -15,7 +15,7 @@ from ledger.core.text import visible, words
 from ledger.dashboard.rendering.assets import Assets
 from ledger.dashboard.rendering.states import described, tone, word
 
-FOLDER = Path(__file__).parent / "templates"
+FOLDER = Path(__file__).parents[1] / "templates"
 NOTHING = "–"
 WHOLE = 200_000
 """Characters of a value that a page shows on demand; more than that is for the API."""

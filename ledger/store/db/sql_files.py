@@ -17,8 +17,8 @@ _BLOCK = re.compile(r"^-- name: (?P<name>[a-z0-9_]+)\n", re.MULTILINE)
 
 def sql_folder() -> Path:
     """The folder with the migrations and, below it, the queries."""
-    packaged = Path(__file__).with_name("sql")
-    return packaged if packaged.is_dir() else Path(__file__).parents[2] / "sql"
+    packaged = Path(__file__).parents[1] / "sql"
+    return packaged if packaged.is_dir() else Path(__file__).parents[3] / "sql"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,13 +36,13 @@ def migrations(folder: Path | None = None) -> tuple[Migration, ...]:
     Raises:
         MigrationFileError: a name that is not ``0001_subject.sql``, two files with one number, no header.
     """
-    found = [_read(path) for path in sorted((folder or sql_folder()).glob("*.sql"))]
+    found = [_read(path) for path in sorted((folder or sql_folder() / "migrations").glob("*.sql"))]
     numbers = [migration.version[:4] for migration in found]
     for number in numbers:
         if numbers.count(number) > 1:
             raise _refused(number, "a number of its own", f"{numbers.count(number)} files with this number")
     if not found:
-        raise _refused(str(folder or sql_folder()), "migration files", "none")
+        raise _refused(str(folder or sql_folder() / "migrations"), "migration files", "none")
     return tuple(found)
 
 

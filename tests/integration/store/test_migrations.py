@@ -63,7 +63,7 @@ async def catalogue(dsn: str) -> dict[str, list[tuple[Any, ...]]]:
 def copy_of(folder: Path, count: int | None = None) -> Path:
     """The first ``count`` migration files in a folder of their own."""
     folder.mkdir()
-    for path in sorted(sql_folder().glob("*.sql"))[:count]:
+    for path in sorted(sql_folder().glob("migrations/*.sql"))[:count]:
         shutil.copy(path, folder / path.name)
     return folder
 

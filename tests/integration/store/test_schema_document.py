@@ -36,5 +36,5 @@ async def test_it_has_every_table_function_trigger_and_index(postgres18_admin_ds
 
 
 def test_the_loader_of_migrations_does_not_see_it() -> None:
-    assert not PAGE.is_relative_to(sql_folder())
+    assert not PAGE.is_relative_to(sql_folder() / "migrations")
     assert PAGE.stem not in {migration.version for migration in migrations()}

@@ -154,7 +154,7 @@ def _first_complaint(machine: type[LedgerMachine]) -> str | None:
 
 
 def _without(fault: Fault, folder: Path) -> Path:
-    shutil.copytree(sql_folder(), folder, ignore=shutil.ignore_patterns("queries"))
+    shutil.copytree(sql_folder() / "migrations", folder)
     for line, instead in fault.changes:
         path = next((p for p in sorted(folder.glob("*.sql"), reverse=True) if line in p.read_text("utf-8")), None)
         if path is None:
