@@ -79,7 +79,7 @@ class OutcomeUnknownError(ApplyLedgerError):
         self.sent = sent
         self.final = final
         self.http_status = http_status
-        self.code = code
+        self.server_code = code
 
 
 class DestinationAwayError(ApplyLedgerError):

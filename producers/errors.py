@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 
 
@@ -21,15 +21,15 @@ class UnknownSourceSettingError(ConfigurationError):
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
-class ConfigurationRefusedError(RefusalGroup):
+class ConfigurationRefusedError(ErrorGroup):
     """A configuration file has several faults; all are listed."""
 
 
-class MappingRefusedError(RefusalGroup):
+class MappingRefusedError(ErrorGroup):
     """The mapping names kinds or fields that the destination's schema does not have or does not allow to be written."""
 
 
-class PlanRefusedError(RefusalGroup):
+class PlanRefusedError(ErrorGroup):
     """Rows that cannot be planned; all are listed (G11). ``--continue-on-error`` leaves them out instead."""
 
 

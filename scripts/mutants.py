@@ -16,7 +16,19 @@ from pathlib import Path
 
 from scripts.paths import ROOT
 
-PARTS = ("ledger", "producers", "consumers", "sql", "tests", "scripts", "examples", "benchmarks", "docs", "pyproject.toml", "README.md")
+PARTS = (
+    "ledger",
+    "producers",
+    "consumers",
+    "sql",
+    "tests",
+    "scripts",
+    "examples",
+    "benchmarks",
+    "docs",
+    "pyproject.toml",
+    "README.md",
+)
 
 
 @dataclass(frozen=True)

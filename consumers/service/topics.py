@@ -19,7 +19,7 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from pydantic import BaseModel, ConfigDict, Field
 
 from consumers.intake.errors import BrokerUnavailableError
-from ledger.core.errors import ApplyLedgerError, Finding, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import MAX_BODY_BYTES
 from ledger.kafka.broker import BrokerSecurity, reason_of, told_by_client
@@ -39,7 +39,7 @@ class TopicNotCreatedError(ApplyLedgerError):
     """The brokers refused to create a topic."""
 
 
-class TopicDiffersError(RefusalGroup):
+class TopicDiffersError(ErrorGroup):
     """A topic exists with other settings than the guarantees need; it is not changed."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR

@@ -65,14 +65,14 @@ def applied_verdict(
 
 def failure_verdict(failure: ApplyLedgerError) -> Verdict:
     """The verdict on one of :data:`OPERATIONAL_FAILURES`."""
-    name = type(failure).__name__
+    name = failure.code
     if isinstance(failure, OutcomeUnknownError):
         body = OperationUnknown(
             error=name,
             message=recordable(f"{failure} {_MAY_HAVE_WRITTEN}" if failure.sent else str(failure)),
             sent=failure.sent,
             http_status=failure.http_status,
-            code=None if failure.code is None else recordable(failure.code),
+            code=None if failure.server_code is None else recordable(failure.server_code),
             next_action=recordable(failure.next_action),
         )
         return Verdict("operation.unknown", body, settle=failure.sent, final=failure.final)

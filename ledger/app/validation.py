@@ -10,7 +10,7 @@ from urllib.parse import unquote, urlsplit
 from pydantic import SecretStr
 
 from ledger.app.tokens import SHAPE
-from ledger.core.errors import ConfigurationError, SecretInWordsError, UsageError
+from ledger.core.errors import ConfigurationError, SecretInTextError, UsageError
 from ledger.settings.installation import Settings
 
 
@@ -49,14 +49,14 @@ def refuse_secrets(settings: Settings, *, config_file: Path | None = None, **wor
         words: what was given, by the name of its option.
 
     Raises:
-        SecretInWordsError: names the option, never the value.
+        SecretInTextError: names the option, never the value.
     """
     from consumers.infrahub.client.redaction import Redactor
 
     redactor = Redactor(secret for secret in _known(settings, config_file) if len(secret) >= _LEAST)
     for option, text in words.items():
         if text and (redactor.holds_secret(text) or SHAPE.search(text)):
-            raise SecretInWordsError(
+            raise SecretInTextError(
                 checked=f"--{option}",
                 expected="text without a credential: it is kept in the ledger for ever",
                 found="a token of a destination or of the API, or a password of the database or the brokers",

@@ -50,7 +50,7 @@ def words(text: str, limit: int = MAX_WORDS) -> str:
     return f"{visible(text[:kept])[:kept]}… ({len(text):,} characters)"
 
 
-def refusal_words(text: str) -> str:
+def sanitize_message(text: str) -> str:
     """:func:`words` of a refusal, without user info, query and fragment of any URL in it (G12).
 
     A refusal quotes what it found in the wrong place, and what is there is anybody's: an address with a password

@@ -8,7 +8,7 @@ from typing import Any
 
 from rich.text import Text
 
-from ledger.core.text import refusal_words
+from ledger.core.text import sanitize_message
 from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.format.describe import SENSITIVE, SecretFields, name_text
 from ledger.review.page import Page
@@ -97,4 +97,4 @@ def print_rows_left_out(page: Page, origin: PlanOrigin | None, resources: Sequen
 
 
 def _harmless(text: str) -> str:
-    return refusal_words(text)
+    return sanitize_message(text)

@@ -151,7 +151,7 @@ def _validated(document: Mapping[str, Any], path: Path) -> SyncConfiguration:
 def _finding(location: Sequence[int | str], message: str, unknown: Sequence[UnknownKey]) -> Finding:
     table = ".".join(map(str, location[:-1]))
     return Finding(
-        name=ConfigurationError.__name__,
+        name=ConfigurationError.code,
         checked="configuration key " + ".".join(str(part) for part in location),
         expected="a value of the infrahub-sync 2.0 format",
         found=f"{message}{beside(unknown, table)}",

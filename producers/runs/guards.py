@@ -48,7 +48,7 @@ def require_no_rowcount_drop(
 
 def _finding(kind: str, now: int, before: int) -> Finding:
     return Finding(
-        name=RowCountDropError.__name__,
+        name=RowCountDropError.code,
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",
         found=f"{now:,}",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from scripts.mutants import LINES, ROOT, LoadBearing
+from scripts.mutants import LINES, LoadBearing
+from scripts.paths import ROOT
 
 
 @pytest.mark.parametrize("line", LINES, ids=lambda line: line.guards)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, Finding, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 
 
@@ -62,7 +62,7 @@ class GateDefectError(WriterRefusal):
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
-class RunRefusedError(RefusalGroup):
+class RunRefusedError(ErrorGroup):
     """One run was refused before its first write; every finding is recorded in ``plan.refused``."""
 
     def __init__(self, *, run_id: str, findings: Sequence[Finding]) -> None:
@@ -74,7 +74,7 @@ class RunRefusedError(RefusalGroup):
         self.run_id = run_id
 
 
-class RehearsalRefusedError(RefusalGroup):
+class RehearsalRefusedError(ErrorGroup):
     """The writer would refuse the plan before its first write; nothing was rehearsed."""
 
     def __init__(self, *, run_id: str, findings: Sequence[Finding]) -> None:
@@ -136,7 +136,7 @@ class KnowabilityError(Exception):
     """A defect: at the end of a run the recorded outcomes are not those of the plan's operations (P114, G3)."""
 
 
-_STALE_NAMES = frozenset({StalePlanError.__name__, OverlapRefusedError.__name__})
+_STALE_NAMES = frozenset({StalePlanError.code, OverlapRefusedError.code})
 
 
 class ArtifactElsewhereError(ApplyLedgerError):
@@ -147,7 +147,7 @@ class ArtifactElsewhereError(ApplyLedgerError):
 
 def exit_code_of_refusal(findings: Sequence[Finding]) -> ExitCode:
     """6 where being outdated is all that is wrong, 130 where somebody ended the run before its start, else 3."""
-    if findings and all(finding.name == StoppedBeforeItsStartError.__name__ for finding in findings):
+    if findings and all(finding.name == StoppedBeforeItsStartError.code for finding in findings):
         return ExitCode.INTERRUPTED
     if findings and all(finding.name in _STALE_NAMES for finding in findings):
         return ExitCode.STALE

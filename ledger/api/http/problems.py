@@ -21,7 +21,7 @@ from ledger.api.http.errors import (
 )
 from ledger.api.http.statuses import headers_of, status_of
 from ledger.app.tokens import without_tokens
-from ledger.core.errors import MAX_NAMED, ApplyLedgerError, Finding
+from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, Finding
 
 MEDIA_TYPE = "application/problem+json"
 _PREFIX = "urn:apply-ledger:problem:"
@@ -69,7 +69,7 @@ class Problem(BaseModel):
 
 def problem_type(error: type[ApplyLedgerError]) -> str:
     """The URN of a class of refusals."""
-    words = re.sub(r"(?<!^)(?=[A-Z])", "-", error.__name__.removesuffix("Error")).lower()
+    words = re.sub(r"(?<!^)(?=[A-Z])", "-", error.code.removesuffix("Error")).lower()
     return _PREFIX + words
 
 
@@ -83,12 +83,12 @@ def problem_of(error: ApplyLedgerError, path: str) -> Problem:
         status=status,
         detail=f"{error.checked}: expected {error.expected}, found {error.found}. Next: {error.next_action}",
         instance=path,
-        code=type(error).__name__,
+        code=error.code,
         checked=error.checked,
         expected=error.expected,
         found=error.found,
         next_action=error.next_action,
-        findings=list(findings[:MAX_NAMED]) if len(findings) > 1 or findings[0].name != type(error).__name__ else [],
+        findings=list(findings[:MAX_LISTED_FINDINGS]) if len(findings) > 1 or findings[0].name != error.code else [],
     )
 
 

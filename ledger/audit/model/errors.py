@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ledger.core.errors import ApplyLedgerError, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ErrorGroup
 from ledger.core.exit_codes import ExitCode
 
 
-class LedgerTamperedError(RefusalGroup):
+class LedgerTamperedError(ErrorGroup):
     """The ledger is not what was appended to it; every finding is named."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED

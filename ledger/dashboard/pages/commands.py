@@ -27,7 +27,7 @@ from ledger.api.http.statuses import headers_of, status_of
 from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder, order_id_of
 from ledger.app.queries.models import RunDetail
 from ledger.app.tokens import Caller
-from ledger.core.errors import ApplyLedgerError, SecretInWordsError
+from ledger.core.errors import ApplyLedgerError, SecretInTextError
 from ledger.dashboard.rendering.pages import Maker, OwnForm, PageMaker, Query
 from ledger.dashboard.rendering.templating import href
 from ledger.events.commit import Policy
@@ -232,7 +232,7 @@ def _form(
         headers={} if error is None else headers_of(error),
         problem=error and problem_of(error, request.url.path),
         refused_title=error and _what_became_of_it(error),
-        given={**given, "reason": ""} if isinstance(error, SecretInWordsError) else given,
+        given={**given, "reason": ""} if isinstance(error, SecretInTextError) else given,
         **values,
     )
 

@@ -210,6 +210,4 @@ def _coverage_problems(
 
 
 def _problem(checked: str, expected: str, found: str) -> Finding:
-    return Finding(
-        name=PlanVerificationError.__name__, checked=checked, expected=expected, found=found, next_action=REPLAN
-    )
+    return Finding(name=PlanVerificationError.code, checked=checked, expected=expected, found=found, next_action=REPLAN)

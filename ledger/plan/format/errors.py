@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
-from ledger.core.errors import ApplyLedgerError, Finding, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 
 
@@ -77,7 +77,7 @@ class UnsupportedOperationActionError(FaultyArtifactError):
     """An operation's action is none of create, update, delete (P105, C16)."""
 
 
-class PlanVerificationError(RefusalGroup):
+class PlanVerificationError(ErrorGroup):
     """The gate before the first write found failures; all are listed (A87)."""
 
 

@@ -9,10 +9,12 @@ from typing import Any
 import httpx
 import yaml
 
+from scripts.paths import ROOT
+
 HERE = Path(__file__).parent
 PROBE_FILE = HERE / "probe-schema.yml"
 SERVED_FILE = HERE.parent / "recorded" / "probe-schema.json"
-INVENTORY_FILE = HERE.parents[1] / "data" / "schema-api.json"
+INVENTORY_FILE = ROOT / "examples/data/schema-api.json"
 
 _LOAD_SECONDS = 300.0
 _UNSTEADY = frozenset({"id", "hash", "include_in_menu", "order_weight"})

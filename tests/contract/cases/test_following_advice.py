@@ -55,7 +55,7 @@ async def test_g11_a_key_made_on_main_since_the_fork_is_there_after_the_rebase(t
     for run_id in ("run-1", "run-2"):
         with pytest.raises(KeyElsewhereError, match="rebase the branch") as caught:
             await Surface(talk, run_id).apply(tag(talk))
-        assert (caught.value.final, caught.value.code) == (True, "NODE_NOT_FOUND")
+        assert (caught.value.final, caught.value.server_code) == (True, "NODE_NOT_FOUND")
         assert held in caught.value.found
     rebase(talk, talk.place.branch)
     assert await Surface(talk, "run-3").apply(tag(talk)) == held
@@ -97,7 +97,7 @@ async def test_g05_a_missing_peer_of_the_same_kind_is_not_taken_for_a_key_elsewh
     operation = create("ProbeSite", {"name": talk.name()}, {"name": talk.name(), "asset": talk.name()}, reference)
     with pytest.raises(DestinationRejectedError) as caught:
         await Surface(talk).apply(operation, known={"gone": talk.new_id("gone")})
-    assert caught.value.code == "NODE_NOT_FOUND"
+    assert caught.value.server_code == "NODE_NOT_FOUND"
     assert not isinstance(caught.value, KeyElsewhereError)
 
 

@@ -111,7 +111,7 @@ async def test_g05_a_peer_that_vanishes_before_the_write_proves_nothing(lab: Lab
         lab.sandbox.store.delete(tag_id)
         with pytest.raises(OutcomeUnknownError) as caught:
             await surface.apply_planned_operation(operation=operation, peers=peers)
-    assert (caught.value.code, caught.value.sent) == ("NODE_NOT_FOUND", True)
+    assert (caught.value.server_code, caught.value.sent) == ("NODE_NOT_FOUND", True)
 
 
 @pytest.mark.rules("P93", "P94", "P95", "P96", "P97", "P98")

@@ -196,5 +196,5 @@ async def test_a_kind_keyed_by_a_constraint_alone_is_created_once_under_an_id_of
     async with live_surface(live.branch, relay, run_id="20261129T1200-ffffffff") as other:
         with pytest.raises(OutcomeUnknownError, match="uniqueness") as caught:
             await other.apply(operations[2])
-    assert (caught.value.http_status, caught.value.code) == (200, "UNDEFINED_ERROR")
+    assert (caught.value.http_status, caught.value.server_code) == (200, "UNDEFINED_ERROR")
     assert live.count("DcimInterfaceTemplate") == 1

@@ -88,4 +88,4 @@ async def test_g05_a_peer_that_vanishes_before_the_write_proves_nothing(live: Li
     deleted(live.branch, "BuiltinTag", tag)
     with pytest.raises(OutcomeUnknownError) as caught:
         await live.apply(changed_site("s", node_id, tags("red")))
-    assert (caught.value.code, caught.value.sent) == ("NODE_NOT_FOUND", True)
+    assert (caught.value.server_code, caught.value.sent) == ("NODE_NOT_FOUND", True)

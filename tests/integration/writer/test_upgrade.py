@@ -31,7 +31,7 @@ def newer_program(tmp_path: Path) -> Path:
     folder = tmp_path / "newer-sql"
     shutil.copytree(sql_folder(), folder)
     text = "-- migrate:up\nset local role ledger_owner;\nalter table ledger.binding add column remark text;\n"
-    (folder / f"{NEWER}.sql").write_text(text, encoding="utf-8")
+    (folder / f"migrations/{NEWER}.sql").write_text(text, encoding="utf-8")
     return folder
 
 

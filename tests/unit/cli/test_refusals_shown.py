@@ -8,10 +8,10 @@ import pytest
 from rich.console import Console
 
 from ledger.cli.terminal.output import show_refusal
-from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalGroup
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding
 
 
-class SeveralError(RefusalGroup):
+class SeveralError(ErrorGroup):
     """A group of findings."""
 
 

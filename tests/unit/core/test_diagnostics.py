@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ledger.core.diagnostics import Check, CheckResult, Said, Verdict, clock_said, failure, good, run_checks, warning
-from ledger.core.errors import ConfigurationError, Finding, RefusalGroup
+from ledger.core.errors import ConfigurationError, ErrorGroup, Finding
 
 NOON = datetime(2026, 11, 30, 12, tzinfo=UTC)
 
@@ -59,7 +59,7 @@ async def test_a_refusal_is_a_failure_with_each_of_its_findings() -> None:
     ]
 
     async def look() -> Said:
-        raise RefusalGroup(checked="a mapping", findings=findings, next_action="mend both")
+        raise ErrorGroup(checked="a mapping", findings=findings, next_action="mend both")
 
     results = await _run(Check("mapping", look))
     assert [(result.said.found, result.said.next_action) for result in results] == [

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.core.errors import MAX_NAMED, ApplyLedgerError, Finding, RefusalGroup
-from ledger.core.text import MAX_WORDS, refusal_words, visible, visible_json, words
+from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding
+from ledger.core.text import MAX_WORDS, sanitize_message, visible, visible_json, words
 from ledger.plan.format.describe import quoted_name
 
 UNSEEN = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
@@ -81,7 +81,7 @@ def test_letters_marks_and_signs_stay(shown: str) -> None:
     ],
 )
 def test_g12_no_refusal_shows_what_may_be_secret_in_a_url(found: str, shown: str) -> None:
-    assert refusal_words(found) == shown
+    assert sanitize_message(found) == shown
     assert shown in str(ApplyLedgerError(checked="x", expected=found, found="y", next_action="z"))
     assert Finding(name="x", checked="x", expected="y", found=found, next_action="z").found == shown
 
@@ -107,7 +107,7 @@ def test_g11_no_refusal_and_no_finding_can_hold_anything_else(text: str) -> None
 
 def test_the_text_of_a_group_names_so_many_and_counts_the_rest() -> None:
     one = Finding(name="x", checked="a", expected="b", found="c", next_action="d")
-    group = RefusalGroup(checked="all", findings=[one] * (MAX_NAMED + 2), next_action="look")
-    assert len(group.findings) == MAX_NAMED + 2
+    group = ErrorGroup(checked="all", findings=[one] * (MAX_LISTED_FINDINGS + 2), next_action="look")
+    assert len(group.findings) == MAX_LISTED_FINDINGS + 2
     assert str(group).endswith("\n  and 2 more")
-    assert "more" not in str(RefusalGroup(checked="all", findings=[one] * MAX_NAMED, next_action="look"))
+    assert "more" not in str(ErrorGroup(checked="all", findings=[one] * MAX_LISTED_FINDINGS, next_action="look"))

@@ -185,7 +185,7 @@ async def test_g12_what_does_not_look_like_a_code_is_not_stored_as_one(code: obj
             await surface.apply_planned_operation(
                 operation=create("LabSite", {"name": "a"}, {"name": "a"}), peers=surface.new_peer_resolver()
             )
-    assert caught.value.code is None
+    assert caught.value.server_code is None
 
 
 async def test_g12_no_chain_of_exceptions_shows_foreign_text() -> None:

@@ -283,7 +283,7 @@ async def test_g05_a_missing_peer_gives_the_same_pair_and_proves_nothing() -> No
     )
     with pytest.raises(OutcomeUnknownError) as caught:
         await apply(ScriptedInfrahub(), device("update"), refused("LabDeviceUpsert", missing))
-    assert (caught.value.sent, caught.value.code) == (True, "NODE_NOT_FOUND")
+    assert (caught.value.sent, caught.value.server_code) == (True, "NODE_NOT_FOUND")
 
 
 @pytest.mark.rules("G6", "P7")
@@ -344,7 +344,7 @@ async def test_g05_no_other_answer_says_whether_it_wrote(
         await apply(server, device("update"), answer)
     assert isinstance(caught.value, OutcomeUnknownError)
     assert not isinstance(caught.value, ProvenUnwrittenError)
-    assert (caught.value.sent, caught.value.http_status, caught.value.code) == (True, status, code)
+    assert (caught.value.sent, caught.value.http_status, caught.value.server_code) == (True, status, code)
     assert caught.value.next_action
     assert len(server.mutations) == 1, "a write that may have landed is never repeated here"
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledger.app.validation import refuse_secrets
-from ledger.core.errors import ConfigurationError, SecretInWordsError
+from ledger.core.errors import ConfigurationError, SecretInTextError
 from ledger.settings.installation import Settings, load_settings
 
 PASSWORD = "canary-5a7f-broker-password"
@@ -53,7 +53,7 @@ def test_g12_a_password_reaches_the_client_and_nobody_else(
     assert published.security.client_options()["sasl_plain_password"] == PASSWORD
     for shown in (repr(settings), str(settings.kafka), published.model_dump_json(), repr(published.security)):
         assert PASSWORD not in shown
-    with pytest.raises(SecretInWordsError):
+    with pytest.raises(SecretInTextError):
         refuse_secrets(settings, reason=f"because of {PASSWORD}!")
 
 
