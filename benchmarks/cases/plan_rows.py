@@ -32,7 +32,7 @@ from ledger.plan.artifact.reader import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
 from producers.extract.mapping import MappingPlan, compile_mapping
-from producers.extract.source_side import value_or_absent
+from producers.extract.source import value_or_absent
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from tests.support.fakes.reader import DATA, real_schema
 

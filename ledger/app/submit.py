@@ -97,7 +97,7 @@ async def _into_store(settings: Settings, commit: PlanCommit) -> None:
     root = settings.artifact_root
     if isinstance(root, Path):
         return
-    from producers.runs.stored_runs import store_run
+    from producers.runs.commit import store_run
 
     if await asyncio.to_thread(store_run, root, settings.cache_dir, commit):
         people.print(f"run {commit.run_id} is stored at {root}/{commit.artifact}")

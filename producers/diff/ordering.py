@@ -8,7 +8,7 @@ from ledger.plan.format.model import PlannedOperation
 from producers.diff.drafts import Draft
 from producers.diff.tiers import Edge, Tiers, assign_tiers
 from producers.errors import MandatoryCycleError
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import MappingPlan
 from producers.extract.records import ObservedRecord
 

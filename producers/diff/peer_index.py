@@ -7,10 +7,9 @@ from typing import Any
 
 from ledger.plan.format.canonical import Identity
 from producers.errors import PeerLeftOutError, UnresolvedReferenceError
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import FieldPlan, MappingPlan
-from producers.extract.records import ObservedRecord, Peer, SourceRecord
-from producers.extract.references import LocalId, PeerToken, UniqueId
+from producers.extract.records import LocalId, ObservedRecord, Peer, PeerToken, SourceRecord, UniqueId
 
 
 class PeerIndex:

@@ -13,9 +13,15 @@ from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.format.unchanged_line import UnchangedLine
 from producers.diff.compare import Compared, Side, compare, compared_text
-from producers.diff.coverage_lines import CoverageLines
-from producers.diff.drafts import Draft, delete_operation, draft_operation, observed_values, wanted_fields
-from producers.diff.kept_values import warn_of_kept_values
+from producers.diff.coverage import CoverageLines
+from producers.diff.drafts import (
+    Draft,
+    delete_operation,
+    draft_operation,
+    observed_values,
+    wanted_fields,
+    warn_of_kept_values,
+)
 from producers.diff.ordering import kind_tiers, operation_tiers, report_cycles
 from producers.diff.peer_index import PeerIndex
 from producers.diff.resolution import resolve_records
@@ -28,7 +34,7 @@ from producers.diff.row_checks import (
 )
 from producers.diff.tiers import Tiers
 from producers.errors import PeerLeftOutError, PlanRefusedError
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import MappingPlan
 from producers.extract.records import ObservedRecord, SourceRecord
 

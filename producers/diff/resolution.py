@@ -21,8 +21,7 @@ from producers.errors import (
     NamelessObjectError,
 )
 from producers.extract.mapping import FieldPlan, KindPlan, MappingPlan
-from producers.extract.records import Peer, SourceRecord, identity_text, pairs_of
-from producers.extract.references import LocalId
+from producers.extract.records import LocalId, Peer, SourceRecord, identity_text, pairs_of
 
 
 def resolve_records(records: Sequence[SourceRecord], mapping: MappingPlan, index: PeerIndex) -> None:

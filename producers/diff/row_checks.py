@@ -15,7 +15,7 @@ from ledger.plan.validation.validate import operation_faults
 from producers.diff.drafts import Draft
 from producers.diff.peer_index import peer_left_out
 from producers.errors import AmbiguousDestinationObjectError, PeerLeftOutError
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import MappingPlan
 from producers.extract.records import ObservedRecord, SourceRecord, given_text
 

@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 from ledger.core.errors import ApplyLedgerError
 from ledger.destination import DestinationReader, IncompleteExtractionError
 from producers.errors import PlanRefusedError
-from producers.extract.destination_side import DestinationSide, load_destination
+from producers.extract.destination import DestinationSide, load_destination
 from producers.extract.mapping import MappingPlan
 from producers.extract.progress import Reporter
 from producers.extract.snapshots import SnapshotSet
-from producers.extract.source_side import SourceSide, load_source
+from producers.extract.source import SourceSide, load_source
 from producers.sources import Source
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]

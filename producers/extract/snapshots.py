@@ -20,8 +20,7 @@ from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
 from ledger.plan.storage.snapshot_rows import column_type
 from ledger.plan.validation.attribute_values import value_faults
 from producers.extract.mapping import MappingPlan
-from producers.extract.records import ObservedRecord, SourceRecord
-from producers.extract.references import LocalId, PeerToken
+from producers.extract.records import LocalId, ObservedRecord, PeerToken, SourceRecord
 
 _INT64 = range(-(2**63), 2**63)
 _REMEMBERED_REFERENCES = 10_000

@@ -6,9 +6,11 @@ Nothing is written to the destination, and no ``plan/`` is written unless everyt
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -27,14 +29,12 @@ from ledger.plan.storage.plan_table import write_plan_table
 from producers.config.loader import LoadedConfiguration
 from producers.config.settings import expand_variables
 from producers.diff.planner import ComputedPlan, Planner
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.loading import Explainer, load_sides
 from producers.extract.mapping import MappingPlan, compile_mapping
 from producers.extract.progress import PlanProgress, Reporter
 from producers.extract.snapshots import SnapshotSet
-from producers.extract.source_side import SourceSide
-from producers.planning.cycle_search import seldom_searched
-from producers.runs.fault_table import write_fault_table
+from producers.extract.source import SourceSide
 from producers.runs.guards import require_no_rowcount_drop
 from producers.runs.run_directory import (
     EndpointRows,
@@ -42,10 +42,32 @@ from producers.runs.run_directory import (
     create_run_directory,
     locked,
     read_rowcounts,
+    write_fault_table,
     write_json,
     write_run_record,
 )
 from producers.sources import Source, location_of, open_source
+
+_NEW_OBJECTS = 200_000
+_MIDDLE, _OLD = 20, 100
+
+
+@contextmanager
+def seldom_searched() -> Iterator[None]:
+    """Search for cycles once in 200,000 new objects, not once in 700.
+
+    Planning builds a heap of millions of records, which have no cycles and stay until the plan is written. Searching
+    it as it grows takes a quarter of the time. The search is not switched off: what else runs in the process may make
+    cycles. The setting is the process's own; it is put back at the end.
+    """
+    before = gc.get_threshold()
+    if before[0] > 0:  # zero: whoever set it does not want any search
+        gc.set_threshold(max(before[0], _NEW_OBJECTS), _MIDDLE, _OLD)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*before)
+
 
 __all__ = ["PlanOptions", "PlanProgress", "PlannedRun", "make_plan"]
 

@@ -12,10 +12,13 @@ from pydantic import ValidationError
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy, commit_id, utc_text
 from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.artifact.object_store import ObjectStore
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
 from ledger.plan.format.errors import ManifestInvalidError
-from ledger.plan.format.layout import REPLAN
+from ledger.plan.format.layout import REPLAN, SOURCE_SIDE
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import PlanManifest
+from ledger.plan.storage.files import confined
 from producers.config.loader import load_configuration
 from producers.errors import AlteredPlanError, ConfigurationChangedError, UnexpectedChecksumError
 from producers.runs.run_directory import RUN_FILE, RunRecord, read_run_record
@@ -161,3 +164,31 @@ def _current_config_version(record: RunRecord, manifest: PlanManifest, configura
             next_action="make a new plan with the configuration as it is now",
         )
     return current
+
+
+def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
+    """Store the plan and the snapshots of its source; False where the store has them.
+
+    Args:
+        store: where to.
+        root: where run directories are on this host.
+        commit: names the run, and the digest of what is stored.
+
+    Raises:
+        AlteredPlanError: the plan on this host is no longer the one that is committed.
+        PlanArtifactError: its files cannot be read.
+        ArtifactStoreAwayError: the store does not answer.
+        ArtifactInStoreDiffersError: another plan is there.
+    """
+    run_dir = confined(root, commit.artifact)
+    raw = read_raw_artifact(run_dir)
+    if raw.artifact_digest != commit.artifact_digest:
+        raise AlteredPlanError(
+            checked=f"the plan of run {commit.run_id}, as it is stored for writers",
+            expected=f"the bytes that are committed, digest {commit.artifact_digest}",
+            found=f"digest {raw.artifact_digest}",
+            next_action=REPLAN,
+        )
+    manifest = parse_manifest(decode_manifest(raw.manifest_bytes))
+    paths = [record.path for record in manifest.source_snapshot if record.path.startswith(f"{SOURCE_SIDE}/")]
+    return store.publish(commit.artifact, raw, {path: confined(run_dir, path) for path in paths})

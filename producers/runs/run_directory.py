@@ -9,16 +9,19 @@ from __future__ import annotations
 import json
 import os
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from io import BytesIO
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 from filelock import FileLock, Timeout
 from pydantic import BaseModel, ConfigDict, ValidationError
 
-from ledger.core.errors import ConfigurationError
+from ledger.core.errors import ConfigurationError, Finding
 from ledger.events.commit import LedgerPosition
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.errors import PlanArtifactUnreadableError
@@ -217,3 +220,19 @@ def _bad_rowcounts(path: Path, found: str) -> RunDirectoryError:
         found=found,
         next_action="remove the file, or plan with --allow-rowcount-drop",
     )
+
+
+ERRORS_FILE = "errors.parquet"
+_SCHEMA = pa.schema([pa.field(name, pa.string()) for name in Finding.model_fields])
+
+
+def write_fault_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
+    """Write the findings in their order; None, and no file, when there are none."""
+    if not findings:
+        return None
+    columns = {name: [getattr(finding, name) for finding in findings] for name in Finding.model_fields}
+    buffer = BytesIO()
+    pq.write_table(pa.table(columns, schema=_SCHEMA), buffer)
+    path = run_dir / ERRORS_FILE
+    write_durably(path, buffer.getvalue())
+    return path

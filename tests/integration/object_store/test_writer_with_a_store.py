@@ -17,7 +17,7 @@ from ledger.plan.artifact.object_store import ObjectStore, fetched_run
 from ledger.plan.format.errors import ArtifactInStoreDiffersError, ArtifactStoreAwayError
 from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
 from producers.errors import AlteredPlanError
-from producers.runs.stored_runs import store_run
+from producers.runs.commit import store_run
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.committed import commit_of, in_order, save, tag
 from tests.support.servers.s3_server import S3Server

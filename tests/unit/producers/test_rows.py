@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from producers.errors import PlanRefusedError, RowShapeError
-from producers.extract.source_side import ABSENT, value_or_absent
+from producers.extract.source import ABSENT, value_or_absent
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small

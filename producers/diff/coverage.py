@@ -10,10 +10,9 @@ from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, 
 from ledger.plan.format.model import DECODED, PlannedOperation
 from ledger.plan.format.unchanged_line import Selection, UnchangedLine
 from producers.diff.drafts import Draft, observed_values, wanted_value
-from producers.extract.destination_side import DestinationSide
+from producers.extract.destination import DestinationSide
 from producers.extract.mapping import EntryPlan, MappingPlan
-from producers.extract.records import ObservedRecord, SourceRecord
-from producers.extract.references import LocalId
+from producers.extract.records import LocalId, ObservedRecord, SourceRecord
 
 SOURCE_ID = "_source_id"
 DESTINATION_ID = "_destination_id"

@@ -16,8 +16,7 @@ from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms
 from producers.errors import RowShapeError
 from producers.extract.mapping import EntryPlan, FieldPlan, MappingPlan
-from producers.extract.records import SourceRecord, given_text
-from producers.extract.references import constant_tokens, local_id_text, parse_tokens
+from producers.extract.records import SourceRecord, constant_tokens, given_text, local_id_text, parse_tokens
 from producers.extract.snapshots import SnapshotSet
 from producers.runs.run_directory import EndpointRows
 from producers.sources import Source
