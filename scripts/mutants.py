@@ -164,7 +164,7 @@ LINES = (
     ),
     LoadBearing(
         "G10 explicit offset",
-        "consumers/intake/reading.py",
+        "consumers/intake/consumer.py",
         "await consumer.commit(offsets)",
         "await consumer.commit()",
         "tests/resilience/field_failures/broker/test_ff31_offsets.py::test_ff31_an_end_in_the_middle_of_a_batch_commits_what_was_"
@@ -172,14 +172,14 @@ LINES = (
     ),
     LoadBearing(
         "G8 relay cursor: where it goes on",
-        "consumers/relay/relaying.py",
+        "consumers/relay/relay.py",
         "position, head = claim.position, claim.hash",
         "position, head = 0, bytes(32)",
         "tests/integration/kafka/test_relay.py",
     ),
     LoadBearing(
         "G8 relay cursor: moved behind the acknowledgement",
-        "consumers/relay/relaying.py",
+        "consumers/relay/relay.py",
         "            await self._outlet.send(events)\n",
         "            await self._ledger.advance_relay(\n"
         "                claim, position=events[-1].position, hash_=events[-1].hash, ttl=settings.claim_ttl\n"
@@ -210,7 +210,7 @@ LINES = (
     ),
     LoadBearing(
         "G7 offsets of before a rebalance",
-        "consumers/intake/reading.py",
+        "consumers/intake/consumer.py",
         "if durable is not None and self._rebalances.epoch == epoch:",
         "if durable is not None:",
         "tests/resilience/faults/broker/test_zombie_member.py",

@@ -19,11 +19,11 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
 from benchmarks.recorded import record_runs
 from benchmarks.server import connection_to, ledger_server
-from consumers.intake.reading import Alive, Intake
+from consumers.intake.consumer import Alive, Intake
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from consumers.intake.taking import MessageTaker, ReceivedMessage
-from consumers.relay.relaying import Relay
-from consumers.relay.sending import EventSender
+from consumers.relay.relay import Relay
+from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from ledger.kafka.commit_message import encode_commit
 from ledger.kafka.event_message import encode_event

@@ -12,9 +12,8 @@ import httpx
 
 from benchmarks.live.loops import Loops
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
-from consumers.writer.state.ports import StorePorts, WriterStorePort
+from consumers.writer.state.ports import StorePorts, WriterStorePort, postgres_connector
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.stores import postgres_connector
 from ledger.events.catalog import NewEvent
 from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
 

@@ -7,17 +7,17 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from consumers.intake.reading import Alive, Intake
+from consumers.intake.consumer import Alive, Intake
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from consumers.intake.taking import MessageTaker, ReceivedMessage
-from consumers.relay.relaying import Relay
-from consumers.relay.sending import EventSender
+from consumers.relay.relay import Relay
+from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from consumers.service.errors import NothingToServeError
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.parts import Part, run_parts
-from consumers.service.sampling import SampledLedger
+from consumers.service.sampler import SampledLedger
+from consumers.service.supervisor import Part, run_parts
 from consumers.writer.balancing import Share
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter

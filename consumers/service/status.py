@@ -18,7 +18,7 @@ from starlette.routing import Route
 
 from consumers.service.errors import StatusPortError
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.parts import Part
+from consumers.service.supervisor import Part
 from ledger.runtime.http_server import address_of, listening, serve_until
 
 Faults = Callable[[], dict[str, str]]

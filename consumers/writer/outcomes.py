@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from consumers.writer.state.recorded_text import recordable
+from consumers.writer.state.recorder import recordable
 from ledger.core.errors import ApplyLedgerError
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.events.catalog import (

@@ -28,10 +28,8 @@ from consumers.writer.state.inbox import commit_of, is_carried_out, policy_of, u
 from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper, suspend_clock
 from consumers.writer.state.ports import LedgerPort
 from consumers.writer.state.progress import WriterObserver, WriterProgress, unobserved
-from consumers.writer.state.recorded_text import recordable
-from consumers.writer.state.recorder import RunRecorder
+from consumers.writer.state.recorder import RunRecorder, fit, recordable
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.truncation import fit
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.core.exit_codes import ExitCode

@@ -24,11 +24,10 @@ from consumers.writer.state.errors import (
 from consumers.writer.state.failpoints import NoPause, PauseHook, PausePoint
 from consumers.writer.state.inbox import moot_stops, next_order
 from consumers.writer.state.lease import Clock, LeaseKeeper, suspend_clock
-from consumers.writer.state.ports import LedgerPort, StoreConnector
+from consumers.writer.state.ports import LedgerPort, StoreConnector, postgres_connector
 from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress, uncounted, unobserved
 from consumers.writer.state.recorder import claim_identity
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.stores import postgres_connector
 from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.destination import DestinationOpener

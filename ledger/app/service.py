@@ -19,10 +19,10 @@ from ledger.store.embedded.own_database import keep_running
 
 if TYPE_CHECKING:
     from consumers.service.checkpoints import CheckpointPolicy
-    from consumers.service.parts import Part
-    from consumers.service.sampling import SampledLedger
+    from consumers.service.sampler import SampledLedger
     from consumers.service.service import Service
     from consumers.service.status import StatusServer
+    from consumers.service.supervisor import Part
     from ledger.settings.installation import Settings
     from ledger.store.embedded.server import Dsns
 
@@ -47,8 +47,8 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
         StatusPortError: the port for metrics cannot be listened on.
         ApplyLedgerError: what ended a part, and the service with it.
     """
-    from consumers.service.parts import Part
-    from consumers.service.sampling import SampledLedger
+    from consumers.service.sampler import SampledLedger
+    from consumers.service.supervisor import Part
     from ledger.plan.storage.private_copy import copy_folder
     from ledger.plan.storage.private_folder import remove_abandoned
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 
 from consumers.infrahub.client.spellings import letter_by_letter, spellings
-from consumers.writer.state.recorded_text import cut, storable
+from consumers.writer.state.recorder import cut, storable
 
 MASK = "[redacted]"
 MAX_TEXT = 2000

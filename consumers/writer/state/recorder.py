@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+import hashlib
+import re
 import uuid
 from collections.abc import Callable, Sequence
-from typing import Literal
+from itertools import accumulate
+from typing import Literal, TypeVar
+
+from pydantic import BaseModel
 
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.lease import LeaseKeeper, to_its_end
+from consumers.writer.state.ports import LedgerPort
 from ledger.events.catalog import (
+    MAX_BODY_BYTES,
+    MAX_DETAIL_BYTES,
     Body,
+    Cut,
     NewEvent,
     OperationSkipped,
     RunEnded,
     new_event,
 )
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import Appended, InFlight, OrderState
 
@@ -139,3 +149,58 @@ class RunRecorder:
 def claim_identity() -> str:
     """A name for one claim: random, so that a restarted process of the same name is another writer."""
     return uuid.uuid4().hex
+
+
+_BUDGET = MAX_BODY_BYTES // 2
+_Item = TypeVar("_Item", bound=BaseModel)
+
+
+async def fit(ledger: LedgerPort, items: Sequence[_Item]) -> tuple[list[_Item], Cut | None]:
+    """The first items that fit into half a body; where that is not all, the list is stored in ``detail``.
+
+    What even ``detail`` cannot hold is cut there too; ``total`` then says how many there were. A list that is too long
+    must not keep an order from being carried out or refused.
+    """
+    encoded = [canonical_json_bytes(item.model_dump(mode="json")) for item in items]
+    kept = _how_many(encoded, _BUDGET)
+    if kept == len(items):
+        return list(items), None
+    stored = b"[" + b",".join(encoded[: _how_many(encoded, MAX_DETAIL_BYTES - 1)]) + b"]"
+    return list(items[:kept]), Cut(total=len(items), sha256=await ledger.store_detail(stored))
+
+
+def _how_many(encoded: Sequence[bytes], budget: int) -> int:
+    """How many of them fit, each with one byte for what separates it from the next."""
+    return sum(size <= budget for size in accumulate(len(item) + 1 for item in encoded))
+
+
+MAX_MESSAGE_CHARACTERS = 4096
+
+_UNSTORABLE = re.compile("[\x00\ud800-\udfff]")
+
+
+def storable(text: str) -> str:
+    """The text with what UTF-8 or PostgreSQL cannot store as ``\\uXXXX`` (FF19)."""
+    return _UNSTORABLE.sub(lambda match: f"\\u{ord(match.group()):04x}", text)
+
+
+def cut(text: str, limit: int, *, whole: str | None = None) -> str:
+    """The text, or its beginning with the length and the sha256 of the whole; ``limit`` counts only what is kept.
+
+    ``whole`` is the text that is spoken of, where ``text`` itself is a beginning of it.
+    """
+    spoken_of = text if whole is None else whole
+    if len(text) <= limit and whole is None:
+        return text
+    digest = hashlib.sha256(spoken_of.encode("utf-8", "surrogatepass")).hexdigest()
+    return f"{text[:limit]}… ({len(spoken_of)} characters, sha256 {digest})"
+
+
+def recordable(text: str) -> str:
+    """Text for an event's body."""
+    escaped = storable(text)
+    return escaped if len(escaped) <= MAX_MESSAGE_CHARACTERS else cut(escaped, MAX_MESSAGE_CHARACTERS - _MARK)
+
+
+_MARK = 128
+"""Room for what a cut says of itself."""

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import structlog
 
+from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.progress import WriterProgress
-from consumers.writer.state.stores import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from tests.support.harness.real_writer import opener_for, short_times

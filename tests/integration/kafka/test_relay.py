@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from consumers.relay.errors import EventsNotSentError
-from consumers.relay.relaying import EventOutlet, Relay
-from consumers.relay.sending import EventSender
+from consumers.relay.relay import EventOutlet, Relay
+from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
 from ledger.audit.verification.topic import TopicAudit

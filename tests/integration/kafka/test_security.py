@@ -10,7 +10,7 @@ import pytest
 from pydantic import SecretStr
 
 from consumers.intake.errors import BrokerUnavailableError
-from consumers.intake.taking import MessageTaker
+from consumers.intake.handler import MessageTaker
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
 from consumers.service.topics import TopicSettings, check_topics, create_topics

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.sampling import SampledLedger
+from consumers.service.sampler import SampledLedger
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from consumers.writer.balancing import Share, SharingTimes
+from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.stores import postgres_connector
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding

@@ -19,7 +19,7 @@ import structlog
 
 from consumers.writer.state.errors import LeaseLostError
 from consumers.writer.state.failpoints import PausePoint
-from consumers.writer.state.stores import postgres_connector
+from consumers.writer.state.ports import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError

@@ -13,8 +13,8 @@ from pydantic import SecretStr
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
 from consumers.sandbox import JournalEntry, RunningSandbox
+from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.stores import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.destination import DestinationOpener

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from consumers.intake.taking import MessageTaker
+from consumers.intake.handler import MessageTaker
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit
 from producers.runs.publish import CommitPublisher

@@ -12,7 +12,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from consumers.intake.reading import Intake, Take
+from consumers.intake.consumer import Intake, Take
 from consumers.intake.settings import IntakeSettings
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import Headers, Message, encode_commit

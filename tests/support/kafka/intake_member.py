@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from consumers.intake.reading import Alive, Intake
-from consumers.intake.taking import MessageTaker, ReceivedMessage
+from consumers.intake.consumer import Alive, Intake
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.ledgers.store import BINDING

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from consumers.writer.state import truncation as cuts
+from consumers.writer.state import recorder as cuts
 from ledger.core.errors import Finding
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.memory_ledger import MemoryLedger

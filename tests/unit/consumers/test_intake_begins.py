@@ -15,8 +15,8 @@ from aiokafka.errors import (
     RequestTimedOutError,
 )
 
-from consumers.intake import reading
-from consumers.intake.reading import Intake
+from consumers.intake import consumer as reading
+from consumers.intake.consumer import Intake
 from consumers.intake.settings import IntakeSettings
 
 PARTITION = TopicPartition("plan-commits", 0)

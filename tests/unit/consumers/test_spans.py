@@ -17,7 +17,7 @@ from opentelemetry.trace import NoOpTracer, SpanContext
 
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.transport import PooledTransport
-from consumers.intake.taking import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.kafka.commit_message import encode_commit
 from ledger.runtime import spans
 from ledger.runtime.tracing import exported_spans, is_wanted

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.intake.reading import Alive, Intake
+from consumers.intake.consumer import Alive, Intake
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from consumers.intake.taking import MessageTaker, ReceivedMessage
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import encode_commit

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.redaction import MASK, MAX_TEXT, Redactor
-from consumers.writer.state.recorded_text import MAX_MESSAGE_CHARACTERS, recordable
+from consumers.writer.state.recorder import MAX_MESSAGE_CHARACTERS, recordable
 from ledger.destination import OutcomeUnknownError
 from tests.security.fuzz.responses.leaks import leaks
 from tests.support.fakes.scripted_infrahub import (

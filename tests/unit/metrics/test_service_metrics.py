@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from consumers.intake.errors import BrokerUnavailableError
 from consumers.service import service
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.parts import Part, run_parts
+from consumers.service.supervisor import Part, run_parts
 from ledger.app import service as serving
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent

@@ -9,12 +9,12 @@ import uuid
 
 import pytest
 
+from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError
-from consumers.intake.reading import Intake
-from consumers.intake.taking import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from consumers.relay.errors import EventsNotSentError
-from consumers.relay.relaying import Relay
-from consumers.relay.sending import EventSender
+from consumers.relay.relay import Relay
+from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
 from consumers.service.topics import TopicSettings, create_topics

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient
 
-from consumers.intake.taking import MessageTaker
+from consumers.intake.handler import MessageTaker
 from scripts.servers.kafka_broker import KafkaCluster
 from tests.resilience.faults.broker.test_broker_faults import new_topic, require_each_once
 from tests.support.kafka.commit_topic import CommitTopic

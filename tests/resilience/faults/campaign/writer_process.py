@@ -26,9 +26,8 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettin
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.sandbox.journal import SENDER_HEADER
 from consumers.writer.state.failpoints import PausePoint
-from consumers.writer.state.ports import StoreConnector, StorePorts, WriterStorePort
+from consumers.writer.state.ports import StoreConnector, StorePorts, WriterStorePort, postgres_connector
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.state.stores import postgres_connector
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding

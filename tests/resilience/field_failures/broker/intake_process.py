@@ -7,9 +7,9 @@ import os
 import signal
 import sys
 
-from consumers.intake.reading import Intake
+from consumers.intake.consumer import Intake
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from consumers.intake.taking import MessageTaker, ReceivedMessage
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consumers.intake.taking import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.intake.taking import MessageTaker
+from consumers.intake.handler import MessageTaker
 from ledger.events.commit import MAX_REASON_BYTES
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES, MessageTooLargeError, encode_commit
 from ledger.store.ledger import Ledger

@@ -10,7 +10,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError
 
-from consumers.intake.taking import MessageTaker
+from consumers.intake.handler import MessageTaker
 from consumers.sandbox import FaultRule, RunningSandbox
 from ledger.store.ledger import Ledger
 from producers.runs.publish import CommitPublisher

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
+from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, VanishedOffsetsError
-from consumers.intake.reading import Intake
-from consumers.intake.taking import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.events.commit import PlanCommit
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger

@@ -32,8 +32,8 @@ from consumers.intake.errors import (
     MissingTopicError,
     VanishedOffsetsError,
 )
+from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from consumers.intake.taking import ReceivedMessage
 from ledger.kafka.broker import reason_of, told_by_client
 from ledger.kafka.producer import Unreachable
 from ledger.runtime.cancellation import wait_unless_stopped

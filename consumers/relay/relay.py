@@ -54,7 +54,7 @@ class RelayedLog(Protocol):
 
 
 class EventOutlet(Protocol):
-    """Where events are put. Contract: :class:`consumers.relay.sending.EventSender`."""
+    """Where events are put. Contract: :class:`consumers.relay.sender.EventSender`."""
 
     async def send(self, events: Sequence[StoredEvent]) -> None: ...  # noqa: D102 - see the class
 
