@@ -1,1 +1,1 @@
-"""Everything that makes a plan out of a source and commits it."""
+"""Planning: read a source, compare it with the destination, and save and commit the plan."""

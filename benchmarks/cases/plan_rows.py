@@ -31,8 +31,8 @@ from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.artifact.reader import load_plan_artifact
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
-from producers.extract.mapping import MappingPlan, compile_mapping
-from producers.extract.source import value_or_absent
+from producers.extract.mapping import CompiledMapping, compile_mapping
+from producers.extract.source import get_path_value
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from tests.support.fakes.reader import DATA, real_schema
 
@@ -228,7 +228,7 @@ def diff_them(scratch: Path) -> tuple[float, int]:
             item = model(**fields)
             rows[row_id] = item.get_unique_id()
             wanted.add(item)
-        for served in destination.objects(kind, mapping.selection(kind)):
+        for served in destination.objects(kind, mapping.select_fields(kind)):
             one = {name: None if pointer is None else nodes[pointer.id] for name, pointer in served.one.items()}
             item = model(**served.attributes, **one)
             nodes[served.id] = item.get_unique_id()
@@ -237,7 +237,7 @@ def diff_them(scratch: Path) -> tuple[float, int]:
     return time.perf_counter() - started, len(list(diff.get_children()))
 
 
-def _model(mapping: MappingPlan, kind: str) -> type[DiffSyncModel]:
+def _model(mapping: CompiledMapping, kind: str) -> type[DiffSyncModel]:
     plan = mapping.kinds[kind]
     attributes = [name for name in plan.fields if name not in plan.identifiers]
     return type(
@@ -255,7 +255,7 @@ def _model(mapping: MappingPlan, kind: str) -> type[DiffSyncModel]:
 
 
 def _source_fields(
-    scratch: Path, mapping: MappingPlan, kind: str, rows: Mapping[str, str]
+    scratch: Path, mapping: CompiledMapping, kind: str, rows: Mapping[str, str]
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Each row's id and mapped fields; a reference is the unique id of the row that it names."""
     (entry,) = mapping.kinds[kind].entries
@@ -266,7 +266,7 @@ def _source_fields(
             changed = apply_transforms(entry.transforms, row) if entry.transforms else row
             fields: dict[str, Any] = {}
             for plan in entry.fields:
-                value = value_or_absent(changed, plan.path)
+                value = get_path_value(changed, plan.path)
                 if plan.reference is not None:
                     fields[plan.name] = rows[value["id"]]
                 elif isinstance(value, str | int | float | bool):

@@ -256,14 +256,14 @@ def _finish_artifact(run_dir: Path, result: RunResult) -> None:
     from ledger.plan.format.layout import MANIFEST_FILE
     from ledger.plan.format.manifest import decode_manifest, parse_manifest
     from ledger.projections.run_summary import SUMMARY_KEYS
-    from producers.runs.guards import rowcounts_of_snapshots
+    from producers.runs.guards import count_snapshot_rows
     from producers.runs.run_directory import finish_run, write_rowcounts
 
     summary = {key: result.document[key] for key in SUMMARY_KEYS}
     finish_run(run_dir, status=result.state, summary=summary, finished_at=datetime.now(UTC))
     if result.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
-        write_rowcounts(run_dir.parent, rowcounts_of_snapshots(manifest.source_snapshot))
+        write_rowcounts(run_dir.parent, count_snapshot_rows(manifest.source_snapshot))
 
 
 def _waited_enough(run_id: str, seconds: float | None) -> WaitTimeoutError:

@@ -39,7 +39,7 @@ class _Look:
     async def settings(self) -> Said:
         """The plug-in is there and takes the settings."""
         from producers.config.settings import expand_variables
-        from producers.sources import location_of, open_source
+        from producers.sources import get_location, open_source
 
         config = self._loaded.config
         self._opened = await asyncio.to_thread(
@@ -48,7 +48,7 @@ class _Look:
             settings=expand_variables(config.source.settings, os.environ),
             base_directory=self._loaded.base_directory,
         )
-        return good(location_of(self._opened) or f"{config.source.name} takes them")
+        return good(get_location(self._opened) or f"{config.source.name} takes them")
 
     async def endpoints(self) -> Said:
         """Each endpoint of the mapping is there; an empty one is worth a look, because a plan takes it for a fact."""

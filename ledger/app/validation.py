@@ -94,12 +94,12 @@ def _password(dsn: SecretStr | None) -> Iterator[str]:
 
 
 def _token_of_sync(config_file: Path) -> Iterator[str]:
-    from producers.config.binding import TOKEN_VARIABLE, destination_token
+    from producers.config.binding import TOKEN_VARIABLE, resolve_token
     from producers.config.loader import load_configuration
 
     environ = {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
     try:
-        token = destination_token(load_configuration(config_file).config, environ=environ)
+        token = resolve_token(load_configuration(config_file).config, environ=environ)
     except ConfigurationError:
         return  # what is wrong with the file is reported where it is used
     if token is not None:

@@ -140,9 +140,9 @@ class Settings(BaseSettings):
     @classmethod
     def _root_of_artifacts(cls, path: Path) -> Path:
         """Variables and ``~`` are expanded, and a path that leads upwards is refused (C9)."""
-        from producers.runs.run_directory import CACHE_VARIABLE, cache_root
+        from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
 
-        return cache_root({CACHE_VARIABLE: str(path)})
+        return get_cache_root({CACHE_VARIABLE: str(path)})
 
     @field_validator("artifact_store")
     @classmethod

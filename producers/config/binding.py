@@ -1,8 +1,8 @@
-"""Determines the destination of a configuration: address, branch and credential, with infrahub-sync's precedence.
+"""The destination of a sync: address, branch and token, with infrahub-sync's precedence.
 
-Address: ``INFRAHUB_ADDRESS``, then ``INFRAHUB_URL``, then the file. Branch: the file first, then the flag, then
-``INFRAHUB_DEFAULT_BRANCH``, then ``main``; a flag that contradicts the file is refused, because the file's branch
-would silently win (A64).
+The address comes from ``INFRAHUB_ADDRESS``, then ``INFRAHUB_URL``, then the file. The branch comes from the file, then
+``--branch``, then ``INFRAHUB_DEFAULT_BRANCH``, and defaults to ``main``. A ``--branch`` that contradicts the file is an
+error, because it would be ignored (A64).
 """
 
 from __future__ import annotations
@@ -25,22 +25,23 @@ DEFAULT_BRANCH = "main"
 def resolve_binding(
     config: SyncConfiguration, *, environ: Mapping[str, str], branch_flag: str | None = None
 ) -> DestinationBinding:
-    """The destination's normalised address and branch, never with a credential (A64, C24).
+    """Return the destination's normalised address and branch, without credentials (A64, C24).
 
     Raises:
-        ConfigurationError: no address anywhere, or no usable one.
-        UsageError: ``branch_flag`` names another branch than the file.
+        ConfigurationError: The address is missing or invalid.
+        UsageError: ``branch_flag`` contradicts the file.
     """
     settings = expand_variables(
         {name: value for name, value in config.destination.settings.items() if name in ("url", "branch")}, environ
     )
     return DestinationBinding(
-        url=_address(settings.get("url"), environ), branch=_branch(settings.get("branch"), branch_flag, environ)
+        url=_resolve_address(settings.get("url"), environ),
+        branch=_resolve_branch(settings.get("branch"), branch_flag, environ),
     )
 
 
-def destination_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
-    """The credential for the destination: the environment first, then the file; None when there is none."""
+def resolve_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
+    """Return the destination's token from the environment or else the file, or None."""
     if environ.get(TOKEN_VARIABLE):
         return SecretStr(environ[TOKEN_VARIABLE])
     settings = expand_variables(
@@ -50,13 +51,14 @@ def destination_token(config: SyncConfiguration, *, environ: Mapping[str, str]) 
     return token if isinstance(token, SecretStr) else None
 
 
-def _address(from_file: object, environ: Mapping[str, str]) -> str:
+def _resolve_address(from_file: object, environ: Mapping[str, str]) -> str:
     for variable in ADDRESS_VARIABLES:
         if environ.get(variable):
             return normalise_url(environ[variable])
     if isinstance(from_file, str) and from_file.strip():
         return normalise_url(from_file)
     raise ConfigurationError(
+        "No Infrahub address is configured.",
         checked="the destination's address",
         expected=f"a url in destination.settings, or {' or '.join(ADDRESS_VARIABLES)} in the environment",
         found="none of them" if from_file is None else f"a {type(from_file).__name__} in destination.settings.url",
@@ -64,11 +66,12 @@ def _address(from_file: object, environ: Mapping[str, str]) -> str:
     )
 
 
-def _branch(from_file: object, flag: str | None, environ: Mapping[str, str]) -> str:
+def _resolve_branch(from_file: object, flag: str | None, environ: Mapping[str, str]) -> str:
     if from_file is None:
         return flag or environ.get(BRANCH_VARIABLE) or DEFAULT_BRANCH
     if not isinstance(from_file, str) or not from_file.strip():
         raise ConfigurationError(
+            "The setting destination.settings.branch is not a branch name.",
             checked="destination.settings.branch",
             expected="the name of a branch",
             found="a blank text" if isinstance(from_file, str) else f"a {type(from_file).__name__}",
@@ -76,9 +79,10 @@ def _branch(from_file: object, flag: str | None, environ: Mapping[str, str]) -> 
         )
     if flag is not None and flag != from_file:
         raise UsageError(
+            f"--branch is {flag!r}, but the configuration file sets the branch to {from_file!r}.",
             checked="the branch to plan for",
             expected=f"{from_file!r}, as the configuration file says",
             found=f"{flag!r} on the command line",
-            next_action="leave the flag out, or take the branch out of the file",
+            next_action="omit --branch, or remove the branch from the file",
         )
     return from_file

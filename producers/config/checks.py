@@ -1,4 +1,4 @@
-"""Checks of a configuration beyond the shape of its tables."""
+"""Configuration errors and warnings that the pydantic models do not cover."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ledger.core.text import with_close_match
 from producers.config.binding import TOKEN_VARIABLE
 from producers.config.filters import compile_filter
 from producers.config.model import (
-    EndTable,
+    AdapterTable,
     EntryTable,
     FieldTable,
     FilterTable,
@@ -22,56 +22,56 @@ from producers.config.model import (
     SyncConfiguration,
     TransformTable,
 )
-from producers.config.settings import secret_settings
+from producers.config.settings import find_secret_settings
 from producers.config.transforms import compile_transform
 from producers.errors import UnsupportedConfigurationKeyError
 
 
 @dataclass(frozen=True, slots=True)
 class UnknownKey:
-    """One key: the dotted path of its table, and its text for people."""
+    """An unknown key: the dotted path of its table, and its name with a spelling suggestion."""
 
     table: str
-    told: str
+    label: str
 
     def __str__(self) -> str:
-        return f"{self.table}.{self.told}" if self.table else self.told
+        return f"{self.table}.{self.label}" if self.table else self.label
 
 
-def unknown_keys(document: Mapping[str, Any]) -> list[UnknownKey]:
-    """All of a file, at every level but inside settings; the file need not be valid."""
-    return list(_in_document(document))
+def find_unknown_keys(document: Mapping[str, Any]) -> list[UnknownKey]:
+    """Return the unknown keys of a possibly invalid file. Keys inside ``settings`` are not checked."""
+    return list(_scan_document(document))
 
 
-def beside(unknown: Iterable[UnknownKey], table: str) -> str:
-    """Words about the unknown keys of one table, to follow what is missing there; empty if there are none."""
-    told = [key.told for key in unknown if key.table == table]
-    return f"; unknown there: {', '.join(told)}" if told else ""
+def format_unknown_keys(unknown: Iterable[UnknownKey], table: str) -> str:
+    """Return a suffix for an error that lists the unknown keys of ``table``, or an empty string."""
+    labels = [key.label for key in unknown if key.table == table]
+    return f"; unknown keys: {', '.join(labels)}" if labels else ""
 
 
-def _in_document(document: Mapping[str, Any]) -> Iterator[UnknownKey]:
-    yield from _in_table("", document, SyncConfiguration)
-    for end in ("source", "destination"):
-        yield from _in_table(end, document.get(end), EndTable)
-    yield from _in_table("store", document.get("store"), StoreTable)
-    for index, entry in enumerate(_items(document.get("schema_mapping"))):
-        where = f"schema_mapping.{index}"
-        yield from _in_table(where, entry, EntryTable)
+def _scan_document(document: Mapping[str, Any]) -> Iterator[UnknownKey]:
+    yield from _scan_table("", document, SyncConfiguration)
+    for side in ("source", "destination"):
+        yield from _scan_table(side, document.get(side), AdapterTable)
+    yield from _scan_table("store", document.get("store"), StoreTable)
+    for index, entry in enumerate(_as_list(document.get("schema_mapping"))):
+        location = f"schema_mapping.{index}"
+        yield from _scan_table(location, entry, EntryTable)
         if not isinstance(entry, Mapping):
             continue
         for part, model in (("fields", FieldTable), ("filters", FilterTable), ("transforms", TransformTable)):
-            for position, item in enumerate(_items(entry.get(part))):
-                yield from _in_table(f"{where}.{part}.{position}", item, model)
+            for position, item in enumerate(_as_list(entry.get(part))):
+                yield from _scan_table(f"{location}.{part}.{position}", item, model)
 
 
-def _in_table(path: str, table: object, model: type[BaseModel]) -> Iterator[UnknownKey]:
+def _scan_table(path: str, table: object, model: type[BaseModel]) -> Iterator[UnknownKey]:
     if isinstance(table, Mapping):
         for key in table:
             if key not in model.model_fields:
                 yield UnknownKey(path, with_close_match(str(key), model.model_fields))
 
 
-def _items(value: object) -> list[Any]:
+def _as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
@@ -89,74 +89,95 @@ INEFFECTIVE_FLAGS = {
 }
 
 
-def configuration_faults(document: Mapping[str, Any], config: SyncConfiguration) -> list[Finding]:
-    """Everything for which the file is refused, in the order of the file."""
-    unknown = unknown_keys(document)
-    errors = [*_unsupported(config), *_flag_faults(config), *_order_faults(config)]
+def check_configuration(document: Mapping[str, Any], config: SyncConfiguration) -> list[Finding]:
+    """Return every error in a configuration, in file order."""
+    unknown = find_unknown_keys(document)
+    errors = [*_check_supported_keys(config), *_check_flags(config), *_check_order(config)]
     for index, entry in enumerate(config.schema_mapping):
-        errors += _entry_faults(index, entry, unknown)
+        errors += _check_entry(index, entry, unknown)
     return [finding for error in errors for finding in error.findings]
 
 
-def _unsupported(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_supported_keys(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
     if config.incremental is not None:
-        yield _unsupported_key("incremental", "both sides are always read completely")
+        yield _unsupported_key_error("incremental", "both sides are always read completely")
     if config.adapters_path:
-        yield _unsupported_key("adapters_path", "source plug-ins are found through Python entry points")
+        yield _unsupported_key_error("adapters_path", "source plug-ins are found through Python entry points")
     if config.store is not None and config.store.type != LOCAL_STORE:
-        yield _unsupported_key("store.type", f"only {LOCAL_STORE!r} exists, found {config.store.type!r}")
-    for name, end in (("source", config.source), ("destination", config.destination)):
-        if end.adapter is not None and end.adapter != end.name:
-            yield _unsupported_key(f"{name}.adapter", "the plug-in is chosen by name")
+        yield _unsupported_key_error("store.type", f"only {LOCAL_STORE!r} exists, found {config.store.type!r}")
+    for name, side in (("source", config.source), ("destination", config.destination)):
+        if side.adapter is not None and side.adapter != side.name:
+            yield _unsupported_key_error(f"{name}.adapter", "the plug-in is chosen by name")
     if config.destination.name != DESTINATION:
-        yield _unsupported_key("destination.name", f"only {DESTINATION!r} can be planned for")
+        yield _unsupported_key_error("destination.name", f"only {DESTINATION!r} can be planned for")
 
 
-def _unsupported_key(key: str, why: str) -> UnsupportedConfigurationKeyError:
+def _unsupported_key_error(key: str, reason: str) -> UnsupportedConfigurationKeyError:
     return UnsupportedConfigurationKeyError(
+        f"The configuration key {key} is not supported: {reason}.",
         checked=f"configuration key {key}",
-        expected="a key that is implemented here",
-        found=f"one that is not: {why}",
-        next_action="take the key out of the file",
+        expected="a supported key",
+        found=reason,
+        next_action="remove the key from the file",
     )
 
 
-def _flag_faults(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_flags(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
     for name in config.diffsync_flags:
         if name not in DiffSyncFlags.__members__:
-            yield _fault("diffsync_flags", f"one of {', '.join(DiffSyncFlags.__members__)}", repr(name))
+            yield _key_error(
+                "diffsync_flags",
+                f"has the unknown flag {name!r}",
+                f"one of {', '.join(DiffSyncFlags.__members__)}",
+                repr(name),
+            )
 
 
-def _order_faults(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
+def _check_order(config: SyncConfiguration) -> Iterator[ApplyLedgerError]:
     if not config.order:
         return
     repeated = sorted({kind for kind in config.order if config.order.count(kind) > 1})
     if repeated:
-        yield _fault("order", "each kind once", f"{', '.join(repeated)} several times")
+        yield _key_error(
+            "order", f"repeats {', '.join(repeated)}", "each kind once", f"{', '.join(repeated)} several times"
+        )
     missing = [kind for kind in config.kinds if kind not in config.order]
     if missing:
-        # upstream leaves such kinds out without a word
-        yield _fault("order", "every mapped kind, because order says when each is written", f"no {', '.join(missing)}")
+        # infrahub-sync silently skips these kinds.
+        yield _key_error(
+            "order", f"does not list {', '.join(missing)}", "every mapped kind", f"no {', '.join(missing)}"
+        )
 
 
-def _entry_faults(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> Iterator[ApplyLedgerError]:
+def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> Iterator[ApplyLedgerError]:
     table = f"schema_mapping.{index}"
-    where = f"{table} ({entry.name})"
+    location = f"{table} ({entry.name})"
     if entry.mapping is None:
-        yield _fault(
-            f"{where}.mapping",
+        yield _key_error(
+            f"{location}.mapping",
+            "is missing",
             "a source endpoint: without one every object would be a delete",
-            f"none{beside(unknown, table)}",
+            f"none{format_unknown_keys(unknown, table)}",
         )
     if not entry.fields:
-        yield _fault(f"{where}.fields", "at least one field", f"none{beside(unknown, table)}")
+        yield _key_error(
+            f"{location}.fields",
+            "is missing or empty",
+            "at least one field",
+            f"none{format_unknown_keys(unknown, table)}",
+        )
     names = [field.name for field in entry.fields]
     for name in sorted({name for name in names if names.count(name) > 1}):
-        yield _fault(f"{where}.fields", "each field once", f"{name!r} several times")
+        yield _key_error(f"{location}.fields", f"repeats {name!r}", "each field once", f"{name!r} several times")
     for position, field in enumerate(entry.fields):
         if field.mapping is None and not field.has_static:
-            misspelt = beside(unknown, f"{table}.fields.{position}")
-            yield _fault(f"{where}.fields.{field.name}", "mapping or static", f"neither{misspelt}")
+            misspelt = format_unknown_keys(unknown, f"{table}.fields.{position}")
+            yield _key_error(
+                f"{location}.fields.{field.name}",
+                "needs 'mapping' or 'static'",
+                "mapping or static",
+                f"neither{misspelt}",
+            )
     for condition in entry.filters:
         try:
             compile_filter(condition)
@@ -169,48 +190,52 @@ def _entry_faults(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> I
             yield exc
 
 
-def _fault(key: str, expected: str, found: str) -> ConfigurationError:
+def _key_error(key: str, problem: str, expected: str, found: str) -> ConfigurationError:
     return ConfigurationError(
-        checked=f"configuration key {key}", expected=expected, found=found, next_action="correct this key"
+        f"The configuration key {key} {problem}.",
+        checked=f"configuration key {key}",
+        expected=expected,
+        found=found,
+        next_action="correct this key",
     )
 
 
-def configuration_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> list[str]:
-    """What people should know about a file that is accepted; never a value of a credential."""
+def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> list[str]:
+    """Return the warnings for a valid configuration. They never contain a credential."""
     return [
-        *(f"unknown key {key}: ignored" for key in unknown_keys(document)),
-        *_credential_warnings(config),
-        *_ineffective(config),
-        *_mapping_warnings(config),
+        *(f"unknown key {key}: ignored" for key in find_unknown_keys(document)),
+        *_warn_about_credentials(config),
+        *_warn_about_ignored_settings(config),
+        *_warn_about_mapping(config),
     ]
 
 
-def _credential_warnings(config: SyncConfiguration) -> Iterator[str]:
-    for name in sorted(secret_settings(config.destination.settings)):
+def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
+    for name in sorted(find_secret_settings(config.destination.settings)):
         yield (
             f"destination.settings.{name} holds a credential: it is used for planning alone and never stored or shown; "
             f"set {TOKEN_VARIABLE}, which apply needs as well"
         )
-    for name in sorted(secret_settings(config.source.settings)):
+    for name in sorted(find_secret_settings(config.source.settings)):
         yield (
             f"source.settings.{name} holds a credential: it is accepted and never stored or shown; "
             "use a ${NAME} reference to the environment instead"
         )
 
 
-def _ineffective(config: SyncConfiguration) -> Iterator[str]:
-    for name, why in INEFFECTIVE_DESTINATION_SETTINGS.items():
+def _warn_about_ignored_settings(config: SyncConfiguration) -> Iterator[str]:
+    for name, reason in INEFFECTIVE_DESTINATION_SETTINGS.items():
         if name in config.destination.settings:
-            yield f"destination.settings.{name} has no effect: {why}"
+            yield f"destination.settings.{name} has no effect: {reason}"
     for name in sorted(set(config.destination.settings) - KNOWN_DESTINATION_SETTINGS):
-        if name not in secret_settings(config.destination.settings):
+        if name not in find_secret_settings(config.destination.settings):
             yield f"unknown key destination.settings.{name}: ignored"
-    for name, why in INEFFECTIVE_FLAGS.items():
+    for name, reason in INEFFECTIVE_FLAGS.items():
         if name in config.diffsync_flags:
-            yield f"diffsync_flags {name} has no effect: {why}"
+            yield f"diffsync_flags {name} has no effect: {reason}"
 
 
-def _mapping_warnings(config: SyncConfiguration) -> Iterator[str]:
+def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
     for kind in config.order:
         if kind not in config.kinds:
             yield f"order names {kind}, which is not mapped"

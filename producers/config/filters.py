@@ -1,8 +1,8 @@
-"""Row filters of a mapping entry, with infrahub-sync's exact meaning of each operation.
+"""Row filters of a mapping entry.
 
-Filters look at the raw record of the source, before any transform. All must hold. What is odd about them is upstream's
-and kept, because a configuration was written against it: 0 and false are "empty", ``contains`` and ``not contains``
-both fail on an empty field, ``regex`` is anchored at the start only.
+Filters see the raw source row, before transforms, and a row must match all of them. Each operation behaves as in
+infrahub-sync, so that existing configurations select the same rows: 0 and false count as empty, ``contains`` and ``not
+contains`` both fail on an empty field, and ``regex`` is anchored only at the start.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from netutils.ip import is_ip_within
 
 from ledger.core.errors import ConfigurationError
 from producers.config.model import FilterTable
-from producers.errors import FilterEvaluationError
+from producers.errors import InvalidRowError
 
 _Predicate = Callable[[Any, Any], Any]
 
 
 @dataclass(frozen=True, slots=True)
 class CompiledFilter:
-    """One condition, ready to be asked for each row."""
+    """A validated filter condition."""
 
     text: str
     path: tuple[str, ...]
@@ -31,35 +31,37 @@ class CompiledFilter:
     value: Any
     _predicate: _Predicate
 
-    def holds(self, row: Mapping[str, Any]) -> bool:
-        """Whether the row passes.
+    def matches(self, row: Mapping[str, Any]) -> bool:
+        """Return whether the row passes the filter.
 
         Raises:
-            FilterEvaluationError: the operation has no answer for the row's value.
+            InvalidRowError: The operation does not apply to the row's value.
         """
-        found = value_at(row, self.path)
+        value = _get_value(row, self.path)
         try:
-            return bool(self._predicate(found, self.value))
-        except (TypeError, ValueError) as exc:
-            raise FilterEvaluationError(
+            return bool(self._predicate(value, self.value))
+        except (TypeError, ValueError, OverflowError) as exc:
+            raise InvalidRowError(
+                f"The filter {self.text!r} cannot be applied to a value of type {type(value).__name__}.",
                 checked=f"the filter {self.text!r}",
-                expected="a value that the operation can look at",
-                found=f"a value of type {type(found).__name__}",
+                expected="a value that the operation supports",
+                found=f"a value of type {type(value).__name__}",
                 next_action="exclude such rows with an earlier filter, or correct the source",
             ) from exc
 
 
 def compile_filter(condition: FilterTable) -> CompiledFilter:
-    """Check a condition's operation and value once, before any row is read.
+    """Validate and compile a filter condition.
 
     Raises:
-        ConfigurationError: the value is none that the operation can use.
+        ConfigurationError: The value does not suit the operation.
     """
-    problem = _value_problem(condition)
-    if problem is not None:
+    requirement = _find_unmet_requirement(condition)
+    if requirement is not None:
         raise ConfigurationError(
+            f"The filter {str(condition)!r} needs {requirement} as its value.",
             checked=f"the filter {str(condition)!r}",
-            expected=problem,
+            expected=requirement,
             found=f"a value of type {type(condition.value).__name__}",
             next_action="correct the filter's value",
         )
@@ -72,8 +74,8 @@ def compile_filter(condition: FilterTable) -> CompiledFilter:
     )
 
 
-def value_at(row: Any, path: tuple[str, ...]) -> Any:
-    """The value at a dotted path of the raw record; None where a step is missing or is no object."""
+def _get_value(row: Any, path: tuple[str, ...]) -> Any:
+    """Return the value at a dotted path of a row, or None if the path does not exist."""
     current = row
     for step in path:
         if not isinstance(current, Mapping):
@@ -82,7 +84,7 @@ def value_at(row: Any, path: tuple[str, ...]) -> Any:
     return current
 
 
-def _value_problem(condition: FilterTable) -> str | None:
+def _find_unmet_requirement(condition: FilterTable) -> str | None:
     value = condition.value
     match condition.operation:
         case ">" | "<" | ">=" | "<=":
@@ -101,7 +103,7 @@ def _value_problem(condition: FilterTable) -> str | None:
 def _is_whole_number(value: Any) -> bool:
     try:
         int(value)
-    except (TypeError, ValueError):
+    except (TypeError, ValueError, OverflowError):
         return False
     return True
 
@@ -115,7 +117,7 @@ def _is_pattern(value: str) -> bool:
 
 
 def _is_network(value: Any) -> bool:
-    """Whether netutils can look into this network or range; every network lies within itself."""
+    """Return whether netutils accepts the value as a network or range."""
     if not isinstance(value, str):
         return False
     try:
@@ -124,7 +126,7 @@ def _is_network(value: Any) -> bool:
         return False
 
 
-def _within(field: Any, value: Any) -> bool:
+def _is_within(field: Any, value: Any) -> bool:
     return any(is_ip_within(field, network) for network in (value if isinstance(value, list) else [value]))
 
 
@@ -142,5 +144,5 @@ _PREDICATES: dict[str, _Predicate] = {
     "is_empty": lambda field, _: field is None or not field,
     "is_not_empty": lambda field, _: field is not None and bool(field),
     "regex": lambda field, value: re.match(value, field),
-    "is_ip_within": _within,
+    "is_ip_within": _is_within,
 }

@@ -1,8 +1,7 @@
-"""Loads an infrahub-sync 2.0 configuration file; refuses unsupported keys and warns about unknown ones.
+"""Loading of infrahub-sync 2.0 configuration files.
 
-Three classes of keys. Keys that the format does not know are warned about and ignored, as upstream does silently
-(they occur in the wild, such as the misspelt ``dyffsync_flags``). Keys whose meaning we do not implement are refused,
-because ignoring them would change what is planned. Settings that have no effect here are warned about.
+Unknown keys and settings without an effect give a warning. Keys that infrahub-sync implements and apply-ledger does not
+are errors, because ignoring them would change the plan.
 """
 
 from __future__ import annotations
@@ -17,19 +16,32 @@ from pydantic import ValidationError
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, UsageError
 from ledger.plan.format.config_version import config_version
-from producers.config.binding import resolve_binding
-from producers.config.checks import UnknownKey, beside, configuration_faults, configuration_warnings, unknown_keys
+from producers.config.checks import (
+    UnknownKey,
+    check_configuration,
+    collect_warnings,
+    find_unknown_keys,
+    format_unknown_keys,
+)
 from producers.config.model import SyncConfiguration
-from producers.config.settings import protect_settings, secret_settings
-from producers.errors import ConfigurationRefusedError
+from producers.config.settings import find_secret_settings, protect_settings
+from producers.errors import PlanRefusedError
 
 
 class _StrictLoader(yaml.SafeLoader):
-    """SafeLoader that refuses duplicate keys; anchors, merge keys and folded scalars work as usual."""
+    """A safe loader that rejects duplicate keys and reports invalid scalars with their line."""
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep=deep)
+        except (ValueError, LookupError, AttributeError, OverflowError):
+            # PyYAML lets the errors of date(), int() and float() escape, for example for 2026-02-30.
+            problem = f"an invalid {node.tag.rpartition(':')[2]} (quote it if it is text)"
+            raise yaml.constructor.ConstructorError(None, None, problem, node.start_mark) from None
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
         seen: set[str] = set()
-        for key, _ in node.value:
+        for key, _ in node.value if isinstance(node, yaml.MappingNode) else ():
             name = str(key.value)
             # ``<<`` merges other mappings in and may be repeated
             if name in seen and key.tag != "tag:yaml.org,2002:merge":
@@ -41,32 +53,35 @@ class _StrictLoader(yaml.SafeLoader):
 
 
 def read_yaml_document(path: Path) -> dict[str, Any]:
-    """The mapping that a YAML file holds.
+    """Return the top-level mapping of a YAML file.
 
     Raises:
-        ConfigurationError: the file is not there, cannot be read, is no YAML, or is not a mapping with text keys.
+        ConfigurationError: The file is missing, unreadable, invalid YAML, or not a mapping with string keys.
     """
     try:
         text = path.read_text(encoding="utf-8")
         # a subclass of SafeLoader: it builds plain values only
         document = yaml.load(text, Loader=_StrictLoader)  # noqa: S506
     except OSError as exc:
-        raise _unreadable(path, "a readable file", exc.strerror or type(exc).__name__) from exc
+        raise _unreadable_error(path, "a readable file", exc.strerror or type(exc).__name__) from exc
     except UnicodeDecodeError as exc:
-        raise _unreadable(path, "UTF-8 text", str(exc)) from exc
+        raise _unreadable_error(path, "UTF-8 text", str(exc)) from exc
     except yaml.MarkedYAMLError as exc:
-        # the mark holds a piece of the file, which may be a credential: say the place and the problem only
+        # The exception quotes the file, which may contain a credential, so report only the line and the problem.
         where = f" in line {exc.problem_mark.line + 1}" if exc.problem_mark is not None else ""
-        raise _unreadable(path, "YAML", f"{exc.problem}{where}") from None
-    except (yaml.YAMLError, RecursionError) as exc:
-        raise _unreadable(path, "YAML", type(exc).__name__) from None
+        raise _unreadable_error(path, "YAML", f"{exc.problem}{where}") from None
+    except (yaml.YAMLError, RecursionError, ValueError, OverflowError) as exc:
+        raise _unreadable_error(path, "YAML", type(exc).__name__) from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
-        raise _unreadable(path, "a mapping with text keys", type(document).__name__)
+        raise _unreadable_error(
+            path, "a mapping with text keys", f"its top level ({type(document).__name__}) is not a table of settings"
+        )
     return document
 
 
-def _unreadable(path: Path, expected: str, found: str) -> ConfigurationError:
+def _unreadable_error(path: Path, expected: str, found: str) -> ConfigurationError:
     return ConfigurationError(
+        f"Cannot read the configuration file {path}: {found}.",
         checked=f"the configuration file {path}",
         expected=expected,
         found=found,
@@ -74,18 +89,16 @@ def _unreadable(path: Path, expected: str, found: str) -> ConfigurationError:
     )
 
 
-__all__ = ["LoadedConfiguration", "find_configuration", "load_configuration", "resolve_binding"]
-
 OVERRIDES_KEY = "apply_ledger"
-"""Our key in the document that ``config_version`` is taken over; the file itself never has it."""
+"""The key under which overrides are added to the document before ``config_version`` is computed."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedConfiguration:
     """A configuration file with its overrides.
 
-    ``document`` is what ``config_version`` was computed from. It may hold a credential of the file and is therefore
-    left out of the representation; ``config`` holds credentials only as ``SecretStr``.
+    ``document`` is the input of ``config_version``. It may contain credentials, so ``repr()`` omits it. In ``config``,
+    credentials are ``SecretStr``.
     """
 
     config: SyncConfiguration
@@ -97,113 +110,118 @@ class LoadedConfiguration:
 
     @property
     def base_directory(self) -> Path:
-        """The folder of the file: what relative paths in settings and overrides start from."""
+        """The directory against which relative paths in settings are resolved."""
         return self.path.parent
 
 
 def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None = None) -> LoadedConfiguration:
-    """Read, check and version one configuration file.
+    """Read and validate a configuration file, and compute its version.
 
     Args:
-        path: the YAML file.
-        source_settings: overrides of ``source.settings`` (``--source-setting name=value``). They are part of
-            ``config_version`` and are recorded in ``run.json``, so a credential among them is refused.
+        path: The YAML file.
+        source_settings: Overrides of ``source.settings``. They are part of ``config_version`` and are
+            recorded in ``run.json``, so they must not include credentials.
 
     Raises:
-        ConfigurationError: no such file, no YAML, a duplicate key, a credential among the overrides.
-        ConfigurationRefusedError: every other fault of the file, all listed.
+        ConfigurationError: The file cannot be parsed, or an override is a credential.
+        PlanRefusedError: The content is invalid. Lists every problem.
     """
     overrides = dict(source_settings or {})
     _require_no_secret_override(overrides)
     document = read_yaml_document(path)
     versioned = {**document, OVERRIDES_KEY: {"source_settings": overrides}} if overrides else document
-    config = _validated(_with_overrides(document, overrides), path)
-    faults = configuration_faults(document, config)
-    if faults:
-        raise ConfigurationRefusedError(
-            checked=f"the configuration {path.name}",
-            findings=faults,
-            next_action="correct the file; nothing was read or planned",
-        )
+    config = _validate(_apply_overrides(document, overrides), path)
+    findings = check_configuration(document, config)
+    if findings:
+        raise _invalid_error(path, findings)
     return LoadedConfiguration(
         config=config,
         path=path.resolve(),
         config_version=config_version(versioned),
         source_settings=overrides,
-        warnings=tuple(configuration_warnings(document, config)),
+        warnings=tuple(collect_warnings(document, config)),
         document=versioned,
     )
 
 
 def find_configuration(directory: Path, name: str) -> Path:
-    """The one ``config.yml`` below a directory whose ``name`` is the one asked for.
+    """Return the ``config.yml`` below ``directory`` that has the given ``name``.
 
     Raises:
-        UsageError: none of them has that name, or several have.
+        UsageError: No file has that name, or several do.
     """
-    found = [path for path, document in _documents(directory) if document.get("name") == name]
-    if len(found) != 1:
+    paths = [path for path, document in _read_documents(directory) if document.get("name") == name]
+    if len(paths) != 1:
         raise UsageError(
+            f"Found {len(paths) or 'no'} configurations named {name!r} in {directory}.",
             checked=f"the configuration files below {directory}",
             expected=f"exactly one config.yml with name {name!r}",
-            found=", ".join(str(path) for path in found) or "none",
-            next_action="give the file itself with --config-file",
+            found=", ".join(str(path) for path in paths) or "none",
+            next_action="pass the file with --config-file",
         )
-    return found[0]
+    return paths[0]
 
 
-def _documents(directory: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]:
+def _read_documents(directory: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]:
     for path in sorted(directory.rglob("config.yml")):
         try:
             yield path, read_yaml_document(path)
         except ApplyLedgerError:
-            continue  # another file's fault is no answer to the question which file has this name
+            continue  # An error in an unrelated file must not stop the search.
 
 
 def _require_no_secret_override(overrides: Mapping[str, str]) -> None:
-    secrets = sorted(secret_settings(overrides))
+    secrets = sorted(find_secret_settings(overrides))
     if secrets:
         raise ConfigurationError(
+            f"The credential {', '.join(secrets)} cannot be passed with --source-setting.",
             checked="the overrides of source settings",
             expected="no credential, because overrides are recorded in run.json",
             found=f"a value for {', '.join(secrets)}",
-            next_action="give credentials through the environment",
+            next_action="pass credentials through the environment",
         )
 
 
-def _with_overrides(document: Mapping[str, Any], overrides: Mapping[str, str]) -> dict[str, Any]:
-    """The document with overrides in place and credentials wrapped, so that no text made from it can show them."""
+def _apply_overrides(document: Mapping[str, Any], overrides: Mapping[str, str]) -> dict[str, Any]:
+    """Return the document with overrides applied and credentials wrapped in ``SecretStr``."""
     merged = dict(document)
-    for end in ("source", "destination"):
-        table = merged.get(end)
+    for side in ("source", "destination"):
+        table = merged.get(side)
         if isinstance(table, Mapping):
             settings = table.get("settings") or {}
             if not isinstance(settings, Mapping):
-                continue  # the model says what is wrong with it
-            extra = overrides if end == "source" else {}
-            merged[end] = {**table, "settings": protect_settings({**settings, **extra})}
+                continue  # Model validation reports this.
+            extra = overrides if side == "source" else {}
+            merged[side] = {**table, "settings": protect_settings({**settings, **extra})}
     return merged
 
 
-def _validated(document: Mapping[str, Any], path: Path) -> SyncConfiguration:
+def _validate(document: Mapping[str, Any], path: Path) -> SyncConfiguration:
     try:
         return SyncConfiguration.model_validate(document)
     except ValidationError as exc:
-        unknown = unknown_keys(document)
-        findings = [_finding(error["loc"], error["msg"], unknown) for error in exc.errors(include_input=False)]
-    raise ConfigurationRefusedError(
+        unknown = find_unknown_keys(document)
+        findings = [_build_finding(error["loc"], error["msg"], unknown) for error in exc.errors(include_input=False)]
+    raise _invalid_error(path, findings)
+
+
+def _invalid_error(path: Path, findings: Sequence[Finding]) -> PlanRefusedError:
+    return PlanRefusedError(
+        f"The configuration {path.name} is invalid.",
         checked=f"the configuration {path.name}",
         findings=findings,
-        next_action="correct the file; nothing was read or planned",
+        next_action="correct the file and plan again",
     )
 
 
-def _finding(location: Sequence[int | str], message: str, unknown: Sequence[UnknownKey]) -> Finding:
+def _build_finding(location: Sequence[int | str], message: str, unknown: Sequence[UnknownKey]) -> Finding:
     table = ".".join(map(str, location[:-1]))
+    key = ".".join(map(str, location))
     return Finding(
         name=ConfigurationError.code,
-        checked="configuration key " + ".".join(str(part) for part in location),
+        message=f"The configuration key {key} is invalid: {message}.",
+        checked=f"configuration key {key}",
         expected="a value of the infrahub-sync 2.0 format",
-        found=f"{message}{beside(unknown, table)}",
+        found=f"{message}{format_unknown_keys(unknown, table)}",
         next_action="correct this key",
     )

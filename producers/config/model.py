@@ -1,7 +1,7 @@
-"""The infrahub-sync 2.0 configuration format as pydantic models, one model per table of the file.
+"""The infrahub-sync 2.0 configuration format, with one pydantic model per table.
 
-Unknown keys are kept out of the models and reported by :mod:`producers.config.loader`. ``static`` is tested for presence,
-not for truth, so that ``static: false`` and ``static: 0`` are constants (upstream loses them).
+The models ignore unknown keys, which :mod:`producers.config.checks` reports. Unlike in infrahub-sync, ``static: false``
+and ``static: 0`` are valid constants.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ FieldName = Annotated[str, StringConstraints(min_length=1)]
 
 
 class Table(BaseModel):
-    """Base of all tables of the file: unknown keys are left to the caller, nothing is coerced."""
+    """Base class of the tables in a configuration file. Values are never coerced."""
 
     model_config = ConfigDict(extra="ignore", frozen=True, strict=True)
 
@@ -66,12 +66,12 @@ class FieldTable(Table):
 
     @property
     def has_static(self) -> bool:
-        """Whether ``static`` is written in the file, whatever its value."""
+        """Whether the file sets ``static``, even to null or false."""
         return "static" in self.model_fields_set
 
 
 class EntryTable(Table):
-    """One mapping entry: a source endpoint onto a destination kind."""
+    """A mapping entry, which maps a source endpoint to a destination kind."""
 
     name: FieldName
     mapping: FieldName | None = None
@@ -86,7 +86,7 @@ class EntryTable(Table):
         return [] if value is None else value
 
 
-class EndTable(Table):
+class AdapterTable(Table):
     """The source or the destination: a plug-in's name and its settings."""
 
     name: FieldName
@@ -100,7 +100,7 @@ class EndTable(Table):
 
 
 class StoreTable(Table):
-    """Where comparison objects are kept while planning; only ``local`` (memory) exists here."""
+    """The store for objects during comparison. Only ``local`` (memory) is supported."""
 
     type: str
     settings: dict[str, Any] | None = None
@@ -110,8 +110,8 @@ class SyncConfiguration(Table):
     """A whole configuration file."""
 
     name: SourceName
-    source: EndTable
-    destination: EndTable
+    source: AdapterTable
+    destination: AdapterTable
     store: StoreTable | None = None
     order: list[FieldName] = Field(default_factory=list)
     schema_mapping: list[EntryTable] = Field(min_length=1)
@@ -126,7 +126,7 @@ class SyncConfiguration(Table):
 
     @property
     def flags(self) -> DiffSyncFlags:
-        """The named flags as one value; names are checked when the file is loaded."""
+        """``diffsync_flags`` combined into one value."""
         combined = DiffSyncFlags.NONE
         for name in self.diffsync_flags:
             combined |= DiffSyncFlags[name]
@@ -134,5 +134,5 @@ class SyncConfiguration(Table):
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The mapped kinds, in the order in which the file names them first."""
+        """The mapped kinds, in order of first appearance."""
         return tuple(dict.fromkeys(entry.name for entry in self.schema_mapping))

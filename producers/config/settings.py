@@ -16,36 +16,37 @@ SECRET_SETTINGS = frozenset({"token", "password", "api_token", "api_key", "secre
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 
-def secret_settings(settings: Mapping[str, Any]) -> set[str]:
-    """The names among these settings that hold a credential."""
+def find_secret_settings(settings: Mapping[str, Any]) -> set[str]:
+    """Return the names of the settings that are credentials."""
     return {name for name in settings if str(name).lower() in SECRET_SETTINGS}
 
 
 def protect_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings with each credential wrapped, so that printing or logging them cannot show it."""
-    secrets = secret_settings(settings)
+    """Return the settings with each credential wrapped in ``SecretStr``."""
+    secrets = find_secret_settings(settings)
     return {name: SecretStr(str(value)) if name in secrets else value for name, value in settings.items()}
 
 
 def expand_variables(settings: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
-    """The settings with ``${NAME}`` in text values replaced from the environment.
+    """Return the settings with each ``${NAME}`` replaced by its environment variable.
 
     Raises:
-        ConfigurationError: a variable that a setting names is not set.
+        ConfigurationError: A variable is not set.
     """
-    return {name: _expanded(name, value, environ) for name, value in settings.items()}
+    return {name: _expand(name, value, environ) for name, value in settings.items()}
 
 
-def _expanded(name: str, value: Any, environ: Mapping[str, str]) -> Any:
+def _expand(name: str, value: Any, environ: Mapping[str, str]) -> Any:
     if isinstance(value, SecretStr):
-        return SecretStr(_expanded(name, value.get_secret_value(), environ))
+        return SecretStr(_expand(name, value.get_secret_value(), environ))
     if not isinstance(value, str):
         return value
 
-    def replacement(match: re.Match[str]) -> str:
+    def substitute(match: re.Match[str]) -> str:
         variable = match.group(1)
         if variable not in environ:
             raise ConfigurationError(
+                f"The setting {name!r} refers to the environment variable {variable}, which is not set.",
                 checked=f"the setting {name!r}",
                 expected=f"the environment variable {variable} that it refers to",
                 found="it is not set",
@@ -53,4 +54,4 @@ def _expanded(name: str, value: Any, environ: Mapping[str, str]) -> Any:
             )
         return environ[variable]
 
-    return _VARIABLE.sub(replacement, value)
+    return _VARIABLE.sub(substitute, value)

@@ -1,7 +1,7 @@
-"""Transforms of a mapping entry: Jinja2 expressions with native results, in a sandbox.
+"""Transforms of a mapping entry: Jinja2 expressions that return Python values.
 
-The expressions come from a file that a user edits, so they run in Jinja's immutable sandbox. A missing *column* is an
-error (``StrictUndefined``); a result of None leaves the field as it was.
+Expressions run in Jinja's immutable sandbox. A missing column is an error, and a result of None leaves the field
+unchanged.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from ledger.core.errors import ConfigurationError
 from producers.config.model import TransformTable
-from producers.errors import TransformEvaluationError
+from producers.errors import InvalidRowError
 
 
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
-    """Native Python results, no access to attributes that lead out of the data, no change of the record's values."""
+    """A sandboxed environment that returns Python values instead of strings."""
 
 
 _ENVIRONMENT = _SandboxedNativeEnvironment(undefined=StrictUndefined)
@@ -28,7 +28,7 @@ _ENVIRONMENT = _SandboxedNativeEnvironment(undefined=StrictUndefined)
 
 @dataclass(frozen=True, slots=True)
 class CompiledTransform:
-    """One expression, compiled once."""
+    """A compiled transform expression."""
 
     field: str
     text: str
@@ -38,19 +38,20 @@ class CompiledTransform:
         """Assign the expression's result to its field of ``row``, unless it is None.
 
         Raises:
-            TransformEvaluationError: the expression failed for this row.
+            InvalidRowError: the expression failed for this row.
         """
         try:
             # a result may be any object, whatever Template.render declares
             result: Any = self._template.render(row)
             if isinstance(result, Undefined):
                 result._fail_with_undefined_error()
-        except Exception as exc:  # a user's expression may raise anything; the row is refused by name
-            raise TransformEvaluationError(
+        except Exception as exc:  # A user's expression can raise anything.
+            raise InvalidRowError(
+                f"The transform of {self.field!r} failed: {exc}.",
                 checked=f"the transform {self.field} = {self.text!r}",
                 expected="a result",
                 found=f"{type(exc).__name__}: {exc}",
-                next_action="correct the expression, or filter out the rows that it is not made for",
+                next_action="correct the expression, or filter out the rows that it cannot handle",
             ) from exc
         if result is not None:
             row[self.field] = result
@@ -60,12 +61,13 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
     """Compile an expression.
 
     Raises:
-        ConfigurationError: the expression is no Jinja2.
+        ConfigurationError: The expression is not valid Jinja2.
     """
     try:
         template = _ENVIRONMENT.from_string(transform.expression)
     except TemplateError as exc:
         raise ConfigurationError(
+            f"The transform of {transform.field!r} is not a valid Jinja2 expression.",
             checked=f"the transform {transform.field} = {transform.expression!r}",
             expected="a Jinja2 expression",
             found=f"{type(exc).__name__}: {exc}",
@@ -75,7 +77,7 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:
-    """A copy of the record with all transforms applied in order, each seeing what those before it assigned."""
+    """Return a transformed copy of the row. Each transform sees the results of the earlier ones."""
     changed = dict(row)
     for transform in transforms:
         transform.apply(changed)

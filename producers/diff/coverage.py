@@ -1,4 +1,4 @@
-"""The coverage lines of a plan: one for every resource that was considered (design 4.12, H5 to H19)."""
+"""The coverage of a plan: one line for every object that was considered (H5 to H19)."""
 
 from __future__ import annotations
 
@@ -9,21 +9,25 @@ from ledger.plan.format.canonical import canonical_value
 from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.format.model import DECODED, PlannedOperation
 from ledger.plan.format.unchanged_line import Selection, UnchangedLine
-from producers.diff.drafts import Draft, observed_values, wanted_value
+from producers.diff.drafts import Draft, get_desired_value, get_observed_values
 from producers.extract.destination import DestinationSide
-from producers.extract.mapping import EntryPlan, MappingPlan
+from producers.extract.mapping import CompiledMapping, EntryMapping
 from producers.extract.records import LocalId, ObservedRecord, SourceRecord
 
 SOURCE_ID = "_source_id"
 DESTINATION_ID = "_destination_id"
-"""Stand beside the known parts of an identity that is incomplete or not unique, to tell such resources apart."""
+"""Extra identity keys that distinguish objects whose identity is incomplete or not unique."""
 
 
-class CoverageLines:
-    """Makes the lines of one plan."""
+class CoverageBuilder:
+    """A builder of the coverage lines of one plan."""
 
     def __init__(
-        self, mapping: MappingPlan, destination: DestinationSide, providers: Providers, kind_tiers: Mapping[str, int]
+        self,
+        mapping: CompiledMapping,
+        destination: DestinationSide,
+        providers: Providers,
+        kind_tiers: Mapping[str, int],
     ) -> None:
         self._mapping = mapping
         self._destination = destination
@@ -32,16 +36,16 @@ class CoverageLines:
         self._selected: dict[int, dict[str, Any]] = {}
         self._unchanged: dict[int, Selection] = {}
 
-    def changed(self, draft: Draft, operation: PlannedOperation) -> CoverageLine:
-        """A create, or an update with observed and desired value of each differing field (H7, H8, H16)."""
+    def cover_change(self, draft: Draft, operation: PlannedOperation) -> CoverageLine:
+        """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
         differences = {}
         if draft.observed is not None:
-            observed = observed_values(draft.observed, draft.differing, self._destination)
+            observed = get_observed_values(draft.observed, draft.differing, self._destination)
             differences = {
-                name: Difference(observed=observed.get(name), desired=wanted_value(draft.record, name))
+                name: Difference(observed=observed.get(name), desired=get_desired_value(draft.record, name))
                 for name in draft.differing
             }
-        return _line(
+        return _build_line(
             kind=operation.kind,
             identity=operation.identity,
             action="create" if draft.observed is None else "update",
@@ -49,39 +53,41 @@ class CoverageLines:
             operation_id=operation.operation_id,
             destination_id=operation.destination_id,
             differences=differences,
-            reason=_cut_text(draft),
-            **self._selected_by(draft.record.entry),
+            reason=_describe_deferred(draft),
+            **self._describe_entry(draft.record.entry),
         )
 
-    def unchanged(self, record: SourceRecord, observed: ObservedRecord) -> UnchangedLine:
-        """A resource that is as wanted (H6, H11)."""
+    def cover_unchanged(self, record: SourceRecord, observed: ObservedRecord) -> UnchangedLine:
+        """Return the line of an unchanged object (H6, H11)."""
         selection = self._unchanged.get(record.entry.index)
         if selection is None:
             selection = self._unchanged[record.entry.index] = Selection(
-                kind=record.kind, tier=self._kind_tiers[record.kind], **self._selected_by(record.entry)
+                kind=record.kind, tier=self._kind_tiers[record.kind], **self._describe_entry(record.entry)
             )
         return UnchangedLine(selection, record.identity or {}, record.identity_text, observed.id)
 
-    def left_out(self, record: SourceRecord, *, unique: bool) -> CoverageLine:
-        """A row for which nothing is planned, with the reason (H10, H19)."""
-        found = self._destination.matches(record.kind, record.identity_text) if record.identity is not None else []
-        identity = record.identity if unique and record.identity is not None else self._partial(record)
+    def cover_skip(self, record: SourceRecord, *, unique: bool) -> CoverageLine:
+        """Return the line of a skipped row, with the reason (H10, H19)."""
+        matches = (
+            self._destination.find_by_identity(record.kind, record.identity_text) if record.identity is not None else []
+        )
+        identity = record.identity if unique and record.identity is not None else self._build_partial_identity(record)
         return CoverageLine(
             kind=record.kind,
             identity=identity,
             action="skip",
             tier=self._kind_tiers[record.kind],
-            destination_id=found[0].id if len(found) == 1 else None,
+            destination_id=matches[0].id if len(matches) == 1 else None,
             reason=record.reason,
-            **self._selected_by(record.entry),
+            **self._describe_entry(record.entry),
         )
 
-    def removed(self, observed: ObservedRecord, operation: PlannedOperation) -> CoverageLine:
-        """A recorded delete, with the values that were there: an inverse plan reads them (H9)."""
+    def cover_delete(self, observed: ObservedRecord, operation: PlannedOperation) -> CoverageLine:
+        """Return the line of a recorded delete, with the object's current values (H9)."""
         plan = self._mapping.kinds[observed.kind]
-        values = observed_values(observed, plan.fields, self._destination)
+        values = get_observed_values(observed, plan.fields, self._destination)
         entry = plan.entries[0] if len(plan.entries) == 1 else None
-        selected = {"providers": self._providers} if entry is None else self._selected_by(entry)
+        selected = {"providers": self._providers} if entry is None else self._describe_entry(entry)
         return CoverageLine(
             kind=observed.kind,
             identity=operation.identity,
@@ -93,8 +99,8 @@ class CoverageLines:
             **selected,
         )
 
-    def constant(self, observed: ObservedRecord, referrer: str) -> CoverageLine:
-        """An object of the destination alone that a constant reference uses, so that it is no delete."""
+    def cover_constant(self, observed: ObservedRecord, referrer: str) -> CoverageLine:
+        """Return the line of a destination object that is kept because a constant refers to it."""
         return CoverageLine(
             kind=observed.kind,
             identity=observed.identity or {},
@@ -102,13 +108,13 @@ class CoverageLines:
             tier=self._kind_tiers[observed.kind],
             destination_id=observed.id,
             reason=f"in use as the constant peer of {referrer}",
-            **self._selected_by(self._mapping.kinds[observed.kind].entries[0]),
+            **self._describe_entry(self._mapping.kinds[observed.kind].entries[0]),
         )
 
-    def unmatched(self, observed: ObservedRecord, reason: str) -> CoverageLine:
-        """An object of the destination that cannot be matched, so that not even a delete can be recorded for it."""
+    def cover_unmatched(self, observed: ObservedRecord, reason: str) -> CoverageLine:
+        """Return the line of a destination object that has no usable identity."""
         names = self._mapping.kinds[observed.kind].identifiers
-        values = observed_values(observed, names, self._destination)
+        values = get_observed_values(observed, names, self._destination)
         return CoverageLine(
             kind=observed.kind,
             identity={**values, DESTINATION_ID: observed.id},
@@ -116,10 +122,10 @@ class CoverageLines:
             tier=self._kind_tiers[observed.kind],
             destination_id=observed.id,
             reason=reason,
-            **self._selected_by(self._mapping.kinds[observed.kind].entries[0]),
+            **self._describe_entry(self._mapping.kinds[observed.kind].entries[0]),
         )
 
-    def _selected_by(self, entry: EntryPlan) -> dict[str, Any]:
+    def _describe_entry(self, entry: EntryMapping) -> dict[str, Any]:
         selected = self._selected.get(entry.index)
         if selected is None:
             selected = self._selected[entry.index] = {
@@ -136,7 +142,7 @@ class CoverageLines:
             }
         return selected
 
-    def _partial(self, record: SourceRecord) -> dict[str, Any]:
+    def _build_partial_identity(self, record: SourceRecord) -> dict[str, Any]:
         known: dict[str, Any] = {}
         for name in self._mapping.kinds[record.kind].identifiers:
             if name in record.values:
@@ -148,13 +154,13 @@ class CoverageLines:
         return {**known, SOURCE_ID: record.local_id if record.local_id is not None else f"row {record.row}"}
 
 
-def _line(**values: Any) -> CoverageLine:
-    """A line of a record or an operation: its identity is canonical since it was made."""
+def _build_line(**values: Any) -> CoverageLine:
+    """Build a line from values that are already canonical."""
     return CoverageLine.model_validate(values, context=DECODED)
 
 
-def _cut_text(draft: Draft) -> str | None:
-    if not draft.cut:
+def _describe_deferred(draft: Draft) -> str | None:
+    if not draft.deferred:
         return None
-    fields = ", ".join(sorted(draft.cut))
-    return f"left out of this create: {fields}, which closes a circle of creates; the next plan carries it as an update"
+    fields = ", ".join(sorted(draft.deferred))
+    return f"{fields} is deferred to break a cycle of creates; the next plan sets it with an update"

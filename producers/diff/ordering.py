@@ -1,4 +1,4 @@
-"""The order of a plan's operations: references between drafts as edges, tiers from them (design 4.4, A31)."""
+"""The dependency graph of a plan's operations (A31)."""
 
 from __future__ import annotations
 
@@ -7,41 +7,41 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ledger.plan.format.model import PlannedOperation
 from producers.diff.drafts import Draft
 from producers.diff.tiers import Edge, Tiers, assign_tiers
-from producers.errors import MandatoryCycleError
+from producers.errors import ReferenceCycleError
 from producers.extract.destination import DestinationSide
-from producers.extract.mapping import MappingPlan
+from producers.extract.mapping import CompiledMapping
 from producers.extract.records import ObservedRecord
 
 _Object = tuple[str, str]
 
 
-def operation_tiers(
+def compute_operation_tiers(
     drafts: Sequence[Draft],
     deletes: Sequence[tuple[ObservedRecord, PlannedOperation]],
-    mapping: MappingPlan,
+    mapping: CompiledMapping,
     destination: DestinationSide,
 ) -> Tiers:
-    """Tiers by operation id.
+    """Return the tier of each operation, by operation id.
 
-    With an explicit ``order:`` the tier is the kind's place in it, nothing is computed and nothing is cut (A31).
+    With an explicit ``order:``, the tier is the kind's position in that list and cycles are not broken (A31).
     """
     if mapping.order:
-        place = {kind: index for index, kind in enumerate(mapping.order)}
+        positions = {kind: index for index, kind in enumerate(mapping.order)}
         operations = [*(draft.operation for draft in drafts), *(operation for _, operation in deletes)]
-        return Tiers(tiers={operation.operation_id: place[operation.kind] for operation in operations})
+        return Tiers(tiers={operation.operation_id: positions[operation.kind] for operation in operations})
     written = {
         (draft.record.kind, draft.record.identity_text): (draft.operation.operation_id, draft.observed is None)
         for draft in drafts
     }
     nodes: dict[str, list[Edge]] = {
-        draft.operation.operation_id: list(_draft_edges(draft, written, mapping)) for draft in drafts
+        draft.operation.operation_id: list(_build_draft_edges(draft, written, mapping)) for draft in drafts
     }
-    nodes |= _delete_edges(drafts, deletes, destination)
+    nodes |= _build_delete_edges(drafts, deletes, destination)
     return assign_tiers(nodes)
 
 
-def kind_tiers(mapping: MappingPlan) -> dict[str, int]:
-    """A tier for each mapped kind, for resources without an operation: references between kinds, cycles given up."""
+def compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
+    """Return a tier for each mapped kind, ignoring cycles. Objects without an operation use it."""
     if mapping.order:
         return {kind: mapping.order.index(kind) for kind in mapping.kinds}
     nodes = {
@@ -57,23 +57,26 @@ def kind_tiers(mapping: MappingPlan) -> dict[str, int]:
 
 
 def report_cycles(tiers: Tiers, drafts: Iterable[Draft]) -> bool:
-    """Add a fault to every record on a cycle of mandatory references; return whether there was one."""
+    """Add an error to every record in a cycle of mandatory references, and return whether there was a cycle."""
     by_id = {draft.operation.operation_id: draft for draft in drafts}
     for cycle in tiers.cycles:
-        circle = " -> ".join(by_id[item].record.label for item in [*cycle, cycle[0]])
-        for item in cycle:
-            by_id[item].record.faults.append(
-                MandatoryCycleError(
-                    checked=f"the references of {by_id[item].record.label}",
+        path = " -> ".join(by_id[operation_id].record.label for operation_id in [*cycle, cycle[0]])
+        for operation_id in cycle:
+            by_id[operation_id].record.errors.append(
+                ReferenceCycleError(
+                    f"{by_id[operation_id].record.label} is part of a cycle of mandatory references.",
+                    checked=f"the references of {by_id[operation_id].record.label}",
                     expected="an order in which each create finds its mandatory peers",
-                    found=f"a circle: {circle}",
+                    found=f"a cycle: {path}",
                     next_action="make a reference optional in the schema, or break the cycle in the source",
                 )
             )
     return bool(tiers.cycles)
 
 
-def _draft_edges(draft: Draft, written: Mapping[_Object, tuple[str, bool]], mapping: MappingPlan) -> Iterator[Edge]:
+def _build_draft_edges(
+    draft: Draft, written: Mapping[_Object, tuple[str, bool]], mapping: CompiledMapping
+) -> Iterator[Edge]:
     identity = draft.operation.identity
     for name, peers in draft.record.peers.items():
         relationship = mapping.kinds[draft.record.kind].kind.relationships[name]
@@ -85,17 +88,17 @@ def _draft_edges(draft: Draft, written: Mapping[_Object, tuple[str, bool]], mapp
                     target=operation,
                     field=name,
                     hard=is_create,
-                    # only a create may leave a reference for later: an update was reviewed with it
+                    # Only a create can defer a reference.
                     optional=draft.observed is None and relationship.optional and name not in identity,
                 )
 
 
-def _delete_edges(
+def _build_delete_edges(
     drafts: Sequence[Draft],
     deletes: Sequence[tuple[ObservedRecord, PlannedOperation]],
     destination: DestinationSide,
 ) -> dict[str, list[Edge]]:
-    """A recorded delete comes after the operations of the objects that referred to what it deletes."""
+    """Return edges that place each delete after the operations on objects that refer to its target."""
     by_object = {(record.kind, record.id): operation.operation_id for record, operation in deletes}
     nodes: dict[str, list[Edge]] = {operation_id: [] for operation_id in by_object.values()}
     referrers = {

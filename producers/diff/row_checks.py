@@ -1,4 +1,4 @@
-"""Checks of rows and drafts beyond their references; every fault is stored with its record (G11)."""
+"""Checks of source records and draft operations. Each error is stored on its record (G11)."""
 
 from __future__ import annotations
 
@@ -13,21 +13,20 @@ from ledger.plan.validation.attribute_values import value_faults
 from ledger.plan.validation.collision import CollisionIndex, Origin
 from ledger.plan.validation.validate import operation_faults
 from producers.diff.drafts import Draft
-from producers.diff.peer_index import peer_left_out
-from producers.errors import AmbiguousDestinationObjectError, PeerLeftOutError
+from producers.diff.peer_index import build_skipped_peer_error
+from producers.errors import AmbiguousDestinationObjectError, SkippedPeerError
 from producers.extract.destination import DestinationSide
-from producers.extract.mapping import MappingPlan
-from producers.extract.records import ObservedRecord, SourceRecord, given_text
+from producers.extract.mapping import CompiledMapping
+from producers.extract.records import ObservedRecord, SourceRecord, describe_typed_value
 
-MAX_NAMED = 5
-"""Other rows that one refusal names; the number of the rest is reported."""
+MAX_LISTED_ROWS = 5
+"""Number of duplicate rows that one error lists."""
 
 
-def check_duplicates(records: Sequence[SourceRecord], mapping: MappingPlan) -> None:
-    """Several rows with one canonical identity are all at fault; none of them is chosen (FF07, FF09, FF10).
+def check_duplicates(records: Sequence[SourceRecord], mapping: CompiledMapping) -> None:
+    """Reject all rows that share an identity (FF07, FF09, FF10).
 
-    Where their identities are equal only because they cross peers that are equal, the peers are at fault and these
-    rows depend on them.
+    If the identities are equal only because the rows' peers are duplicates, the error points to the peers.
     """
     groups: dict[tuple[str, str], list[SourceRecord]] = {}
     for record in records:
@@ -36,64 +35,69 @@ def check_duplicates(records: Sequence[SourceRecord], mapping: MappingPlan) -> N
     duplicates = {id(record) for group in groups.values() if len(group) > 1 for record in group}
     for group in groups.values():
         for record in group if len(group) > 1 else ():
-            peer = _duplicate_peer(record, group, duplicates, mapping)
-            record.faults.append(_duplicate(record, group) if peer is None else peer)
+            peer = _check_duplicate_peer(record, group, duplicates, mapping)
+            record.errors.append(_duplicate_error(record, group) if peer is None else peer)
 
 
-def _duplicate_peer(
-    record: SourceRecord, group: Sequence[SourceRecord], duplicates: Container[int], mapping: MappingPlan
-) -> PeerLeftOutError | None:
+def _check_duplicate_peer(
+    record: SourceRecord, group: Sequence[SourceRecord], duplicates: Container[int], mapping: CompiledMapping
+) -> SkippedPeerError | None:
     identifiers = mapping.kinds[record.kind].identifiers
-    for name, peer in record.referred:
+    for name, peer in record.dependencies:
         if name in identifiers and id(peer) in duplicates and peer not in group:
-            return peer_left_out(record, name, peer)
+            return build_skipped_peer_error(record, name, peer)
     return None
 
 
-def _duplicate(record: SourceRecord, group: Sequence[SourceRecord]) -> DestinationIdentityCollisionError:
-    respelled = sorted({name for item in group for name in item.given} & set(record.identity or {}))
-    others = [_as_given(other, respelled) for other in group if other is not record]
-    more = f" and {len(others) - MAX_NAMED} more" if len(others) > MAX_NAMED else ""
+def _duplicate_error(record: SourceRecord, group: Sequence[SourceRecord]) -> DestinationIdentityCollisionError:
+    respelled = sorted({name for item in group for name in item.original_values} & set(record.identity or {}))
+    others = [_describe_original(other, respelled) for other in group if other is not record]
+    more = f" and {len(others) - MAX_LISTED_ROWS} more" if len(others) > MAX_LISTED_ROWS else ""
     return DestinationIdentityCollisionError(
-        checked=f"whether the destination can tell {_as_given(record, respelled)} from other rows",
+        f"{record.label} has the same identity as another row.",
+        checked=f"the identity of {_describe_original(record, respelled)}",
         expected="an identity that no other row has",
-        found=" and ".join(others[:MAX_NAMED]) + more,
-        next_action="map a field that differs into the identity, or exclude all but one with a filter",
+        found=" and ".join(others[:MAX_LISTED_ROWS]) + more,
+        next_action="add a distinguishing field to the identifiers, or filter the duplicates out",
     )
 
 
-def _as_given(record: SourceRecord, names: Sequence[str]) -> str:
-    """The record, with what its row holds in fields that are equal in normal form alone (FF10, FF15)."""
+def _describe_original(record: SourceRecord, names: Sequence[str]) -> str:
+    """Describe a record with the values that the named fields had before normalisation (FF10, FF15)."""
     identity = record.identity or {}
-    given = [f"{name} given as {record.given.get(name) or given_text(identity[name])}" for name in names]
+    given = [
+        f"{name} given as {record.original_values.get(name) or describe_typed_value(identity[name])}" for name in names
+    ]
     return f"{record.label} [{', '.join(given)}]" if given else record.label
 
 
 def check_ambiguous(records: Iterable[SourceRecord], destination: DestinationSide) -> None:
-    """An identity that several objects of the destination answer to can be neither created nor updated."""
+    """Reject rows that match more than one destination object."""
     for record in records:
-        found = destination.matches(record.kind, record.identity_text) if record.identity is not None else []
-        if len(found) > 1:
-            record.faults.append(
+        matches = destination.find_by_identity(record.kind, record.identity_text) if record.identity is not None else []
+        if len(matches) > 1:
+            record.errors.append(
                 AmbiguousDestinationObjectError(
-                    checked=f"the object of the destination that {record.label} means",
+                    f"{record.label} matches {len(matches)} objects at the destination.",
+                    checked=f"the destination objects that match {record.label}",
                     expected="one",
-                    found=f"{len(found)}, with ids {', '.join(item.id for item in found)}",
-                    next_action="make them differ at the destination, or choose identifiers in which they differ",
+                    found=f"{len(matches)}, with ids {', '.join(item.id for item in matches)}",
+                    next_action="remove the duplicates at the destination, or choose identifiers that distinguish them",
                 )
             )
 
 
 def check_values_without_identity(records: Iterable[SourceRecord], schema: DestinationSchema) -> None:
-    """The values of rows that never become an operation, so that one attempt names their other faults as well."""
+    """Validate the values of unidentified rows, so that one attempt reports all of their errors."""
     for record in records:
         kind = schema.kinds[record.kind]
         for name, value in record.values.items() if record.identity is None else ():
-            if name in record.faulted:
+            if name in record.invalid_fields:
                 continue
             for fault in value_faults(kind.attributes[name], value):
-                record.faults.append(
+                record.errors.append(
                     SchemaMismatchError(
+                        f"Field {name!r} of {record.label} must be {fault.expected}, but is {fault.found}.",
                         checked=f"field {name} of {record.label}",
                         expected=fault.expected,
                         found=fault.found,
@@ -103,28 +107,28 @@ def check_values_without_identity(records: Iterable[SourceRecord], schema: Desti
 
 
 def check_drafts(drafts: Iterable[Draft], schema: DestinationSchema) -> None:
-    """Key, fields, types, ranges, mandatory fields and secrets of every create and update."""
+    """Validate every create and update against the schema."""
     for draft in drafts:
         for fault in operation_faults(draft.operation, schema, planning=True):
-            if not _is_known(fault, draft.record):
-                draft.record.faults.append(fault)
+            if not _is_already_reported(fault, draft.record):
+                draft.record.errors.append(fault)
 
 
-def _is_known(fault: ApplyLedgerError, record: SourceRecord) -> bool:
-    """Whether the fault is about a field whose real fault is known: its absence is only the consequence."""
-    return any(fault.checked.startswith(f"field {value_text(name)} of ") for name in record.faulted)
+def _is_already_reported(fault: ApplyLedgerError, record: SourceRecord) -> bool:
+    """Return whether an error concerns a field that already failed an earlier check."""
+    return any(fault.checked.startswith(f"field {value_text(name)} of ") for name in record.invalid_fields)
 
 
 def check_collisions(
     drafts: Sequence[Draft],
     unchanged: Iterable[tuple[SourceRecord, ObservedRecord]],
     destination: DestinationSide,
-    mapping: MappingPlan,
+    mapping: CompiledMapping,
 ) -> list[str]:
-    """Every create against every other object of either side in its final state (P61, design 4.3).
+    """Reject creates whose key collides with any other object once the plan is applied (P61).
 
     Returns:
-        Warnings about identities that read alike and stay apart.
+        Warnings about identities that look alike but are distinct.
     """
     index = CollisionIndex(mapping.schema)
     creates: dict[bytes, list[SourceRecord]] = {}
@@ -143,15 +147,15 @@ def check_collisions(
             seen.add((observed.kind, observed.id))
             _add_observed(index, observed, destination, None, unchanged=True)
     for kind in reached:
-        for observed in destination.records(kind):
+        for observed in destination.get_records(kind):
             if (observed.kind, observed.id) not in seen:
                 _add_observed(index, observed, destination, None)
     for collision in index.collisions():
         for kind, identity in collision.objects:
             for record in creates.get(identity_bytes(kind, identity), ()):
-                # rows of one identity have that fault already
-                if all(not isinstance(fault, DestinationIdentityCollisionError) for fault in record.faults):
-                    record.faults.append(collision)
+                # check_duplicates has already reported rows that share an identity.
+                if all(not isinstance(fault, DestinationIdentityCollisionError) for fault in record.errors):
+                    record.errors.append(collision)
     return index.near_misses()
 
 
@@ -170,8 +174,8 @@ def _add_observed(
     attributes = observed.values
     peers: dict[str, Mapping[str, object] | None] = {}
     for name, pointer in observed.one.items():
-        peer = None if pointer is None else destination.peer(pointer)
-        peers[name] = None if peer is None else peer.pair()
+        peer = None if pointer is None else destination.get_peer(pointer)
+        peers[name] = None if peer is None else peer.to_pair()
     if draft is not None:
         attributes = {**attributes, **(draft.operation.payload or {})}
         for reference in draft.operation.relationships or ():

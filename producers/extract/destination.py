@@ -1,8 +1,8 @@
-"""Reads the destination: every mapped kind completely, the kinds that share a uniqueness rule with one of them, then
-whatever kinds their peers turn out to be.
+"""Extraction of destination objects.
 
-Peers are read as (kind, id) and resolved to identities through what was read. A pointer to an object that no page
-brought is an incomplete extraction: the missing one would otherwise be planned as a create (FF01).
+This reads the mapped kinds, the kinds that share a uniqueness constraint with them, and the kinds of their peers. A
+peer that no page returned means that the read was incomplete. That is an error, because the missing object would be
+planned as a create (FF01).
 """
 
 from __future__ import annotations
@@ -14,69 +14,69 @@ from ledger.destination import DestinationReader, IncompleteExtractionError, Obs
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
-from producers.extract.mapping import MappingPlan
-from producers.extract.records import ObservedRecord, Peer, identity_text, pairs_of
+from producers.extract.mapping import CompiledMapping
+from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts
 from producers.extract.snapshots import SnapshotSet
 
 
 @dataclass(slots=True)
 class DestinationSide:
-    """Everything that was read, by kind and id and by kind and identity."""
+    """The destination's objects, indexed per kind by id and by identity."""
 
     by_id: dict[str, dict[str, ObservedRecord]] = field(default_factory=dict)
     by_identity: dict[str, dict[str, list[ObservedRecord]]] = field(default_factory=dict)
 
-    def records(self, kind: str) -> Iterable[ObservedRecord]:
-        """The objects of a kind in the order in which they were read."""
+    def get_records(self, kind: str) -> Iterable[ObservedRecord]:
+        """Return the objects of a kind in the order in which they were read."""
         return self.by_id.get(kind, {}).values()
 
-    def matches(self, kind: str, text: str) -> list[ObservedRecord]:
-        """The objects of a kind with that identity; several where the destination itself holds duplicates."""
+    def find_by_identity(self, kind: str, text: str) -> list[ObservedRecord]:
+        """Return the objects of a kind that have the given identity. There may be duplicates."""
         return self.by_identity.get(kind, {}).get(text, [])
 
-    def peer(self, pointer: PeerPointer) -> Peer | None:
-        """A peer by identity; None where a part of its identity is missing at the destination."""
+    def get_peer(self, pointer: PeerPointer) -> Peer | None:
+        """Return the peer behind a pointer, or None if its identity is incomplete."""
         record = self.by_id[pointer.kind][pointer.id]
         return None if record.identity is None else Peer(record.kind, record.identity, record.identity_text)
 
 
 async def load_destination(
     reader: DestinationReader,
-    mapping: MappingPlan,
+    mapping: CompiledMapping,
     constant_kinds: Iterable[str],
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
 ) -> DestinationSide:
-    """Read all objects that the plan is about.
+    """Read all destination objects that the plan needs.
 
     Args:
-        reader: reads page by page.
-        mapping: says which kinds and fields.
-        constant_kinds: kinds of constant peers, which need not be mapped.
-        snapshots: where objects are written as they come.
-        progress: called with objects done and the total counted so far.
+        reader: The destination.
+        mapping: Selects the kinds and fields.
+        constant_kinds: The kinds of constant peers, which need not be mapped.
+        snapshots: Receives each object as it is read.
+        progress: Called with the number of objects read and the total counted so far.
 
     Raises:
-        IncompleteExtractionError: a repeated id, a wrong total, or a pointer to an object that was not read (FF01).
+        IncompleteExtractionError: An id repeats, a count is wrong, or a peer was not returned (FF01).
     """
     side = DestinationSide()
     extraction = _Extraction(reader, mapping, snapshots, progress, side)
-    pending = list(dict.fromkeys([*mapping.kinds, *constant_kinds, *mapping.sharing_kinds()]))
+    pending = list(dict.fromkeys([*mapping.kinds, *constant_kinds, *mapping.find_sibling_kinds()]))
     while pending:
         await extraction.read(pending)
-        pending = sorted({pointer.kind for pointer in extraction.pointers()} - set(side.by_id))
+        pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
     extraction.require_no_dangling()
     identify(side, mapping)
     return side
 
 
 class _Extraction:
-    """One complete reading of a destination."""
+    """The state of one full read of a destination."""
 
     def __init__(
         self,
         reader: DestinationReader,
-        mapping: MappingPlan,
+        mapping: CompiledMapping,
         snapshots: SnapshotSet,
         progress: Callable[[int, int | None], None],
         side: DestinationSide,
@@ -90,46 +90,47 @@ class _Extraction:
         self._total = 0
 
     async def read(self, kinds: Iterable[str]) -> None:
-        """Read these kinds; counts first, so that progress has a total and nothing is asked where nothing is."""
+        """Read the given kinds. Counting first gives progress a total and skips empty kinds."""
         counts = await self._reader.counts([kind for kind in kinds if kind in self._mapping.schema.kinds])
         self._total += sum(counts.values())
         for kind, expected in counts.items():
             await self._read_kind(kind, expected)
 
     async def _read_kind(self, kind: str, expected: int) -> None:
-        found: dict[str, ObservedRecord] = {}
-        self._side.by_id[kind] = found
+        records: dict[str, ObservedRecord] = {}
+        self._side.by_id[kind] = records
         self._progress(self._done, self._total)
         if expected == 0:
             return
-        async for item in self._reader.read(kind, self._mapping.selection(kind)):
-            if item.id in found:
-                raise _incomplete(kind, "each id once", f"id {item.id} twice")
-            found[item.id] = self._record(item)
-            self._snapshots.add_observed_record(found[item.id])
+        async for item in self._reader.read(kind, self._mapping.select_fields(kind)):
+            if item.id in records:
+                raise _incomplete_error(kind, "each id once", f"id {item.id} twice")
+            records[item.id] = self._build_record(item)
+            self._snapshots.add_observed_record(records[item.id])
             self._done += 1
             self._progress(self._done, self._total)
-        if len(found) != expected:
-            raise _incomplete(kind, f"{expected} objects, as counted before", f"{len(found)} distinct ids")
+        if len(records) != expected:
+            raise _incomplete_error(kind, f"{expected} objects, as counted before", f"{len(records)} distinct ids")
 
-    def _record(self, item: ObservedObject) -> ObservedRecord:
+    def _build_record(self, item: ObservedObject) -> ObservedRecord:
         attributes = self._mapping.schema.kinds[item.kind].attributes
         try:
             values = {
                 name: normal_form(attributes[name], item.attributes[name], kind=item.kind) for name in item.attributes
             }
         except UnserializablePayloadValueError as exc:
-            # it can be neither compared nor recorded, and leaving it out would plan it as a create
+            # Skipping the object would plan it as a create.
             raise UnserializablePayloadValueError(
+                f"The destination's {item.kind} {item.id} has a value that a plan cannot store.",
                 checked=f"{exc.checked} at the destination, id {item.id}",
                 expected=exc.expected,
                 found=exc.found,
-                next_action="correct that object at the destination, or take the field out of the mapping",
+                next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
         return ObservedRecord(kind=item.kind, id=item.id, values=values, one=item.one, many=item.many)
 
-    def pointers(self) -> Iterable[PeerPointer]:
-        """Every pointer of every object read so far."""
+    def iter_pointers(self) -> Iterable[PeerPointer]:
+        """Yield the peer pointers of every object read so far."""
         for records in self._side.by_id.values():
             for record in records.values():
                 yield from (pointer for pointer in record.one.values() if pointer is not None)
@@ -137,40 +138,41 @@ class _Extraction:
                     yield from peers
 
     def require_no_dangling(self) -> None:
-        """Each pointer leads to an object that was read.
-
-        Raises:
-            IncompleteExtractionError: names the first that does not, and how many there are.
-        """
+        """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""
         dangling = sorted(
-            {(item.kind, item.id) for item in self.pointers() if item.id not in self._side.by_id.get(item.kind, {})}
+            {
+                (item.kind, item.id)
+                for item in self.iter_pointers()
+                if item.id not in self._side.by_id.get(item.kind, {})
+            }
         )
         if dangling:
             kind, node_id = dangling[0]
             more = f" and {len(dangling) - 1} more" if len(dangling) > 1 else ""
-            raise _incomplete(kind, "every object that others refer to", f"no object with id {node_id}{more}")
+            raise _incomplete_error(kind, "every object that others refer to", f"no object with id {node_id}{more}")
 
 
-def _incomplete(kind: str, expected: str, found: str) -> IncompleteExtractionError:
+def _incomplete_error(kind: str, expected: str, found: str) -> IncompleteExtractionError:
     return IncompleteExtractionError(
+        f"The {kind} objects of the destination changed while they were being read.",
         checked=f"the destination side, kind {kind}",
         expected=expected,
         found=found,
-        next_action="plan again while nobody writes to the destination; nothing was planned",
+        next_action="plan again when the destination is idle",
     )
 
 
-def identify(side: DestinationSide, mapping: MappingPlan) -> None:
-    """Give every object its identity, peers first; what lacks a part keeps None and says which part.
+def identify(side: DestinationSide, mapping: CompiledMapping) -> None:
+    """Set the identity of every object, or record why it has none.
 
-    Rounds instead of recursion: an identity may cross any number of peers.
+    This works in rounds because chains of peers can exceed the recursion limit.
     """
     pending = [record for records in side.by_id.values() for record in records.values()]
     while pending:
-        waiting = [record for record in pending if not _identified(record, side, mapping)]
+        waiting = [record for record in pending if not _try_identify(record, side, mapping)]
         if len(waiting) == len(pending):
             for record in waiting:
-                record.unidentified = "its identity needs its own identity"
+                record.unidentified = "its identity depends on itself"
             break
         pending = waiting
     for kind, records in side.by_id.items():
@@ -180,9 +182,9 @@ def identify(side: DestinationSide, mapping: MappingPlan) -> None:
                 index.setdefault(record.identity_text, []).append(record)
 
 
-def _identified(record: ObservedRecord, side: DestinationSide, mapping: MappingPlan) -> bool:
-    """Whether the record's identity is settled, one way or the other; False while it waits for a peer."""
-    names = mapping.identity_fields(record.kind)
+def _try_identify(record: ObservedRecord, side: DestinationSide, mapping: CompiledMapping) -> bool:
+    """Identify a record or mark it unidentified. Return False if it must wait for a peer."""
+    names = mapping.get_identifiers(record.kind)
     if not names:
         record.unidentified = "its kind has no key"
         return True
@@ -203,7 +205,7 @@ def _identified(record: ObservedRecord, side: DestinationSide, mapping: MappingP
                 return True
             pairs.append(Peer(peer.kind, peer.identity, peer.identity_text))
         ordered = sorted(pairs, key=lambda peer: (peer.kind, peer.text)) if len(pairs) > 1 else pairs
-        identity[name], texts[name] = pairs_of(ordered, many=name in record.many)
+        identity[name], texts[name] = encode_identity_peers(ordered, many=name in record.many)
     record.identity = identity
-    record.identity_text = identity_text(texts)
+    record.identity_text = join_identity_parts(texts)
     return True

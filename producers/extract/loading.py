@@ -1,4 +1,4 @@
-"""Reads both sides, in parallel or one after the other (C57)."""
+"""Concurrent or sequential extraction of source and destination (C57)."""
 
 from __future__ import annotations
 
@@ -9,88 +9,88 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.destination import DestinationReader, IncompleteExtractionError
 from producers.errors import PlanRefusedError
 from producers.extract.destination import DestinationSide, load_destination
-from producers.extract.mapping import MappingPlan
-from producers.extract.progress import Reporter
+from producers.extract.mapping import CompiledMapping
+from producers.extract.progress import ProgressReporter
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide, load_source
 from producers.sources import Source
 
 Explainer = Callable[[IncompleteExtractionError], Awaitable[IncompleteExtractionError]]
-"""What knows more of why the destination could not be read completely, such as who wrote to it meanwhile."""
+"""A callback that adds context to an incomplete read, such as the run that was writing at the time."""
 
 
 async def load_sides(
     source: Source,
     reader: DestinationReader,
-    mapping: MappingPlan,
+    mapping: CompiledMapping,
     snapshots: SnapshotSet,
-    reporter: Reporter,
+    reporter: ProgressReporter,
     *,
     concurrent: bool,
     explain: Explainer | None = None,
 ) -> tuple[SourceSide, DestinationSide]:
-    """Read the source in a thread and the destination in the event loop, both completely.
+    """Read the source in a thread and the destination in the event loop.
 
     Args:
-        source: the plug-in.
-        reader: of the destination.
-        mapping: the compiled mapping.
-        snapshots: where what is read is written as it comes.
-        reporter: of progress.
-        concurrent: both at once.
-        explain: makes a better refusal of one by which the destination could not be read completely.
+        source: The source plug-in.
+        reader: The destination.
+        mapping: The compiled mapping.
+        snapshots: Receives each object as it is read.
+        reporter: Receives progress.
+        concurrent: Read both sides at the same time.
+        explain: Improves the error for an incomplete read of the destination.
 
     Raises:
-        IncompleteExtractionError: a side could not be read completely.
-        ApplyLedgerError: whatever a side refuses.
-        PlanRefusedError: both sides were refused; both refusals are reported (G11).
+        ApplyLedgerError: One side could not be read.
+        PlanRefusedError: Neither side could be read. Lists both errors (G11).
     """
-    reading = reporter.in_thread(load_source, source, mapping, snapshots, reporter.phase("reading source"))
-    observing = _observe(reader, mapping, snapshots, reporter.phase("reading destination"), explain)
+    source_read = reporter.run_in_thread(load_source, source, mapping, snapshots, reporter.bind_phase("reading source"))
+    destination_read = _observe(reader, mapping, snapshots, reporter.bind_phase("reading destination"), explain)
     if not concurrent:
         try:
-            wanted = await reading
-        except BaseException:  # whatever it was, a coroutine that nobody will await must be closed
-            observing.close()
+            source_side = await source_read
+        except BaseException:  # Close the coroutine, which will never be awaited.
+            destination_read.close()
             raise
-        return wanted, await observing
-    first, second = await asyncio.gather(reading, observing, return_exceptions=True)
-    if isinstance(first, BaseException) or isinstance(second, BaseException):
-        raise _combined([error for error in (first, second) if isinstance(error, BaseException)])
-    return first, second
+        return source_side, await destination_read
+    desired, observed = await asyncio.gather(source_read, destination_read, return_exceptions=True)
+    if isinstance(desired, BaseException) or isinstance(observed, BaseException):
+        raise _combine_errors([error for error in (desired, observed) if isinstance(error, BaseException)])
+    return desired, observed
 
 
 async def _observe(
     reader: DestinationReader,
-    mapping: MappingPlan,
+    mapping: CompiledMapping,
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
     explain: Explainer | None,
 ) -> DestinationSide:
     try:
-        return await load_destination(reader, mapping, _constant_kinds(mapping), snapshots, progress)
+        return await load_destination(reader, mapping, _list_constant_kinds(mapping), snapshots, progress)
     except IncompleteExtractionError as exc:
         if explain is None:
             raise
         raise await explain(exc) from exc
 
 
-def _combined(errors: list[BaseException]) -> BaseException:
-    """What to raise for one or two failures: a defect never hides behind a refusal."""
-    defect = next((error for error in errors if not isinstance(error, ApplyLedgerError)), None)
-    if defect is not None:
-        return defect
+def _combine_errors(errors: list[BaseException]) -> BaseException:
+    """Return the exception to raise for one or two failures. An unexpected exception takes precedence."""
+    unexpected = next((error for error in errors if not isinstance(error, ApplyLedgerError)), None)
+    if unexpected is not None:
+        return unexpected
     if len(errors) == 1:
         return errors[0]
     return PlanRefusedError(
+        "Neither the source nor the destination could be read.",
         checked="whether both sides can be read completely",
         findings=[finding for error in errors if isinstance(error, ApplyLedgerError) for finding in error.findings],
         next_action="correct both and plan again",
     )
 
 
-def _constant_kinds(mapping: MappingPlan) -> list[str]:
-    """The kinds of constant peers; they are read even when no entry maps them."""
+def _list_constant_kinds(mapping: CompiledMapping) -> list[str]:
+    """Return the kinds of constant peers, which are read even if no entry maps them."""
     return sorted(
         {
             kind

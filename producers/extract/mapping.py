@@ -1,7 +1,6 @@
-"""A configuration's mapping, compiled against the destination's schema: what is read, compared and written.
+"""Compilation of a configuration's mapping against the destination schema.
 
-Faults of the mapping itself (an unknown kind or field, a read-only field, a Password kind, a reference that the
-relationship cannot hold) are found here, once, before any row is read, and all of them are named.
+Errors in the mapping, such as an unknown kind or a read-only field, are all reported before any row is read.
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedErr
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.model import EntryTable, FieldTable, SyncConfiguration
 from producers.config.transforms import CompiledTransform, compile_transform
-from producers.errors import MappingRefusedError
+from producers.errors import PlanRefusedError
 
 
 @dataclass(frozen=True, slots=True)
-class FieldPlan:
-    """One field of one entry: where its value comes from, and what it is at the destination."""
+class FieldMapping:
+    """A mapped field: the origin of its value and its definition in the schema."""
 
     name: str
     path: tuple[str, ...]
@@ -35,34 +34,34 @@ class FieldPlan:
 
     @property
     def source(self) -> str:
-        """The dotted path in the row, as the file writes it; empty for a constant."""
+        """The dotted path in the source row. Empty for a constant."""
         return ".".join(self.path)
 
     @property
     def is_constant_peer(self) -> bool:
-        """``static`` with ``reference``: the value is the key of one peer, which may exist at the destination only."""
+        """Whether the field has both ``static`` and ``reference``. Such a peer need not be in the source."""
         return self.is_static and self.reference is not None
 
 
 @dataclass(frozen=True, slots=True)
-class EntryPlan:
-    """One mapping entry; ``index`` is its place in the file."""
+class EntryMapping:
+    """A compiled mapping entry. ``index`` is its position in the file."""
 
     index: int
     kind: str
     endpoint: str
     filters: tuple[CompiledFilter, ...]
     transforms: tuple[CompiledTransform, ...]
-    fields: tuple[FieldPlan, ...]
+    fields: tuple[FieldMapping, ...]
 
     @property
     def label(self) -> str:
-        """How reviews and refusals name the entry."""
+        """The entry's name in reviews and errors."""
         return f"{self.index}:{self.endpoint}"
 
 
 @dataclass(frozen=True, slots=True)
-class KindPlan:
+class KindMapping:
     """All entries of one kind, its identity, and the candidates of its references.
 
     ``candidates`` holds, for each reference field, the kinds that any entry of this kind declares for it (A49).
@@ -70,7 +69,7 @@ class KindPlan:
 
     kind: Kind
     identifiers: tuple[str, ...]
-    entries: tuple[EntryPlan, ...]
+    entries: tuple[EntryMapping, ...]
     candidates: Mapping[str, tuple[str, ...]]
 
     @property
@@ -80,61 +79,61 @@ class KindPlan:
 
 
 @dataclass(frozen=True, slots=True)
-class MappingPlan:
-    """The whole mapping: kinds in the order in which the file names them first."""
+class CompiledMapping:
+    """The compiled mapping, with kinds in order of first appearance."""
 
     schema: DestinationSchema
-    kinds: Mapping[str, KindPlan]
+    kinds: Mapping[str, KindMapping]
     order: tuple[str, ...]
 
     @property
-    def entries(self) -> tuple[EntryPlan, ...]:
+    def entries(self) -> tuple[EntryMapping, ...]:
         """All entries in the order of the file."""
         return tuple(sorted((e for plan in self.kinds.values() for e in plan.entries), key=lambda e: e.index))
 
-    def _rules_of(self, generic: str) -> tuple[tuple[KeyPath, ...], ...]:
-        known = self.schema.kinds.get(generic)
-        return () if known is None else known.uniqueness_constraints
+    def _get_constraints(self, generic: str) -> tuple[tuple[KeyPath, ...], ...]:
+        definition = self.schema.kinds.get(generic)
+        return () if definition is None else definition.uniqueness_constraints
 
-    def identity_fields(self, kind: str) -> tuple[str, ...]:
-        """What identifies an object of a kind: the mapping's identifiers, else the schema's own key.
+    def get_identifiers(self, kind: str) -> tuple[str, ...]:
+        """Return the fields that identify a kind: the mapping's identifiers, or else the schema's key.
 
-        Empty for a kind that is not mapped and has neither human-friendly id nor constraint.
+        The result is empty for an unmapped kind that has no key.
         """
         if kind in self.kinds:
             return self.kinds[kind].identifiers
-        known = self.schema.kinds.get(kind)
-        if known is None:
+        definition = self.schema.kinds.get(kind)
+        if definition is None:
             return ()
-        key = known.human_friendly_id or next(iter(known.uniqueness_constraints), ())
+        key = definition.human_friendly_id or next(iter(definition.uniqueness_constraints), ())
         return tuple(dict.fromkeys(path.field for path in key))
 
-    def sharing_kinds(self) -> tuple[str, ...]:
-        """Kinds that are not mapped and that a uniqueness rule of a generic compares with mapped ones.
+    def find_sibling_kinds(self) -> tuple[str, ...]:
+        """Return the unmapped kinds that share a generic's uniqueness constraint with a mapped kind.
 
-        A create of a mapped kind can collide with their objects, so they are read as well (P61).
+        A create can collide with their objects, so they are read too (P61).
         """
         mapped = [self.schema.kinds[kind] for kind in self.kinds]
         generics = {name for kind in mapped for name in kind.inherit_from if name in self.schema.kinds}
-        ruled = [name for name in sorted(generics) if self.schema.kinds[name].uniqueness_constraints]
-        found = {kind for name in ruled for kind in self.schema.concrete_kinds(name)}
-        return tuple(sorted(found - set(self.kinds)))
+        constrained = [name for name in sorted(generics) if self.schema.kinds[name].uniqueness_constraints]
+        siblings = {kind for name in constrained for kind in self.schema.concrete_kinds(name)}
+        return tuple(sorted(siblings - set(self.kinds)))
 
-    def selection(self, kind: str) -> FieldSelection:
-        """What to read of a kind at the destination: mapped fields, identity, and all parts of its keys.
+    def select_fields(self, kind: str) -> FieldSelection:
+        """Return the fields to read from the destination: mapped fields, identifiers and key parts.
 
-        Key parts that are not mapped are read because the collision check compares them (P61).
+        The collision check needs key parts even if they are not mapped (P61).
         """
-        plan, known = self.kinds.get(kind), self.schema.kinds[kind]
-        names = set(self.identity_fields(kind))
-        if kind in self.sharing_kinds():
-            rules = [rule for name in known.inherit_from for rule in self._rules_of(name)]
+        mapped, definition = self.kinds.get(kind), self.schema.kinds[kind]
+        names = set(self.get_identifiers(kind))
+        if kind in self.find_sibling_kinds():
+            rules = [rule for name in definition.inherit_from for rule in self._get_constraints(name)]
             names |= {path.field for rule in rules for path in rule}
-        if plan is not None:
-            keys = (known.human_friendly_id, *known.uniqueness_constraints)
-            names |= {*plan.fields, *(path.field for key in keys for path in key)}
-        attributes = [known.attributes[name] for name in sorted(names) if name in known.attributes]
-        relationships = [known.relationships[name] for name in sorted(names) if name in known.relationships]
+        if mapped is not None:
+            keys = (definition.human_friendly_id, *definition.uniqueness_constraints)
+            names |= {*mapped.fields, *(path.field for key in keys for path in key)}
+        attributes = [definition.attributes[name] for name in sorted(names) if name in definition.attributes]
+        relationships = [definition.relationships[name] for name in sorted(names) if name in definition.relationships]
         return FieldSelection(
             attributes=tuple(item.name for item in attributes if not item.is_secret),
             one=tuple(item.name for item in relationships if item.cardinality == "one"),
@@ -142,56 +141,63 @@ class MappingPlan:
         )
 
 
-def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> MappingPlan:
+def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> CompiledMapping:
     """Compile all entries.
 
     Raises:
-        MappingRefusedError: every fault of the mapping, named by entry and field.
+        PlanRefusedError: The mapping does not fit the schema. Lists every problem.
     """
     compiler = _Compiler(config, schema)
-    kinds = {kind: plan for kind in config.kinds if (plan := compiler.kind_plan(kind)) is not None}
-    if compiler.faults:
-        raise MappingRefusedError(
+    kinds = {kind: plan for kind in config.kinds if (plan := compiler.compile_kind(kind)) is not None}
+    if compiler.errors:
+        raise PlanRefusedError(
+            f"The mapping of {config.name} does not fit the destination's schema.",
             checked=f"the mapping of {config.name} against the destination's schema",
-            findings=[finding for fault in compiler.faults for finding in fault.findings],
-            next_action="correct the mapping or load the schema that it was written for; nothing was read",
+            findings=[finding for error in compiler.errors for finding in error.findings],
+            next_action="correct the mapping, or load the schema that it was written for",
         )
-    return MappingPlan(schema=schema, kinds=kinds, order=tuple(config.order))
+    return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order))
 
 
 class _Compiler:
-    """Collects faults while it compiles, so that one attempt names them all."""
+    """A mapping compiler that collects errors instead of stopping at the first."""
 
     def __init__(self, config: SyncConfiguration, schema: DestinationSchema) -> None:
-        self.faults: list[ApplyLedgerError] = []
+        self.errors: list[ApplyLedgerError] = []
         self._config = config
         self._schema = schema
 
-    def kind_plan(self, name: str) -> KindPlan | None:
-        """The plan of one kind, or None where the kind itself is a fault."""
+    def compile_kind(self, name: str) -> KindMapping | None:
+        """Return the compiled entries of a kind, or None if the kind cannot be written."""
         tables = [(index, entry) for index, entry in enumerate(self._config.schema_mapping) if entry.name == name]
         kind = self._schema.node(name)
         if kind is None:
             generic = name in self._schema.kinds
             nodes = [known for known in self._schema.kinds if self._schema.node(known) is not None]
             found = f"{name}: a generic" if generic else f"{with_close_match(name, nodes)}: no such kind"
-            self._fault(f"schema_mapping.{tables[0][0]}.name", "a kind that can be written", found)
+            problem = "is a generic and cannot be written" if generic else "is not in the destination's schema"
+            self._add_error(
+                f"Kind {name!r} {problem}.", f"schema_mapping.{tables[0][0]}.name", "a kind that can be written", found
+            )
             return None
-        entries = tuple(self._entry(index, table, kind) for index, table in tables)
-        identifiers = self._identifiers(kind, [table for _, table in tables])
+        entries = tuple(self._compile_entry(index, table, kind) for index, table in tables)
+        identifiers = self._choose_identifiers(kind, [table for _, table in tables])
         for index, table in tables:
-            # the file's fields, not the compiled ones: a field with a fault of its own is not missing as well
+            # Use the declared fields, so that an invalid field is not also reported as missing.
             missing = [field for field in identifiers if field not in {item.name for item in table.fields}]
             if missing:
-                self._fault(
+                self._add_error(
+                    f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
                     f"schema_mapping.{index} ({name}).fields",
                     f"a field for each identifier of the kind: {', '.join(identifiers)}",
                     f"none for {', '.join(missing)}",
                 )
-        return KindPlan(kind=kind, identifiers=identifiers, entries=entries, candidates=self._candidates(entries))
+        return KindMapping(
+            kind=kind, identifiers=identifiers, entries=entries, candidates=self._collect_candidates(entries)
+        )
 
-    def _identifiers(self, kind: Kind, tables: Iterable[EntryTable]) -> tuple[str, ...]:
-        """Those of the first entry that has any; failing that, the unique attributes that are mapped."""
+    def _choose_identifiers(self, kind: Kind, tables: Iterable[EntryTable]) -> tuple[str, ...]:
+        """Return the first declared identifiers, or else the mapped attributes that are unique."""
         tables = list(tables)
         declared = next((table.identifiers for table in tables if table.identifiers), None)
         if declared:
@@ -199,24 +205,29 @@ class _Compiler:
         mapped = {field.name for table in tables for field in table.fields}
         unique = tuple(name for name in sorted(mapped) if name in kind.attributes and kind.attributes[name].unique)
         if not unique:
-            self._fault(f"the identifiers of {kind.kind}", "identifiers, or a mapped attribute that is unique", "none")
+            self._add_error(
+                f"The mapping of {kind.kind} has no identifiers.",
+                f"the identifiers of {kind.kind}",
+                "identifiers, or a mapped attribute that is unique",
+                "none",
+            )
         return unique
 
-    def _candidates(self, entries: Iterable[EntryPlan]) -> dict[str, tuple[str, ...]]:
-        found: dict[str, set[str]] = {}
+    def _collect_candidates(self, entries: Iterable[EntryMapping]) -> dict[str, tuple[str, ...]]:
+        candidates: dict[str, set[str]] = {}
         for entry in entries:
             for field in entry.fields:
                 if field.reference is not None:
-                    found.setdefault(field.name, set()).update(self._concrete(field.reference))
-        return {name: tuple(sorted(kinds)) for name, kinds in found.items()}
+                    candidates.setdefault(field.name, set()).update(self._expand_generic(field.reference))
+        return {name: tuple(sorted(kinds)) for name, kinds in candidates.items()}
 
-    def _concrete(self, reference: str) -> tuple[str, ...]:
-        """The kinds that a reference may mean; a generic stands for all kinds that inherit from it."""
+    def _expand_generic(self, reference: str) -> tuple[str, ...]:
+        """Return the kinds that a reference can point to. A generic expands to the kinds that inherit from it."""
         return self._schema.concrete_kinds(reference) or (reference,)
 
-    def _entry(self, index: int, table: EntryTable, kind: Kind) -> EntryPlan:
-        fields = (self._field(index, item, kind) for item in table.fields)
-        return EntryPlan(
+    def _compile_entry(self, index: int, table: EntryTable, kind: Kind) -> EntryMapping:
+        fields = (self._compile_field(index, item, kind) for item in table.fields)
+        return EntryMapping(
             index=index,
             kind=kind.kind,
             endpoint=table.mapping or "",
@@ -225,20 +236,30 @@ class _Compiler:
             fields=tuple(field for field in fields if field is not None),
         )
 
-    def _field(self, index: int, table: FieldTable, kind: Kind) -> FieldPlan | None:
+    def _compile_field(self, index: int, table: FieldTable, kind: Kind) -> FieldMapping | None:
         attribute, relationship = kind.attributes.get(table.name), kind.relationships.get(table.name)
-        where = f"schema_mapping.{index} ({kind.kind}).{table.name}"
+        location = f"schema_mapping.{index} ({kind.kind}).{table.name}"
         if attribute is None and relationship is None:
-            told = with_close_match(table.name, [*kind.attributes, *kind.relationships])
-            self._fault(where, "a field that the destination's schema has", f"an unknown field: {told}")
+            hint = with_close_match(table.name, [*kind.attributes, *kind.relationships])
+            self._add_error(
+                f"{kind.kind} has no field {hint}.",
+                location,
+                "a field that the destination's schema has",
+                f"an unknown field: {hint}",
+            )
             return None
-        if not self._writable(where, attribute, relationship):
+        if not self._check_writable(location, attribute, relationship):
             return None
         if attribute is not None and table.reference is not None:
-            self._fault(where, "no reference, because the field is an attribute", f"reference {table.reference}")
-        if relationship is not None and not self._reference_fits(where, table, relationship):
+            self._add_error(
+                f"{kind.kind}.{table.name} is an attribute, so it cannot have a reference.",
+                location,
+                "no reference, because the field is an attribute",
+                f"reference {table.reference}",
+            )
+        if relationship is not None and not self._check_reference(location, table, relationship):
             return None
-        return FieldPlan(
+        return FieldMapping(
             name=table.name,
             path=tuple(table.mapping.split(".")) if table.mapping is not None else (),
             static=table.static,
@@ -248,38 +269,55 @@ class _Compiler:
             relationship=relationship,
         )
 
-    def _writable(self, where: str, attribute: Attribute | None, relationship: Relationship | None) -> bool:
+    def _check_writable(self, location: str, attribute: Attribute | None, relationship: Relationship | None) -> bool:
         if (attribute is not None and attribute.read_only) or (relationship is not None and relationship.read_only):
-            self._fault(where, "a field that can be written", "a read-only field")
+            self._add_error(
+                f"The field {location} is read-only.", location, "a field that can be written", "a read-only field"
+            )
             return False
         if attribute is not None and attribute.is_secret:
-            self.faults.append(
+            self.errors.append(
                 SecretValueRefusedError(
-                    checked=where,
+                    f"The field {location} is a password, which a plan cannot contain.",
+                    checked=location,
                     expected="no value of a Password kind: plans are stored and shown",
                     found=f"a field that goes to an attribute of kind {attribute.kind}",
-                    next_action="take the field out of the mapping; set passwords at the destination",
+                    next_action="remove the field from the mapping and set the password in Infrahub",
                 )
             )
             return False
         return True
 
-    def _reference_fits(self, where: str, table: FieldTable, relationship: Relationship) -> bool:
+    def _check_reference(self, location: str, table: FieldTable, relationship: Relationship) -> bool:
         if table.reference is None:
-            self._fault(where, f"a reference to {relationship.peer}, because the field is a relationship", "none")
+            self._add_error(
+                f"The field {location} is a relationship, so it needs a reference.",
+                location,
+                f"a reference to {relationship.peer}, because the field is a relationship",
+                "none",
+            )
             return False
-        # a stored schema document may leave out the generics of the core; any kind may stand there then
+        # A saved schema may omit core generics, in which case any kind is accepted.
         if relationship.peer not in self._schema.kinds:
             return True
         allowed = self._schema.concrete_kinds(relationship.peer)
-        if set(self._concrete(table.reference)) & set(allowed):
+        if set(self._expand_generic(table.reference)) & set(allowed):
             return True
-        self._fault(where, f"a reference to {relationship.peer} ({', '.join(allowed)})", f"to {table.reference}")
+        self._add_error(
+            f"The field {location} must refer to {relationship.peer}, not {table.reference}.",
+            location,
+            f"a reference to {relationship.peer} ({', '.join(allowed)})",
+            f"to {table.reference}",
+        )
         return False
 
-    def _fault(self, where: str, expected: str, found: str) -> None:
-        self.faults.append(
+    def _add_error(self, message: str, location: str, expected: str, found: str) -> None:
+        self.errors.append(
             SchemaMismatchError(
-                checked=where, expected=expected, found=found, next_action="correct this key of the configuration"
+                message,
+                checked=location,
+                expected=expected,
+                found=found,
+                next_action="correct this key of the configuration",
             )
         )

@@ -1,4 +1,4 @@
-"""Progress of a plan, reported from whatever thread does the work to the event loop that started it."""
+"""Progress reporting from planning threads to the event loop."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from typing import Any, TypeVar
 
 _Result = TypeVar("_Result")
 _STEP = 250
-"""Of single objects every so many are reported: a callback for each would cost more than the work."""
+"""Number of objects between two reports."""
 
 
 @dataclass(frozen=True, slots=True)
 class PlanProgress:
-    """Where a plan is: a phase, how much of it is done, and the total where it is known."""
+    """The current phase of planning, the number of items done and, if known, the total."""
 
     phase: str
     done: int
@@ -24,14 +24,14 @@ class PlanProgress:
 
 
 class _StoppedError(Exception):
-    """Ends work in a thread whose caller was cancelled, so it is never reported."""
+    """Raised inside a worker thread to end it after its caller was cancelled."""
 
 
-class Reporter:
-    """Runs blocking work in threads and passes its progress on.
+class ProgressReporter:
+    """A runner of blocking work that forwards its progress.
 
     Args:
-        callback: called in the thread of the event loop in which the reporter was made; None for nobody.
+        callback: Called in the thread of the event loop that created the reporter.
     """
 
     def __init__(self, callback: Callable[[PlanProgress], None] | None) -> None:
@@ -41,7 +41,7 @@ class Reporter:
         self._stopped = threading.Event()
 
     def report(self, phase: str, done: int, total: int | None) -> None:
-        """Pass one state on, thinned out; may be called from any thread."""
+        """Report progress at intervals. This is safe to call from any thread."""
         if self._stopped.is_set():
             raise _StoppedError
         if self._callback is None or (done % _STEP and done != total):
@@ -52,12 +52,12 @@ class Reporter:
         else:
             self._loop.call_soon_threadsafe(self._callback, state)
 
-    def phase(self, name: str) -> Callable[[int, int | None], None]:
-        """A callback for the progress of one phase."""
+    def bind_phase(self, name: str) -> Callable[[int, int | None], None]:
+        """Return a progress callback for one phase."""
         return partial(self.report, name)
 
-    async def in_thread(self, work: Callable[..., _Result], *arguments: Any) -> _Result:
-        """Run blocking work; when this is cancelled, the work is stopped at its next report and waited for."""
+    async def run_in_thread(self, work: Callable[..., _Result], *arguments: Any) -> _Result:
+        """Run blocking work in a thread. On cancellation, stop it at its next report and wait for it."""
         future = self._loop.run_in_executor(None, partial(work, *arguments))
         try:
             return await asyncio.shield(future)

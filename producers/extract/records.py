@@ -1,4 +1,4 @@
-"""The objects of both sides while a plan is made."""
+"""In-memory records of source rows, destination objects and their references."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from ledger.core.text import visible
 from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.describe import object_text, value_text
-from producers.errors import RowShapeError
-from producers.extract.mapping import EntryPlan
+from producers.errors import InvalidRowError
+from producers.extract.mapping import EntryMapping
 
 
 @dataclass(frozen=True, slots=True)
 class LocalId:
-    """A peer by its key in the source, as text: 1 and true stay two keys."""
+    """A reference to a peer by its row id in the source."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class UniqueId:
-    """A peer by its unique id: its identity's parts joined by ``__``. It is looked up whole, never split (A48)."""
+    """A reference to a peer by its identity parts, joined by ``__``. It is never split (A48)."""
 
     text: str
 
@@ -36,53 +36,54 @@ _ONE_REFERENCE = """{"id": ...} with the id of the peer's row, or the peer's ide
 
 
 def parse_tokens(value: Any, *, many: bool, field: str) -> tuple[PeerToken, ...] | None:
-    """What a reference value names; None where there is no value.
+    """Return the distinct references in a row's value, or None if the value is null.
 
     Args:
-        value: as the row has it.
-        many: whether the relationship takes several peers.
-        field: its name, for the error.
+        value: The value in the row.
+        many: Whether the relationship has cardinality many.
+        field: The relationship's name, for error messages.
 
     Raises:
-        RowShapeError: another shape, or a list for a relationship with one peer, or the reverse.
+        InvalidRowError: The value is not a reference, or does not fit the cardinality.
     """
     if value is None:
         return None
     if many != isinstance(value, list):
         raise _shape_error(field, "a list of references" if many else "one reference", value)
     items = value if isinstance(value, list) else [value]
-    return tuple(dict.fromkeys(_token(item, field) for item in items))
+    return tuple(dict.fromkeys(_parse_token(item, field) for item in items))
 
 
-def constant_tokens(value: Any, *, many: bool, field: str) -> tuple[PeerToken, ...] | None:
-    """The same for ``static`` with ``reference``, where a number may be the peer's key as well."""
+def parse_constant_tokens(value: Any, *, many: bool, field: str) -> tuple[PeerToken, ...] | None:
+    """Return the references in a ``static`` value, where a number can also name a peer."""
     if isinstance(value, list):
-        return parse_tokens([_key_text(item) for item in value], many=many, field=field)
+        return parse_tokens([_stringify_number(item) for item in value], many=many, field=field)
     if many and value is not None:
-        return parse_tokens([_key_text(value)], many=True, field=field)
-    return parse_tokens(_key_text(value), many=many, field=field)
+        return parse_tokens([_stringify_number(value)], many=True, field=field)
+    return parse_tokens(_stringify_number(value), many=many, field=field)
 
 
-def _key_text(value: Any) -> Any:
+def _stringify_number(value: Any) -> Any:
     return str(value) if isinstance(value, int | float) and not isinstance(value, bool) else value
 
 
-def local_id_text(value: Any) -> str | None:
-    """The text under which a row's key is looked up; None where the value is no key."""
+def format_local_id(value: Any) -> str | None:
+    """Return a row id as a string, or None if the value cannot be an id."""
     return str(value) if isinstance(value, str | int | float) and value != "" else None
 
 
-def _token(item: Any, field: str) -> PeerToken:
+def _parse_token(item: Any, field: str) -> PeerToken:
     if isinstance(item, str):
         return UniqueId(item)
-    if isinstance(item, Mapping) and (text := local_id_text(item.get("id"))) is not None:
+    if isinstance(item, Mapping) and (text := format_local_id(item.get("id"))) is not None:
         return LocalId(text)
     raise _shape_error(field, _ONE_REFERENCE, item)
 
 
-def _shape_error(field: str, expected: str, value: Any) -> RowShapeError:
+def _shape_error(field: str, expected: str, value: Any) -> InvalidRowError:
     found = "an object without a usable id" if isinstance(value, Mapping) else f"a value of type {type(value).__name__}"
-    return RowShapeError(
+    return InvalidRowError(
+        f"The reference {field!r} cannot be read from {found}.",
         checked=f"the reference {field}",
         expected=expected,
         found=found,
@@ -92,88 +93,89 @@ def _shape_error(field: str, expected: str, value: Any) -> RowShapeError:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A peer by kind and identity, the form in which a plan records it (A47).
+    """A peer as a plan records it, by kind and identity (A47).
 
-    ``text`` is the canonical text of the identity, by which peers are compared and peer lists sorted (A21).
+    ``text`` is the canonical JSON of the identity, used to compare and sort peers (A21).
     """
 
     kind: str
     identity: Identity
     text: str
 
-    def pair(self) -> dict[str, Any]:
-        """The nested ``{identity, peer_kind}`` that is in an identity."""
+    def to_pair(self) -> dict[str, Any]:
+        """Return the ``{identity, peer_kind}`` object that represents the peer inside an identity."""
         return {"identity": self.identity, "peer_kind": self.kind}
 
     @property
     def pair_text(self) -> str:
-        """The canonical text of :meth:`pair`."""
+        """The canonical JSON of :meth:`to_pair`."""
         return f'{{"identity":{self.text},"peer_kind":{canonical_json_text(self.kind)}}}'
 
 
 @dataclass(slots=True)
 class SourceRecord:
-    """One source row selected by one mapping entry.
+    """A source row selected by a mapping entry.
 
-    ``values`` holds attributes in normal form, ``tokens`` references as the row gives them; a field that the row does
-    not have is in neither (design 4.5), a reference that is null there is in ``null_references``. ``given`` tells
-    how the row spelled what normal form changed. ``identity`` and ``peers`` are filled when references are resolved;
-    ``referred`` are the records that stand for the peers, with the field that needs them. ``faulted`` names the fields
-    whose fault is known, so that nothing else is said about their absence. ``left_out`` says why a record without a
-    fault of its own is not planned.
+    Attributes:
+        values: Attributes in normal form. Fields that the row lacks are omitted.
+        tokens: Unresolved references. Null references are in ``null_references`` instead.
+        original_values: Descriptions of the values that normalisation changed.
+        peers: Resolved references.
+        dependencies: The records of the peers, each with the field that refers to it.
+        invalid_fields: Fields that already have an error, and are not also reported as missing.
+        skip_reason: Why a record without errors is skipped.
     """
 
-    entry: EntryPlan
+    entry: EntryMapping
     row: int
     local_id: str | None
     values: dict[str, Any] = field(default_factory=dict)
     tokens: dict[str, tuple[PeerToken, ...]] = field(default_factory=dict)
     null_references: set[str] = field(default_factory=set)
-    given: dict[str, str] = field(default_factory=dict)
+    original_values: dict[str, str] = field(default_factory=dict)
     identity: Identity | None = None
     identity_text: str = ""
     unidentifiable: bool = False
     peers: dict[str, tuple[Peer, ...]] = field(default_factory=dict)
-    referred: list[tuple[str, SourceRecord]] = field(default_factory=list)
-    faults: list[ApplyLedgerError] = field(default_factory=list)
-    faulted: set[str] = field(default_factory=set)
-    left_out: str = ""
+    dependencies: list[tuple[str, SourceRecord]] = field(default_factory=list)
+    errors: list[ApplyLedgerError] = field(default_factory=list)
+    invalid_fields: set[str] = field(default_factory=set)
+    skip_reason: str = ""
     kind: str = field(init=False)
-    """The destination kind: the entry's, kept here because it is asked for more often than anything else."""
 
     def __post_init__(self) -> None:
         self.kind = self.entry.kind
 
     @property
     def is_comparable(self) -> bool:
-        """Whether the record has an identity whose every part is without a fault."""
-        return self.identity is not None and self.faulted.isdisjoint(self.identity)
+        """Whether the record has a complete and valid identity."""
+        return self.identity is not None and self.invalid_fields.isdisjoint(self.identity)
 
     @property
-    def is_left_out(self) -> bool:
-        """Whether no operation is planned for the record, for a fault of its own or because of another record."""
-        return bool(self.faults or self.left_out)
+    def is_skipped(self) -> bool:
+        """Whether the record is excluded from the plan."""
+        return bool(self.errors or self.skip_reason)
 
     @property
     def reason(self) -> str:
-        """Why the record is left out (H19)."""
-        return "; ".join(str(finding) for fault in self.faults for finding in fault.findings) or self.left_out
+        """The reason why the record is skipped (H19)."""
+        return "; ".join(str(finding) for fault in self.errors for finding in fault.findings) or self.skip_reason
 
     @property
     def label(self) -> str:
-        """How a refusal names the record: kind, identity where it is known, and the row."""
-        place = f"{self.entry.endpoint} row {self.row}"
+        """The record's name in errors: its kind, identity and row."""
+        location = f"{self.entry.endpoint} row {self.row}"
         if self.local_id is not None:
-            place += f", id {visible(self.local_id)}"
-        named = self.kind if self.identity is None else object_text(self.kind, self.identity)
-        return f"{named} ({place})"
+            location += f", id {visible(self.local_id)}"
+        name_text = self.kind if self.identity is None else object_text(self.kind, self.identity)
+        return f"{name_text} ({location})"
 
 
 @dataclass(slots=True)
 class ObservedRecord:
-    """One object of the destination: values in normal form, peers as pointers and, once resolved, by identity.
+    """A destination object, with values in normal form and peers as pointers.
 
-    ``identity`` stays None where a part of it is missing at the destination; such an object cannot be matched.
+    If a part of its identity is missing, ``identity`` is None and ``unidentified`` gives the reason.
     """
 
     kind: str
@@ -187,26 +189,23 @@ class ObservedRecord:
 
     @property
     def label(self) -> str:
-        """How a refusal names the object."""
-        named = self.kind if self.identity is None else object_text(self.kind, self.identity)
-        return f"{named} (destination id {self.id})"
+        """The object's name in errors."""
+        name_text = self.kind if self.identity is None else object_text(self.kind, self.identity)
+        return f"{name_text} (destination id {self.id})"
 
 
-def given_text(value: Any) -> str:
-    """A value as a row has it, with its type: what tells ``Decimal("1")`` from ``"1"`` once both are ``"1"``."""
+def describe_typed_value(value: Any) -> str:
+    """Describe a value with its type, to distinguish ``Decimal("1")`` from ``"1"``."""
     return f"{type(value).__name__} {value_text(value if isinstance(value, bool | int | float) else str(value))}"
 
 
-def pairs_of(peers: Sequence[Peer], *, many: bool) -> tuple[Any, str]:
-    """The value of a reference in an identity, and its canonical text; of one peer the pair, of many their list."""
+def encode_identity_peers(peers: Sequence[Peer], *, many: bool) -> tuple[Any, str]:
+    """Return the value that represents peers inside an identity, and its canonical JSON."""
     if not many:
-        return peers[0].pair(), peers[0].pair_text
-    return [peer.pair() for peer in peers], f"[{','.join([peer.pair_text for peer in peers])}]"
+        return peers[0].to_pair(), peers[0].pair_text
+    return [peer.to_pair() for peer in peers], f"[{','.join([peer.pair_text for peer in peers])}]"
 
 
-def identity_text(parts: Mapping[str, str]) -> str:
-    """The canonical text of an identity from the canonical texts of its parts, those of peers by ``pair_text``.
-
-    Equal for one object, and no mere joined string (FF09): it is the encoding of the identity.
-    """
+def join_identity_parts(parts: Mapping[str, str]) -> str:
+    """Return the canonical JSON of an identity, given the canonical JSON of each part."""
     return f"{{{','.join([f'{canonical_json_text(name)}:{parts[name]}' for name in sorted(parts)])}}}"

@@ -1,7 +1,7 @@
-"""The snapshots of both sides, one file per kind, written while the sides are read (C4, design 4.10).
+"""Parquet snapshots of source and destination, with one file per kind (C4).
 
-``A/`` holds the selected source rows as the plan sees them: attributes in normal form, references by the key that the
-row gives. The manifest binds the plan to it. ``B/`` holds the destination's objects; nothing is bound to it.
+``A/`` holds the selected source rows and is covered by the manifest. ``B/`` holds the destination objects and is
+informational.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from ledger.plan.format.model import SourceSnapshotRecord
 from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
 from ledger.plan.storage.snapshot_rows import column_type
 from ledger.plan.validation.attribute_values import value_faults
-from producers.extract.mapping import MappingPlan
+from producers.extract.mapping import CompiledMapping
 from producers.extract.records import LocalId, ObservedRecord, PeerToken, SourceRecord
 
 _INT64 = range(-(2**63), 2**63)
 _REMEMBERED_REFERENCES = 10_000
-_PYTHON = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
+_PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
 
 
 class SnapshotSet:
     """All snapshots of one run. A source kind without rows still gets a file with its columns (FF04)."""
 
-    def __init__(self, run_dir: Path, mapping: MappingPlan, *, extracted_at: datetime) -> None:
+    def __init__(self, run_dir: Path, mapping: CompiledMapping, *, extracted_at: datetime) -> None:
         self._run_dir = run_dir
         self._mapping = mapping
         self._extracted_at = extracted_at
@@ -42,7 +42,7 @@ class SnapshotSet:
         for kind in sorted(mapping.kinds):
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
             attributes = mapping.schema.kinds[kind].attributes
-            self._types[kind] = {name: _PYTHON.get(column_type(attributes[name])) for name in attributes}
+            self._types[kind] = {name: _PYTHON_TYPES.get(column_type(attributes[name])) for name in attributes}
 
     def __enter__(self) -> Self:
         return self
@@ -65,14 +65,14 @@ class SnapshotSet:
         return writer
 
     def add_source_record(self, record: SourceRecord) -> None:
-        """Write a source record; a value that its attribute cannot hold becomes a fault of the record instead."""
+        """Write a source record, or add an error to it for each value of the wrong type."""
         attributes = self._mapping.schema.kinds[record.kind].attributes
         types = self._types[record.kind]
-        misfits = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
-        for name in misfits:
-            record.faults.append(_misfit(record, attributes[name], record.values[name]))
-            record.faulted.add(name)
-        if misfits:
+        invalid = [name for name, value in record.values.items() if value is not None and not _fits(types[name], value)]
+        for name in invalid:
+            record.errors.append(_type_error(record, attributes[name], record.values[name]))
+            record.invalid_fields.add(name)
+        if invalid:
             return
         row: dict[str, Any] = dict(record.values)
         for name, tokens in record.tokens.items():
@@ -84,7 +84,7 @@ class SnapshotSet:
         """Write an object of the destination."""
         writer = self._destination.get(record.kind)
         if writer is None:
-            selection = self._mapping.selection(record.kind)
+            selection = self._mapping.select_fields(record.kind)
             fields = (*selection.attributes, *selection.one, *selection.many)
             writer = self._destination[record.kind] = self._open(DESTINATION_SIDE, record.kind, fields)
         row: dict[str, Any] = dict(record.values)
@@ -105,7 +105,7 @@ class SnapshotSet:
         return cell
 
     def close(self) -> list[SourceSnapshotRecord]:
-        """Finish all files; the records of the source side, by path (A61)."""
+        """Close all files and return the manifest records of the source snapshots, sorted by path (A61)."""
         for writer in self._destination.values():
             writer.close()
         return sorted((writer.close() for writer in self._source.values()), key=lambda record: record.path)
@@ -115,12 +115,13 @@ def _fits(expected: type | None, value: Any) -> bool:
     return expected is None or (type(value) is expected and (expected is not int or value in _INT64))
 
 
-def _misfit(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError | SnapshotValueError:
+def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError | SnapshotValueError:
     faults = value_faults(attribute, value)
     expected = faults[0].expected if faults else f"a value of kind {attribute.kind}"
     found = faults[0].found if faults else f"a value of type {type(value).__name__}"
     error = SchemaMismatchError if faults else SnapshotValueError
     return error(
+        f"Field {attribute.name!r} of {record.label} must be {expected}, but is {found}.",
         checked=f"field {attribute.name} of {record.label}",
         expected=expected,
         found=found,

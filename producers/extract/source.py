@@ -1,4 +1,4 @@
-"""Reads the source: rows through filters and transforms to records, streamed to the ``A/`` snapshots on the way."""
+"""Extraction of source rows: filtering, transforming and mapping them to records."""
 
 from __future__ import annotations
 
@@ -14,16 +14,22 @@ from ledger.plan.format.canonical import canonical_value, same_bytes
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms
-from producers.errors import RowShapeError
-from producers.extract.mapping import EntryPlan, FieldPlan, MappingPlan
-from producers.extract.records import SourceRecord, constant_tokens, given_text, local_id_text, parse_tokens
+from producers.errors import InvalidRowError
+from producers.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.extract.records import (
+    SourceRecord,
+    describe_typed_value,
+    format_local_id,
+    parse_constant_tokens,
+    parse_tokens,
+)
 from producers.extract.snapshots import SnapshotSet
 from producers.runs.run_directory import EndpointRows
 from producers.sources import Source
 
 
 class _Absent:
-    """The mark of a field that a row does not have; a type of its own, so that null stays a value."""
+    """A sentinel for a field that a row lacks, as opposed to a null."""
 
 
 ABSENT = _Absent()
@@ -31,58 +37,57 @@ ABSENT = _Absent()
 
 @dataclass(slots=True)
 class SourceSide:
-    """Everything that the source holds for this mapping.
+    """The records extracted from a source.
 
-    ``filtered`` counts the rows that an entry's filters left out, by the entry's index; ``rows`` tells for each
-    endpoint how many rows it had and how many of them no entry selected; ``given`` holds the fields, with that index,
-    which at least one selected row has.
+    Attributes:
+        filtered: The number of rows that each entry's filters excluded, by entry index.
+        rows: Row counts by endpoint.
+        seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
     """
 
     records: list[SourceRecord] = field(default_factory=list)
     filtered: Counter[int] = field(default_factory=Counter)
     rows: dict[str, EndpointRows] = field(default_factory=dict)
-    given: set[tuple[int, str]] = field(default_factory=set)
+    seen_fields: set[tuple[int, str]] = field(default_factory=set)
 
-    def warnings(self, mapping: MappingPlan) -> list[str]:
-        """Fields whose column no selected row has: legal, and what a misspelt ``mapping`` looks like.
+    def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
+        """Return a warning for each mapped column that no row has, which suggests a misspelling.
 
-        What a transform assigns is no column: it may rightly give nothing for every row.
+        Results of transforms are exempt, because a transform may validly return nothing.
         """
         selected = {record.entry.index for record in self.records}
         return [
-            f"schema_mapping.{entry.index} ({entry.kind}).{plan.name}: no row of {entry.endpoint} has {plan.source}"
+            f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}: no row of {entry.endpoint} has {mapped.source}"
             for entry in mapping.entries
-            for plan in entry.fields
+            for mapped in entry.fields
             if entry.index in selected
-            and (entry.index, plan.name) not in self.given
-            and plan.path[:1] not in {(transform.field,) for transform in entry.transforms}
+            and (entry.index, mapped.name) not in self.seen_fields
+            and mapped.path[:1] not in {(transform.field,) for transform in entry.transforms}
         ]
 
-    def rows_by_kind(self, kinds: Mapping[str, Any]) -> dict[str, int]:
-        """Selected rows per mapped kind, zero included: what the row-count guard compares."""
+    def count_rows(self, kinds: Mapping[str, Any]) -> dict[str, int]:
+        """Return the number of selected rows for each kind, including zeros."""
         counted = Counter(record.kind for record in self.records)
         return {kind: counted[kind] for kind in kinds}
 
 
 def load_source(
-    source: Source, mapping: MappingPlan, snapshots: SnapshotSet, progress: Callable[[int, int | None], None]
+    source: Source, mapping: CompiledMapping, snapshots: SnapshotSet, progress: Callable[[int, int | None], None]
 ) -> SourceSide:
-    """Read every mapped endpoint once, completely.
-
-    Faults of single rows are kept on their records; a source that cannot be read completely raises.
+    """Read every mapped endpoint once. Errors in single rows are stored on their records.
 
     Args:
-        source: the plug-in.
-        mapping: the compiled mapping.
-        snapshots: where selected rows are written as they come.
-        progress: called with rows done and the total, None where the source cannot tell it.
+        source: The source plug-in.
+        mapping: The compiled mapping.
+        snapshots: Receives each selected row.
+        progress: Called with the number of rows read and the total, if known.
 
     Raises:
-        IncompleteExtractionError: an id twice in one endpoint, or another number of rows than the source told (FF01).
-        ApplyLedgerError: whatever the source refuses.
+        IncompleteExtractionError: An id repeats, or the rows do not match the source's count (FF01).
+        ApplyLedgerError: The source cannot be read.
     """
     side = SourceSide()
-    endpoints: dict[str, list[EntryPlan]] = {}
+    endpoints: dict[str, list[EntryMapping]] = {}
     for entry in mapping.entries:
         endpoints.setdefault(entry.endpoint, []).append(entry)
     counts = {endpoint: source.count(endpoint) for endpoint in endpoints}
@@ -91,8 +96,8 @@ def load_source(
     done = 0
     for endpoint, entries in endpoints.items():
         read = selected = 0
-        for number, row in _checked_rows(source, endpoint, counts[endpoint]):
-            records = [record for entry in entries if (record := _record(entry, number, row, side)) is not None]
+        for number, row in _read_rows(source, endpoint, counts[endpoint]):
+            records = [record for entry in entries if (record := _build_record(entry, number, row, side)) is not None]
             for record in records:
                 side.records.append(record)
                 snapshots.add_source_record(record)
@@ -104,93 +109,94 @@ def load_source(
     return side
 
 
-def _checked_rows(source: Source, endpoint: str, expected: int | None) -> Iterator[tuple[int, Mapping[str, Any]]]:
-    """The endpoint's rows with their numbers from 1; a repeated id or a wrong total ends the extraction by name."""
+def _read_rows(source: Source, endpoint: str, expected: int | None) -> Iterator[tuple[int, Mapping[str, Any]]]:
+    """Yield an endpoint's rows, numbered from 1, checking for repeated ids and a wrong total."""
     seen: set[str] = set()
     number = 0
     for number, row in enumerate(source.rows(endpoint), start=1):
-        local_id = local_id_text(row.get("id"))
+        local_id = format_local_id(row.get("id"))
         if local_id is not None and local_id in seen:
-            raise _incomplete(endpoint, "each id once", f"id {visible(local_id)} again in row {number}")
+            raise _incomplete_error(endpoint, "each id once", f"id {visible(local_id)} again in row {number}")
         if local_id is not None:
             seen.add(local_id)
         yield number, row
     if expected is not None and number != expected:
-        raise _incomplete(endpoint, f"{expected} rows, as the source counted before", f"{number} rows")
+        raise _incomplete_error(endpoint, f"{expected} rows, as the source counted before", f"{number} rows")
 
 
-def _incomplete(endpoint: str, expected: str, found: str) -> IncompleteExtractionError:
+def _incomplete_error(endpoint: str, expected: str, found: str) -> IncompleteExtractionError:
     return IncompleteExtractionError(
+        f"The source endpoint {endpoint} returned {found}, which makes the read unreliable.",
         checked=f"the source side, endpoint {endpoint}",
         expected=expected,
         found=found,
-        next_action="plan again while the source is not changing; nothing was planned",
+        next_action="check that row ids are unique, and plan again when the source is idle",
     )
 
 
-def _record(entry: EntryPlan, number: int, row: Mapping[str, Any], side: SourceSide) -> SourceRecord | None:
-    """The record that an entry makes of a row; None where a filter leaves the row out."""
+def _build_record(entry: EntryMapping, number: int, row: Mapping[str, Any], side: SourceSide) -> SourceRecord | None:
+    """Return the record of a row, or None if a filter excludes the row."""
     record = SourceRecord(entry=entry, row=number, local_id=None)
-    _take_key(row.get("id"), record)
+    _set_local_id(row.get("id"), record)
     try:
-        if not all(condition.holds(row) for condition in entry.filters):
+        if not all(condition.matches(row) for condition in entry.filters):
             side.filtered[entry.index] += 1
             return None
-        # the copy also keeps one entry's transforms from being seen by the next entry of the same endpoint
+        # Transforms work on a copy, so other entries of this endpoint see the original row.
         changed = apply_transforms(entry.transforms, row) if entry.transforms else row
     except ApplyLedgerError as exc:
-        record.faults.append(_named(exc, record))
-        record.faulted = {plan.name for plan in entry.fields}
+        record.errors.append(_add_row_context(exc, record))
+        record.invalid_fields = {mapped.name for mapped in entry.fields}
         return record
-    for plan in entry.fields:
+    for mapped in entry.fields:
         try:
-            if _extract(plan, changed, record):
-                side.given.add((entry.index, plan.name))
+            if _extract(mapped, changed, record):
+                side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
-            record.faults.append(_named(exc, record))
-            record.faulted.add(plan.name)
+            record.errors.append(_add_row_context(exc, record))
+            record.invalid_fields.add(mapped.name)
     return record
 
 
-def _take_key(value: Any, record: SourceRecord) -> None:
-    """A key that cannot be recorded names no row; as the record's fault it is reported together with all others."""
-    text = local_id_text(value)
+def _set_local_id(value: Any, record: SourceRecord) -> None:
+    """Set the record's source id, or add an error if a plan cannot store the id."""
+    text = format_local_id(value)
     try:
         if text is not None:
             canonical_value(value, kind=record.kind, field="id")
             record.local_id = text
     except UnserializablePayloadValueError as exc:
-        record.faults.append(_named(exc, record))
+        record.errors.append(_add_row_context(exc, record))
 
 
-def _extract(plan: FieldPlan, row: Mapping[str, Any], record: SourceRecord) -> bool:
-    """Put a field's value on the record; whether the row has the field at all."""
-    value = plan.static if plan.is_static else value_or_absent(row, plan.path)
+def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord) -> bool:
+    """Copy a field's value to the record, and return whether the row has the field."""
+    value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
     if isinstance(value, _Absent):
         return False
-    if plan.attribute is not None:
-        normal = record.values[plan.name] = normal_form(plan.attribute, value, kind=record.kind)
+    if mapped.attribute is not None:
+        normal = record.values[mapped.name] = normal_form(mapped.attribute, value, kind=record.kind)
         if value is not normal and not isinstance(value, list | tuple | Mapping) and not same_bytes(value, normal):
-            record.given[plan.name] = given_text(value)
-    elif plan.relationship is not None:
-        parse = constant_tokens if plan.is_static else parse_tokens
-        tokens = parse(value, many=plan.relationship.cardinality == "many", field=plan.name)
+            record.original_values[mapped.name] = describe_typed_value(value)
+    elif mapped.relationship is not None:
+        parse = parse_constant_tokens if mapped.is_static else parse_tokens
+        tokens = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
         if tokens is None:
-            record.null_references.add(plan.name)
+            record.null_references.add(mapped.name)
             return True
         for token in tokens:
-            canonical_value(token.text, kind=record.kind, field=plan.name)
-        record.tokens[plan.name] = tokens
+            canonical_value(token.text, kind=record.kind, field=mapped.name)
+        record.tokens[mapped.name] = tokens
     return True
 
 
-def value_or_absent(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
-    """The value at a dotted path: :data:`ABSENT` when a key is missing, None when a step that is there is null.
+def get_path_value(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
+    """Return the value at a dotted path: ``ABSENT`` if a key is missing, or None if a parent is null.
 
-    A step that is there and empty (``""``, ``0``, ``false``, ``[]``) counts as null, as upstream does.
+    As in infrahub-sync, an empty parent (``""``, ``0``, ``false``, ``[]``) counts as null.
 
     Raises:
-        RowShapeError: the path continues below a value that is not an object.
+        InvalidRowError: The path continues below a value that is not an object.
     """
     if len(path) == 1 and type(row) is dict:
         return row.get(path[0], ABSENT)
@@ -203,7 +209,8 @@ def value_or_absent(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
         elif not current:
             return None
         else:
-            raise RowShapeError(
+            raise InvalidRowError(
+                f"The path {'.'.join(path)} looks for {step!r} in a value that is not an object.",
                 checked=f"the path {'.'.join(path)}",
                 expected=f"an object that holds {step!r}",
                 found=f"a value of type {type(current).__name__}",
@@ -212,9 +219,10 @@ def value_or_absent(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:
     return current
 
 
-def _named(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedgerError:
-    """The same refusal with the row it is about in front."""
+def _add_row_context(error: ApplyLedgerError, record: SourceRecord) -> ApplyLedgerError:
+    """Return a copy of an error that names the row."""
     return type(error)(
+        f"{record.label}: {error.message}",
         checked=f"{record.label}: {error.checked}",
         expected=error.expected,
         found=error.found,

@@ -1,7 +1,7 @@
-"""Makes a plan: reads both sides, compares, checks, and writes the artifact of one run (A1, C10).
+"""Planning of a sync: read both sides, compare them and write the run directory (A1, C10).
 
-Nothing is written to the destination, and no ``plan/`` is written unless everything was read completely and, without
-``--continue-on-error``, every row could be planned.
+Planning never writes to the destination. ``plan/`` is written only if both sides were read completely and every row is
+valid or, with ``--continue-on-error``, skipped.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from producers.config.settings import expand_variables
 from producers.diff.planner import ComputedPlan, Planner
 from producers.extract.destination import DestinationSide
 from producers.extract.loading import Explainer, load_sides
-from producers.extract.mapping import MappingPlan, compile_mapping
-from producers.extract.progress import PlanProgress, Reporter
+from producers.extract.mapping import CompiledMapping, compile_mapping
+from producers.extract.progress import PlanProgress, ProgressReporter
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide
 from producers.runs.guards import require_no_rowcount_drop
@@ -40,29 +40,27 @@ from producers.runs.run_directory import (
     EndpointRows,
     RunRecord,
     create_run_directory,
-    locked,
+    lock_sync_directory,
     read_rowcounts,
-    write_fault_table,
+    write_error_table,
     write_json,
     write_run_record,
 )
-from producers.sources import Source, location_of, open_source
+from producers.sources import Source, get_location, open_source
 
-_NEW_OBJECTS = 200_000
-_MIDDLE, _OLD = 20, 100
+_GC_THRESHOLDS = (200_000, 20, 100)
 
 
 @contextmanager
-def seldom_searched() -> Iterator[None]:
-    """Search for cycles once in 200,000 new objects, not once in 700.
+def reduce_gc_frequency() -> Iterator[None]:
+    """Run the garbage collector less often inside the block.
 
-    Planning builds a heap of millions of records, which have no cycles and stay until the plan is written. Searching
-    it as it grows takes a quarter of the time. The search is not switched off: what else runs in the process may make
-    cycles. The setting is the process's own; it is put back at the end.
+    Planning allocates millions of long-lived objects, and scanning them at the default rate takes a quarter of its
+    time.
     """
     before = gc.get_threshold()
-    if before[0] > 0:  # zero: whoever set it does not want any search
-        gc.set_threshold(max(before[0], _NEW_OBJECTS), _MIDDLE, _OLD)
+    if before[0] > 0:  # Zero means that collection is disabled.
+        gc.set_threshold(*map(max, before, _GC_THRESHOLDS))
     try:
         yield
     finally:
@@ -76,15 +74,15 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class PlanOptions:
-    """What the person who plans decides.
+    """Options for planning.
 
     Attributes:
-        continue_on_error: leave rows that cannot be planned out, each a ``skip`` with its reason (C56).
-        allow_rowcount_drop: plan although a kind lost more than half of its rows (C55).
-        allow_rowcount_drop_of: the same for these kinds alone.
-        concurrent_load: read both sides at once (C57).
-        baseline: rows per kind of the last applied plan of this source, from the ledger; None to use the file.
-        ledger_position: the binding's position before the destination was read; None without a ledger.
+        continue_on_error: Skip invalid rows instead of failing (C56).
+        allow_rowcount_drop: Plan even if a kind lost more than half of its rows (C55).
+        allow_rowcount_drop_of: Allow such a drop for these kinds only.
+        concurrent_load: Read both sides at the same time (C57).
+        baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
+        ledger_position: The binding's position before the destination was read. None without a ledger.
     """
 
     continue_on_error: bool = False
@@ -97,11 +95,13 @@ class PlanOptions:
 
 @dataclass(frozen=True, slots=True)
 class PlannedRun:
-    """A plan that was written.
+    """A newly saved plan.
 
-    ``counts`` has the five actions of the coverage; ``findings`` say what was left out; ``filtered_rows`` counts the
-    rows that filters left out, by mapping entry, and ``source_rows`` all rows and those that no entry selected, by
-    endpoint.
+    Attributes:
+        counts: The number of objects per coverage action.
+        findings: The errors of skipped rows.
+        filtered_rows: The number of rows that filters excluded, by mapping entry.
+        source_rows: Row counts by endpoint.
     """
 
     run_dir: Path
@@ -125,29 +125,28 @@ async def make_plan(
     environ: Mapping[str, str] | None = None,
     explain: Explainer | None = None,
 ) -> PlannedRun:
-    """Plan one source against one destination and write the run.
+    """Plan one source against one destination and write the run directory.
 
     Args:
-        loaded: the configuration.
-        reader: reads the destination; its binding goes into the manifest.
-        root: the root of all artifacts, see :func:`producers.runs.run_directory.cache_root`.
-        options: see there.
-        clock: tells the time, with a zone.
-        progress: called in the event loop's thread.
-        environ: for ``${NAME}`` in settings; the process's own by default.
-        explain: see :func:`producers.extract.loading.load_sides`.
+        loaded: The configuration.
+        reader: The destination. Its binding is recorded in the manifest.
+        root: The directory that holds the runs of all syncs.
+        options: Planning options.
+        clock: Returns the current time as an aware datetime.
+        progress: Called in the event loop's thread.
+        environ: Values for ``${NAME}`` in settings. Defaults to ``os.environ``.
+        explain: Improves the error for an incomplete read of the destination.
 
     Raises:
-        SyncBusyError: another process plans for this sync.
-        MappingRefusedError: the mapping does not fit the schema.
-        IncompleteExtractionError: a side could not be read completely.
-        PlanRefusedError: rows that cannot be planned, or a drop of row counts; everything is listed, and is in
-            ``errors.parquet`` of the run directory.
+        SyncBusyError: Another process is planning this sync.
+        IncompleteExtractionError: A side could not be read completely.
+        PlanRefusedError: The mapping or some rows are invalid, or row counts dropped. The findings are also
+            written to ``errors.parquet``.
     """
     sync_directory = root / loaded.config.name
-    with seldom_searched(), locked(sync_directory):
+    with reduce_gc_frequency(), lock_sync_directory(sync_directory):
         run_dir = create_run_directory(sync_directory, clock())
-        run = _Run(loaded, reader, run_dir, options, clock, Reporter(progress))
+        run = _Run(loaded, reader, run_dir, options, clock, ProgressReporter(progress))
         try:
             source = open_source(
                 loaded.config.source.name,
@@ -156,12 +155,12 @@ async def make_plan(
                 overridden=loaded.source_settings,
                 warn=run.warnings.append,
             )
-            return await run.make(source, explain)
+            return await run.execute(source, explain)
         except ApplyLedgerError as exc:
             try:
                 run.record_failure(exc)
-            except ApplyLedgerError as lost:  # a full disk, for example: the first failure is reported
-                _log.warning("the failure of a plan could not be written beside it", error=str(lost))
+            except ApplyLedgerError as write_error:  # For example a full disk. Raise the original error.
+                _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
             raise
 
 
@@ -175,7 +174,7 @@ class _Run:
         run_dir: Path,
         options: PlanOptions,
         clock: Callable[[], datetime],
-        reporter: Reporter,
+        reporter: ProgressReporter,
     ) -> None:
         self._loaded = loaded
         self._config = loaded.config
@@ -189,12 +188,12 @@ class _Run:
         self._location: str | None = None
         self.warnings: list[str] = []
 
-    async def make(self, source: Source, explain: Explainer | None) -> PlannedRun:
-        """Read, compute, write; the manifest is the last file of the plan, ``run.json`` the last of the run."""
-        self._location = location_of(source)
+    async def execute(self, source: Source, explain: Explainer | None) -> PlannedRun:
+        """Compute and write the plan. ``run.json`` is written last."""
+        self._location = get_location(source)
         mapping = compile_mapping(self._config, await self._reader.schema())
         with SnapshotSet(self._run_dir, mapping, extracted_at=self._clock()) as snapshots:
-            wanted, observed = await load_sides(
+            desired, observed = await load_sides(
                 source,
                 self._reader,
                 mapping,
@@ -203,19 +202,19 @@ class _Run:
                 concurrent=self._options.concurrent_load,
                 explain=explain,
             )
-            self._filtered = {entry.label: wanted.filtered[entry.index] for entry in mapping.entries}
-            self._rows = wanted.rows
-            self._guard(wanted.rows_by_kind(mapping.kinds))
-            computed = await self._reporter.in_thread(self._compute, mapping, wanted, observed)
+            self._filtered = {entry.label: desired.filtered[entry.index] for entry in mapping.entries}
+            self._rows = desired.rows
+            self._check_row_counts(desired.count_rows(mapping.kinds))
+            computed = await self._reporter.run_in_thread(self._compute, mapping, desired, observed)
             self._reporter.report("writing", 0, len(computed.operations))
-            source_snapshot = await self._reporter.in_thread(snapshots.close)
+            source_snapshot = await self._reporter.run_in_thread(snapshots.close)
         self._write_sidecars(mapping)
-        tally = counts(computed.coverage)
+        action_counts = counts(computed.coverage)
         manifest = write_plan_artifact(
             self._run_dir,
             operations=computed.operations,
             coverage_lines=coverage_bytes(computed.coverage),
-            coverage_counts=tally,
+            coverage_counts=action_counts,
             run_id=self._run_dir.name,
             created_at=self._clock(),
             config_version=self._loaded.config_version,
@@ -224,19 +223,19 @@ class _Run:
             source_snapshot=source_snapshot,
             delete_operations_computed=computed.delete_operations_computed,
         )
-        # For queries alone (C40): the plan is whole without it, and it is made from the plan's own files.
+        # This table is only for queries (C40) and is derived from the plan files.
         files = (self._run_dir / OPERATIONS_FILE, self._run_dir / COVERAGE_FILE)
-        await self._reporter.in_thread(write_plan_table, self._run_dir, *files)
-        write_fault_table(self._run_dir, computed.findings)
-        self.warnings = [*self._loaded.warnings, *self.warnings, *wanted.warnings(mapping), *computed.warnings]
-        self._write_run_record("planned", tally)
+        await self._reporter.run_in_thread(write_plan_table, self._run_dir, *files)
+        write_error_table(self._run_dir, computed.findings)
+        self.warnings = [*self._loaded.warnings, *self.warnings, *desired.collect_warnings(mapping), *computed.warnings]
+        self._write_run_record("planned", action_counts)
         self._log_skips(computed)
         self._reporter.report("writing", len(computed.operations), len(computed.operations))
         return PlannedRun(
             run_dir=self._run_dir,
             run_id=self._run_dir.name,
             manifest=manifest,
-            counts=tally,
+            counts=action_counts,
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),
             filtered_rows=self._filtered,
@@ -244,11 +243,11 @@ class _Run:
         )
 
     def record_failure(self, error: ApplyLedgerError) -> None:
-        """Leave the refusal's findings and a ``run.json`` that says ``failed``; there is no ``plan/`` then."""
-        write_fault_table(self._run_dir, error.findings)
+        """Write an error's findings and a ``run.json`` with status ``failed``."""
+        write_error_table(self._run_dir, error.findings)
         self._write_run_record("failed", {"errors": len(error.findings)})
 
-    def _guard(self, rows: Mapping[str, int]) -> None:
+    def _check_row_counts(self, rows: Mapping[str, int]) -> None:
         if not self._options.allow_rowcount_drop:
             baseline = self._options.baseline
             require_no_rowcount_drop(
@@ -257,11 +256,11 @@ class _Run:
                 allowed=self._options.allow_rowcount_drop_of,
             )
 
-    def _compute(self, mapping: MappingPlan, wanted: SourceSide, observed: DestinationSide) -> ComputedPlan:
+    def _compute(self, mapping: CompiledMapping, desired: SourceSide, observed: DestinationSide) -> ComputedPlan:
         return Planner(
             name=self._config.name,
             mapping=mapping,
-            records=wanted.records,
+            records=desired.records,
             destination=observed,
             flags=self._config.flags,
             continue_on_error=self._options.continue_on_error,
@@ -269,11 +268,11 @@ class _Run:
             progress=self._reporter.report,
         ).compute()
 
-    def _write_sidecars(self, mapping: MappingPlan) -> None:
-        """Cursors are null: both sides are always read completely (C6). The hash tells when the shape changed (C7)."""
-        nothing_incremental = dict.fromkeys(sorted(mapping.kinds))
-        write_json(self._run_dir / "cursors.json", {"A": nothing_incremental, "B": nothing_incremental})
-        write_durably(self._run_dir / "schema-sub-hash.txt", f"{schema_sub_hash(mapping)}\n".encode())
+    def _write_sidecars(self, mapping: CompiledMapping) -> None:
+        """Write the schema hash (C7) and the cursors, which are null because reads are never incremental (C6)."""
+        cursors = dict.fromkeys(sorted(mapping.kinds))
+        write_json(self._run_dir / "cursors.json", {"A": cursors, "B": cursors})
+        write_durably(self._run_dir / "schema-sub-hash.txt", f"{compute_schema_hash(mapping)}\n".encode())
 
     def _write_run_record(self, status: str, summary: Mapping[str, int]) -> None:
         write_run_record(
@@ -299,16 +298,16 @@ class _Run:
                 _log.warning("left out of the plan", kind=line.kind, identity=line.identity, reason=line.reason)
 
 
-def schema_sub_hash(mapping: MappingPlan) -> str:
-    """Digest of the shape of everything that is read: kinds, their fields, and their keys."""
+def compute_schema_hash(mapping: CompiledMapping) -> str:
+    """Return a digest of the schema of the mapped kinds, fields and keys."""
     shapes = []
     for name in sorted(mapping.kinds):
-        kind, selection = mapping.kinds[name].kind, mapping.selection(name)
+        kind, selection = mapping.kinds[name].kind, mapping.select_fields(name)
         fields = (*selection.attributes, *selection.one, *selection.many)
         shapes.append(
             {
                 "kind": name,
-                "identifiers": mapping.identity_fields(name),
+                "identifiers": mapping.get_identifiers(name),
                 "fields": {
                     field: asdict(kind.attributes[field] if field in kind.attributes else kind.relationships[field])
                     for field in fields

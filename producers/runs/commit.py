@@ -1,4 +1,4 @@
-"""Makes the commit of a saved plan, the order to apply it (design 5)."""
+"""Plan commits, which ask the writer to apply a saved plan."""
 
 from __future__ import annotations
 
@@ -36,29 +36,29 @@ def build_commit(
     binding: DestinationBinding | None = None,
     traceparent: str | None = None,
 ) -> PlanCommit:
-    """The commit of the plan in a run directory.
+    """Return the commit for the plan in a run directory.
 
-    The configuration version is recomputed from the configuration as it is now, never copied from the manifest: the
-    gate compares the two (A60).
+    The configuration version is recomputed from the current file, so that the writer can compare it with the manifest's
+    (A60).
 
     Args:
         run_dir: ``<root>/<sync-name>/<run_id>``.
-        actor: who asks for the apply, as claimed.
-        reason: why; at most 64 KiB.
-        policy: what the writer does where a person would have to decide.
-        clock: tells the time, with a zone.
-        expected_checksum: the plan checksum that was reviewed; None to take the plan as it stands.
-        configuration: where the configuration file is now; None for the path that ``run.json`` recorded.
-        binding: the destination to apply to; None for the one that the plan was made for. The gate compares them.
-        traceparent: W3C trace context to continue with.
+        actor: Who requests the apply. This is not authenticated.
+        reason: Why the plan is applied, at most 64 KiB.
+        policy: How the writer handles overlaps and unknown outcomes.
+        clock: Returns the current time as an aware datetime.
+        expected_checksum: The checksum that was reviewed. None accepts any.
+        configuration: The configuration file. Defaults to the path in ``run.json``.
+        binding: The destination to apply to. Defaults to the one in the manifest.
+        traceparent: The W3C trace context to continue.
 
     Raises:
-        PlanArtifactError: there is no complete plan, or one that cannot be applied.
-        AlteredPlanError: manifest or operations were changed since the plan was written.
-        UnexpectedChecksumError: the plan is not the one that was reviewed.
+        PlanArtifactError: The plan is incomplete or cannot be applied.
+        AlteredPlanError: The plan was modified after it was saved.
+        UnexpectedChecksumError: The plan is not the one that was reviewed.
         RunDirectoryError: ``run.json`` is missing or damaged.
-        ConfigurationChangedError: the configuration is another one by now, or its location is not known.
-        ConfigurationError: the configuration cannot be read any more.
+        ConfigurationChangedError: The configuration has changed, or its path is unknown.
+        ConfigurationError: The configuration cannot be read.
     """
     raw = read_raw_artifact(run_dir)
     artifact = parse_artifact(raw)
@@ -67,18 +67,19 @@ def build_commit(
     _require_unaltered(artifact)
     if expected_checksum is not None and expected_checksum != manifest.plan_checksum:
         raise UnexpectedChecksumError(
+            f"The plan of run {manifest.run_id} does not have the expected checksum.",
             checked=f"the plan of run {manifest.run_id}",
             expected=f"checksum {expected_checksum}, which was reviewed",
             found=manifest.plan_checksum,
             next_action="review this plan, or commit the run that was reviewed",
         )
-    record = _run_record(run_dir, configuration)
-    config_version = _current_config_version(record, manifest, configuration)
-    with _committable(manifest):
+    record = _load_run_record(run_dir, configuration)
+    config_version = _verify_config_version(record, manifest, configuration)
+    with _report_invalid_fields(manifest):
         return PlanCommit(
             commit_id=commit_id(manifest.run_id, manifest.plan_checksum),
             run_id=manifest.run_id,
-            binding=binding or _planned_binding(manifest),
+            binding=binding or _get_planned_binding(manifest),
             plan_checksum=manifest.plan_checksum,
             artifact_digest=raw.artifact_digest,
             format_version=manifest.format_version,
@@ -86,7 +87,7 @@ def build_commit(
             config_version=config_version,
             source=manifest.source or run_dir.parent.name,
             artifact=f"{run_dir.parent.name}/{run_dir.name}",
-            # Positions count the events of one binding: of another one's they say nothing.
+            # A position is meaningful only within the binding that the plan was made for.
             ledger_position=record.ledger_position if _is_planned_for(manifest, binding) else None,
             actor=actor,
             reason=reason,
@@ -97,10 +98,11 @@ def build_commit(
 
 
 def _require_unaltered(artifact: PlanArtifact) -> None:
-    """The gate compares again; here a changed byte is named before anything it says is believed (G1)."""
+    """Verify the checksum before using any value from the manifest. The writer verifies it again (G1)."""
     computed = plan_checksum(artifact.manifest_document, artifact.raw.operations)
     if computed != artifact.manifest.plan_checksum:
         raise AlteredPlanError(
+            f"The plan of run {artifact.manifest.run_id} was modified after it was saved.",
             checked=f"the checksum over manifest and operations of run {artifact.manifest.run_id}",
             expected=artifact.manifest.plan_checksum,
             found=computed,
@@ -109,17 +111,18 @@ def _require_unaltered(artifact: PlanArtifact) -> None:
 
 
 @contextmanager
-def _committable(manifest: PlanManifest) -> Iterator[None]:
-    """A plan made elsewhere may have names that a commit cannot carry."""
+def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
+    """Convert a validation error of the commit, which a plan written by another tool can cause."""
     try:
         yield
     except ValidationError as exc:
         fields = sorted({".".join(map(str, error["loc"])) for error in exc.errors(include_input=False)})
         raise ManifestInvalidError(
-            checked=f"the plan {manifest.plan_checksum} as something to commit",
+            f"The plan cannot be committed because these fields are invalid: {', '.join(fields)}.",
+            checked=f"the commit of plan {manifest.plan_checksum}",
             expected="names of letters, digits, '.', '_' and '-', and texts in UTF-8",
             found=f"unusable: {', '.join(fields)}",
-            next_action="make the plan again under such names",
+            next_action="correct these values and plan again",
         ) from None  # the cause would show the values
 
 
@@ -128,16 +131,17 @@ def _is_planned_for(manifest: PlanManifest, binding: DestinationBinding | None) 
     return binding is None or (planned is not None and planned.same_as(binding))
 
 
-def _run_record(run_dir: Path, configuration: Path | None) -> RunRecord:
-    """The run's record; a plan of another program has none of ours, and then the configuration has to be named."""
+def _load_run_record(run_dir: Path, configuration: Path | None) -> RunRecord:
+    """Return the run record. A plan from another tool may lack one if ``configuration`` is given."""
     if configuration is not None and not (run_dir / RUN_FILE).exists():
         return RunRecord(status="planned")
     return read_run_record(run_dir)
 
 
-def _planned_binding(manifest: PlanManifest) -> DestinationBinding:
+def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
     if manifest.destination_binding is None:
         raise ManifestInvalidError(
+            f"The plan of run {manifest.run_id} does not record a destination.",
             checked=f"the destination of run {manifest.run_id}",
             expected="a destination_binding in the manifest",
             found="none: the plan was made before it was recorded",
@@ -146,44 +150,40 @@ def _planned_binding(manifest: PlanManifest) -> DestinationBinding:
     return manifest.destination_binding
 
 
-def _current_config_version(record: RunRecord, manifest: PlanManifest, configuration: Path | None) -> str:
-    where = configuration if configuration is not None else record.configuration
-    if where is None:
+def _verify_config_version(record: RunRecord, manifest: PlanManifest, configuration: Path | None) -> str:
+    path = configuration if configuration is not None else record.configuration
+    if path is None:
         raise ConfigurationChangedError(
+            f"Run {manifest.run_id} does not record the path of its configuration file.",
             checked=f"the configuration of run {manifest.run_id}",
             expected="its path in run.json, or on the command line",
             found="neither",
             next_action="name the configuration file when committing",
         )
-    current = load_configuration(Path(where), source_settings=record.source_settings).config_version
+    current = load_configuration(Path(path), source_settings=record.source_settings).config_version
     if current != manifest.config_version:
         raise ConfigurationChangedError(
-            checked=f"the configuration {where}",
+            f"The configuration {path} has changed since run {manifest.run_id} was planned.",
+            checked=f"the configuration {path}",
             expected=f"version {manifest.config_version}, from which run {manifest.run_id} was planned",
             found=f"version {current}",
-            next_action="make a new plan with the configuration as it is now",
+            next_action="make a new plan with the current configuration",
         )
     return current
 
 
 def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
-    """Store the plan and the snapshots of its source; False where the store has them.
-
-    Args:
-        store: where to.
-        root: where run directories are on this host.
-        commit: names the run, and the digest of what is stored.
+    """Upload a committed plan and its source snapshots from ``root``. Return False if they are already stored.
 
     Raises:
-        AlteredPlanError: the plan on this host is no longer the one that is committed.
-        PlanArtifactError: its files cannot be read.
-        ArtifactStoreAwayError: the store does not answer.
-        ArtifactInStoreDiffersError: another plan is there.
+        AlteredPlanError: The local plan differs from the committed one.
+        ApplyLedgerError: The files are unreadable, or the store is unavailable or holds a different plan.
     """
     run_dir = confined(root, commit.artifact)
     raw = read_raw_artifact(run_dir)
     if raw.artifact_digest != commit.artifact_digest:
         raise AlteredPlanError(
+            f"The plan of run {commit.run_id} was modified while it was being committed.",
             checked=f"the plan of run {commit.run_id}, as it is stored for writers",
             expected=f"the bytes that are committed, digest {commit.artifact_digest}",
             found=f"digest {raw.artifact_digest}",

@@ -1,4 +1,4 @@
-"""The row-count guard: a short answer of a source must not look like mass removal (FF02, design 4.13)."""
+"""The row-count guard, which keeps a truncated source from looking like a mass removal (FF02)."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ MINIMUM_SHARE = 0.5
 """A kind with less than this share of its last applied rows blocks the plan."""
 
 
-_NEXT = (
-    "find out whether the source answered completely; if it has really shrunk, plan with --allow-rowcount-drop-of KIND "
+_NEXT_ACTION = (
+    "check that the source is complete; if the rows were really removed, plan with --allow-rowcount-drop-of KIND "
     "for each such kind, or with --allow-rowcount-drop for all"
 )
 
@@ -22,40 +22,41 @@ _NEXT = (
 def require_no_rowcount_drop(
     rows: Mapping[str, int], baseline: Mapping[str, int] | None, *, allowed: Container[str] = ()
 ) -> None:
-    """Compare the selected rows with those of the last applied plan of this source.
+    """Compare the row counts with those of the source's last applied plan (C55).
 
     Args:
-        rows: selected rows per mapped kind; a kind that is not mapped any more is no subject.
-        baseline: rows per kind of the last applied plan, or None if there is none.
-        allowed: kinds that may have lost rows.
+        rows: Selected rows per kind. Kinds that are no longer mapped are not checked.
+        baseline: Rows per kind in the last applied plan, or None if there is none.
+        allowed: Kinds that are exempt.
 
     Raises:
-        PlanRefusedError: names every kind below half of its baseline (``--allow-rowcount-drop`` and
-            ``--allow-rowcount-drop-of`` override, C55).
+        PlanRefusedError: A kind has fewer than half of its previous rows.
     """
     findings = [
-        _finding(kind, rows[kind], before)
+        _build_finding(kind, rows[kind], before)
         for kind, before in sorted((baseline or {}).items())
         if kind in rows and rows[kind] < before * MINIMUM_SHARE and kind not in allowed
     ]
     if findings:
         raise PlanRefusedError(
+            "The source has far fewer rows than at the last apply.",
             checked="the row counts of the source against the last applied plan",
             findings=findings,
-            next_action=_NEXT,
+            next_action=_NEXT_ACTION,
         )
 
 
-def _finding(kind: str, now: int, before: int) -> Finding:
+def _build_finding(kind: str, now: int, before: int) -> Finding:
     return Finding(
         name=RowCountDropError.code,
+        message=f"{kind} dropped from {before:,} to {now:,} rows since the last apply.",
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",
         found=f"{now:,}",
-        next_action=_NEXT,
+        next_action=_NEXT_ACTION,
     )
 
 
-def rowcounts_of_snapshots(snapshots: Iterable[SourceSnapshotRecord]) -> dict[str, int]:
-    """Row counts per kind from a manifest's ``source_snapshot``: the baseline for the next plan."""
+def count_snapshot_rows(snapshots: Iterable[SourceSnapshotRecord]) -> dict[str, int]:
+    """Return the rows per kind in a manifest's ``source_snapshot``, the baseline for the next plan."""
     return {PurePosixPath(record.path).stem: record.row_count for record in snapshots}

@@ -1,7 +1,7 @@
-"""Publishing a plan commit to the topic of commits (design 5).
+"""Publishing of plan commits to Kafka.
 
-The producer is idempotent and waits for all replicas; every call stands under a deadline, and after any error the
-client is thrown away. Publishing again is always safe: the inbox knows a commit by its id.
+The producer is idempotent and waits for all replicas. Every call has a deadline, and the client is discarded after any
+error. Publishing twice is safe, because the inbox deduplicates commits by id.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from ledger.kafka.producer import IdempotentProducer, Unreachable
 from ledger.store.queries.records import MessagePlace
 
 _OVERHEAD = 16 * 1024
-"""Room for key, headers and the frame of a batch beside the body."""
+"""Bytes reserved for the key, headers and batch framing."""
 
 
 class PublishSettings(BaseModel):
-    """Where commits go. Times are seconds.
+    """Kafka settings for publishing commits.
 
     Attributes:
-        brokers: ``host:port`` pairs, separated by commas.
-        security: TLS and SASL.
-        topic: of plan commits.
-        client_id: as the broker's log shows it.
-        request_timeout: of one request to the broker.
-        publish_within: how long one commit may take altogether.
+        brokers: Comma-separated ``host:port`` pairs.
+        security: TLS and SASL settings.
+        topic: The topic of plan commits.
+        client_id: The client name in the broker's log.
+        request_timeout: Timeout of one request, in seconds.
+        publish_within: Total timeout of one commit, in seconds.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -47,22 +47,18 @@ class PublishSettings(BaseModel):
     publish_within: float = Field(default=30.0, gt=0)
 
 
-class PublishError(ApplyLedgerError):
-    """Base of what keeps a commit from being published."""
-
-
-class BrokerNotReachedError(PublishError):
-    """No broker took the connection; nothing was published."""
+class BrokerNotReachedError(ApplyLedgerError):
+    """No broker accepted the connection, so nothing was published."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class CommitRejectedError(PublishError):
+class CommitRejectedError(ApplyLedgerError):
     """The broker refused the message; nothing was published."""
 
 
-class PublishUnknownError(PublishError):
-    """No acknowledgement came; the commit may be on the topic or still get there."""
+class PublishUnknownError(ApplyLedgerError):
+    """The broker did not acknowledge the commit, which may still have been published."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
@@ -89,20 +85,20 @@ class CommitPublisher:
             PublishUnknownError: it may have been published; publishing it again is safe (G7).
         """
         message = encode_commit(commit)
-        producer = await self._connected()
+        producer = await self._connect()
         try:
             async with asyncio.timeout(self._settings.publish_within):
-                place = await self._send(producer, message)
+                position = await self._send(producer, message)
         except (MessageSizeTooLargeError, UnknownTopicOrPartitionError, KafkaTimeoutError) as exc:
             await self.close()
-            raise self._rejected(commit, exc) from exc
+            raise self._rejected_error(commit, exc) from exc
         except (KafkaError, TimeoutError) as exc:
             await self.close()
-            raise self._unknown(commit, exc) from exc
+            raise self._unknown_outcome_error(commit, exc) from exc
         except BaseException:  # a cancelled send may still be written; this client must not be used again
             await self.close()
             raise
-        return place
+        return position
 
     async def _send(self, producer: Any, message: Message) -> MessagePlace:
         sent = await producer.send_and_wait(
@@ -110,22 +106,23 @@ class CommitPublisher:
         )
         return MessagePlace(sent.topic, sent.partition, sent.offset)
 
-    async def _connected(self) -> Any:
+    async def _connect(self) -> Any:
         settings = self._settings
-        with told_by_client() as told:
+        with told_by_client() as client_errors:
             try:
                 async with asyncio.timeout(settings.publish_within):
                     return await self._client.connected()
             except Unreachable as exc:
                 raise BrokerNotReachedError(
+                    f"Cannot connect to the Kafka brokers {settings.brokers}.",
                     checked=f"the brokers {settings.brokers}",
                     expected="a connection",
-                    found=reason_of(exc, told),
+                    found=reason_of(exc, client_errors),
                     next_action="check address, credentials and certificate; nothing was published",
                 ) from exc
 
     async def close(self) -> None:
-        """Close the connection. What was published stays so."""
+        """Close the connection."""
         await self._client.close()
 
     async def __aenter__(self) -> Self:
@@ -136,19 +133,21 @@ class CommitPublisher:
     ) -> None:
         await self.close()
 
-    def _rejected(self, commit: PlanCommit, error: KafkaError) -> CommitRejectedError:
+    def _rejected_error(self, commit: PlanCommit, error: KafkaError) -> CommitRejectedError:
         return CommitRejectedError(
+            f"Kafka rejected the commit of run {commit.run_id}.",
             checked=f"the commit of run {commit.run_id} on topic {self._settings.topic}",
-            expected="that the broker takes it",
+            expected="an acknowledgement",
             found=type(error).__name__,
             next_action="create the topic, or allow it messages of "
             f"{MAX_MESSAGE_BYTES + _OVERHEAD:,} bytes; nothing was published",
         )
 
-    def _unknown(self, commit: PlanCommit, error: Exception) -> PublishUnknownError:
+    def _unknown_outcome_error(self, commit: PlanCommit, error: Exception) -> PublishUnknownError:
         return PublishUnknownError(
+            f"Kafka did not acknowledge the commit of run {commit.run_id}.",
             checked=f"the commit of run {commit.run_id} on topic {self._settings.topic}",
             expected=f"an acknowledgement within {self._settings.publish_within:g} s",
             found=f"none ({type(error).__name__}); it may have been published",
-            next_action="publish it again; a commit that arrives twice is one order",
+            next_action="publish it again; a repeated commit is applied only once",
         )

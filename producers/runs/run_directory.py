@@ -37,7 +37,7 @@ _MAX_RECORD_BYTES = 16 * 1024 * 1024
 
 
 class EndpointRows(BaseModel):
-    """How many rows an endpoint of the source had, and how many of them the filters of all its entries left out."""
+    """The number of rows read from an endpoint, and how many of them no entry selected."""
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
 
@@ -46,12 +46,14 @@ class EndpointRows(BaseModel):
 
 
 class RunRecord(BaseModel):
-    """``run.json``: what is true of one run and may differ between two equal plans (C8).
+    """The content of ``run.json``: facts that can differ between two identical plans (C8).
 
-    ``summary`` holds the five counts of the plan until the run was applied, then the six keys of its run summary.
-    ``source_location`` is where the source read, as it tells itself, and ``source_settings`` are overrides; neither
-    holds a credential. ``filtered_rows`` counts, for each mapping entry, the rows that its filters left out, and
-    ``source_rows``, for each endpoint, all rows and those that no entry selected. ``warnings`` are those of the plan.
+    Attributes:
+        summary: The plan's counts, replaced by the run summary after an apply.
+        source_settings: Overrides of source settings, never credentials.
+        source_location: Where the source was read from.
+        filtered_rows: The number of rows that filters excluded, by mapping entry.
+        source_rows: Row counts by endpoint.
     """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True)
@@ -69,11 +71,11 @@ class RunRecord(BaseModel):
     warnings: list[str] = []
 
 
-def cache_root(environ: Mapping[str, str]) -> Path:
-    """The root of all artifacts (C9).
+def get_cache_root(environ: Mapping[str, str]) -> Path:
+    """Return the directory that holds the runs of all syncs (C9).
 
     Raises:
-        ConfigurationError: the variable's path leads upwards, so that it means another place from each folder.
+        ConfigurationError: The configured path contains ``..``.
     """
     value = environ.get(CACHE_VARIABLE)
     if not value:
@@ -81,26 +83,27 @@ def cache_root(environ: Mapping[str, str]) -> Path:
     path = Path(os.path.expandvars(value)).expanduser()
     if ".." in path.parts:
         raise ConfigurationError(
+            f"{CACHE_VARIABLE} must not contain '..'.",
             checked=CACHE_VARIABLE,
             expected="a path without '..'",
             found=str(path),
-            next_action="give the folder by its full path",
+            next_action="use an absolute path",
         )
     return path
 
 
-def new_run_id(now: datetime) -> str:
-    """A fresh run id."""
+def generate_run_id(now: datetime) -> str:
+    """Return a new run id."""
     return f"{now.astimezone(UTC):%Y%m%dT%H%M}-{secrets.token_hex(4)}"
 
 
 @contextmanager
-def locked(sync_directory: Path) -> Iterator[None]:
-    """Hold the sync's lock for the length of a run; the folder is made when it is not there (C2).
+def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
+    """Lock a sync's directory, creating it if necessary (C2).
 
     Raises:
-        SyncBusyError: another process holds it.
-        RunDirectoryError: the folder cannot be made or written.
+        SyncBusyError: Another process holds the lock.
+        RunDirectoryError: The directory is not writable.
     """
     try:
         sync_directory.mkdir(parents=True, exist_ok=True)
@@ -108,12 +111,13 @@ def locked(sync_directory: Path) -> Iterator[None]:
         lock.acquire()
     except OSError as exc:
         if isinstance(exc, Timeout):
-            raise _busy(sync_directory) from None
+            raise _busy_error(sync_directory) from None
         raise RunDirectoryError(
+            f"Cannot write to the directory {sync_directory}.",
             checked=f"the folder of all runs of this sync, {sync_directory}",
             expected="a folder that can be made and written",
             found=exc.strerror or type(exc).__name__,
-            next_action=f"set {CACHE_VARIABLE} to a folder that you may write, or work in another one",
+            next_action=f"set {CACHE_VARIABLE} to a writable directory",
         ) from exc
     try:
         yield
@@ -121,8 +125,9 @@ def locked(sync_directory: Path) -> Iterator[None]:
         lock.release()
 
 
-def _busy(sync_directory: Path) -> SyncBusyError:
+def _busy_error(sync_directory: Path) -> SyncBusyError:
     return SyncBusyError(
+        f"Another process is already planning {sync_directory.name}.",
         checked=f"the lock of {sync_directory.name}",
         expected="no other run of this sync",
         found=f"{sync_directory / LOCK_FILE} is held by another process",
@@ -131,16 +136,17 @@ def _busy(sync_directory: Path) -> SyncBusyError:
 
 
 def create_run_directory(sync_directory: Path, now: datetime) -> Path:
-    """A new, empty run directory; an existing one is never taken.
+    """Create and return a new, empty run directory.
 
     Raises:
-        RunDirectoryError: the file system refuses it.
+        RunDirectoryError: The directory cannot be created.
     """
-    path = sync_directory / new_run_id(now)
+    path = sync_directory / generate_run_id(now)
     try:
         path.mkdir()
     except OSError as exc:
         raise RunDirectoryError(
+            f"Cannot create the run directory {path}.",
             checked=f"the run directory {path}",
             expected="a new folder",
             found=exc.strerror or type(exc).__name__,
@@ -163,7 +169,7 @@ def read_run_record(run_dir: Path) -> RunRecord:
     """Read ``run.json``.
 
     Raises:
-        RunDirectoryError: it is not there or not in this form.
+        RunDirectoryError: The file is missing or invalid.
     """
     path = run_dir / RUN_FILE
     try:
@@ -176,6 +182,7 @@ def read_run_record(run_dir: Path) -> RunRecord:
     except ValidationError as exc:
         found = f"{exc.error_count()} faults in the file"
     raise RunDirectoryError(
+        f"Cannot read {path}: {found}.",
         checked=str(path),
         expected="the record of a run made by this program",
         found=found,
@@ -191,15 +198,15 @@ def finish_run(run_dir: Path, *, status: str, summary: Mapping[str, Any], finish
 
 
 def write_rowcounts(sync_directory: Path, rows: Mapping[str, int]) -> None:
-    """Keep the row counts of an applied plan as the next plan's baseline (C3, C50)."""
+    """Save the row counts of an applied plan as the next plan's baseline (C3, C50)."""
     write_json(sync_directory / ROWCOUNTS_FILE, rows)
 
 
 def read_rowcounts(sync_directory: Path) -> dict[str, int] | None:
-    """The baseline, or None where no plan of this sync was applied from here.
+    """Return the baseline row counts, or None if no plan was applied from this directory.
 
     Raises:
-        RunDirectoryError: the file is there and cannot be used; guessing would switch the guard off.
+        RunDirectoryError: The file is invalid. Ignoring it would disable the guard.
     """
     path = sync_directory / ROWCOUNTS_FILE
     try:
@@ -207,14 +214,15 @@ def read_rowcounts(sync_directory: Path) -> dict[str, int] | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as exc:
-        raise _bad_rowcounts(path, type(exc).__name__) from exc
+        raise _invalid_rowcounts_error(path, type(exc).__name__) from exc
     if not isinstance(document, dict) or not all(type(count) is int for count in document.values()):
-        raise _bad_rowcounts(path, "another shape")
+        raise _invalid_rowcounts_error(path, "another shape")
     return document
 
 
-def _bad_rowcounts(path: Path, found: str) -> RunDirectoryError:
+def _invalid_rowcounts_error(path: Path, found: str) -> RunDirectoryError:
     return RunDirectoryError(
+        f"The row counts in {path} cannot be read.",
         checked=str(path),
         expected="row counts by kind",
         found=found,
@@ -226,8 +234,8 @@ ERRORS_FILE = "errors.parquet"
 _SCHEMA = pa.schema([pa.field(name, pa.string()) for name in Finding.model_fields])
 
 
-def write_fault_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
-    """Write the findings in their order; None, and no file, when there are none."""
+def write_error_table(run_dir: Path, findings: Sequence[Finding]) -> Path | None:
+    """Write findings to ``errors.parquet`` and return its path, or None if there are no findings."""
     if not findings:
         return None
     columns = {name: [getattr(finding, name) for finding in findings] for name in Finding.model_fields}

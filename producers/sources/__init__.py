@@ -1,10 +1,10 @@
-"""Source plug-ins: one small protocol, found through the entry-point group ``apply_ledger.sources``.
+"""Source plug-ins, found through the entry-point group ``apply_ledger.sources``.
 
-A plug-in is a class (or function) that takes ``settings`` and ``base_directory`` and returns a :class:`Source`. It is
-chosen by ``source.name`` of the configuration file. Two things it may tell, both optional:
+A plug-in is a class or function that takes ``settings`` and ``base_directory`` and returns a :class:`Source`.
+``source.name`` in the configuration selects it. Two attributes are optional:
 
-- ``KNOWN_SETTINGS`` of the class or function: the names of all settings that it reads. Another one is refused then.
-- ``location`` of the source: where it reads, for the people who review the plan. It must hold no credential.
+- ``KNOWN_SETTINGS`` on the plug-in lists the settings that it reads. Any other setting is then an error.
+- ``location`` on the source shows reviewers where the data came from. It must not contain credentials.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
-from producers.errors import UnknownSourceSettingError
+from producers.errors import UnsupportedConfigurationKeyError
 
 ENTRY_POINT_GROUP = "apply_ledger.sources"
 
@@ -25,23 +25,23 @@ class Source(Protocol):
     """One inventory. Methods may block; they are called in a thread. An instance is used for one plan."""
 
     def count(self, endpoint: str) -> int | None:
-        """How many rows the endpoint has now, or None where the source cannot tell.
+        """Return the number of rows in an endpoint, or None if it is unknown.
 
         Raises:
-            ApplyLedgerError: there is no such endpoint.
+            ApplyLedgerError: The endpoint does not exist.
         """
         ...
 
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
-        """All rows of an endpoint, in a stable order. ``id`` is the row's key in the source, where it has one.
+        """Yield all rows of an endpoint in a stable order. The optional key ``id`` identifies a row.
 
-        A failure in the middle raises; it never ends the rows early, because a short answer would look like removals.
+        Raise on any failure. Ending early would make the remaining rows look deleted.
         """
         ...
 
 
 class SourceFactory(Protocol):
-    """What an entry point leads to."""
+    """The target of a source entry point."""
 
     def __call__(self, *, settings: Mapping[str, Any], base_directory: Path) -> Source:
         """Open a source.
@@ -61,20 +61,19 @@ def open_source(
     overridden: Collection[str] = (),
     warn: Callable[[str], None] | None = None,
 ) -> Source:
-    """The source that a configuration names.
+    """Open the source that a configuration names.
 
     Args:
-        name: of the plug-in.
-        settings: of the file, with overrides.
-        base_directory: the folder of the configuration file.
-        overridden: the names that were given on the command line.
-        warn: takes what people should know about settings that are passed on unchecked.
+        name: The plug-in's name.
+        settings: The source settings, with overrides applied.
+        base_directory: The directory of the configuration file.
+        overridden: The names of the settings that came from the command line.
+        warn: Receives a warning if the overrides cannot be checked.
 
     Raises:
-        ConfigurationError: no plug-in of that name is installed, or several are, or its settings are not usable.
-        UnknownSourceSettingError: settings that the plug-in does not know, all named.
+        ConfigurationError: The plug-in is missing or ambiguous, or a setting is unknown or invalid.
     """
-    factory = _factory(name)
+    factory = _load_factory(name)
     known: Collection[str] | None = getattr(factory, "KNOWN_SETTINGS", None)
     if known is not None:
         _require_known(name, settings, known, overridden)
@@ -84,25 +83,26 @@ def open_source(
     return factory(settings=settings, base_directory=base_directory)
 
 
-def location_of(source: Source) -> str | None:
-    """Where a source reads, as it tells itself; None where it does not."""
+def get_location(source: Source) -> str | None:
+    """Return the source's ``location``, or None if it has none."""
     location = getattr(source, "location", None)
     return location if isinstance(location, str) else None
 
 
-def _factory(name: str) -> SourceFactory:
-    found: list[EntryPoint] = [point for point in entry_points(group=ENTRY_POINT_GROUP) if point.name == name]
+def _load_factory(name: str) -> SourceFactory:
+    matches: list[EntryPoint] = [point for point in entry_points(group=ENTRY_POINT_GROUP) if point.name == name]
     # one distribution may be seen twice on the path; two different targets are a real conflict
-    targets = {point.value for point in found}
+    targets = {point.value for point in matches}
     if len(targets) != 1:
         installed = sorted({point.name for point in entry_points(group=ENTRY_POINT_GROUP)})
         raise ConfigurationError(
+            f"{'More than one' if targets else 'No'} source named {name!r} is installed.",
             checked="source.name",
             expected=f"exactly one installed source plug-in of that name (there are: {', '.join(installed) or 'none'})",
             found=f"{name!r}, provided by {', '.join(sorted(targets)) or 'nothing'}",
             next_action=f"install a package that provides {name!r} in the entry-point group {ENTRY_POINT_GROUP}",
         )
-    factory: SourceFactory = found[0].load()
+    factory: SourceFactory = matches[0].load()
     return factory
 
 
@@ -112,10 +112,13 @@ def _require_known(
     unknown = sorted(set(settings) - set(known))
     if not unknown:
         return
-    told = [with_close_match(name, known) + (" in --source-setting" if name in overridden else "") for name in unknown]
-    raise UnknownSourceSettingError(
+    labels = [
+        with_close_match(name, known) + (" in --source-setting" if name in overridden else "") for name in unknown
+    ]
+    raise UnsupportedConfigurationKeyError(
+        f"The source {source} has no setting {', '.join(labels)}.",
         checked=f"the settings of the source {source}",
         expected=f"only settings that it knows: {', '.join(sorted(known)) or 'none'}",
-        found=", ".join(told),
-        next_action="correct the name, or leave the setting out",
+        found=", ".join(labels),
+        next_action="correct or remove the setting",
     )

@@ -1,7 +1,7 @@
-"""A directory of JSON Lines files, one per endpoint: ``<directory>/<endpoint>.jsonl``.
+"""A source that reads one JSON Lines file per endpoint: ``<directory>/<endpoint>.jsonl``.
 
-Lines end with the byte ``\\n`` only. What a JSON parser would guess about is refused: a BOM, a blank line, a duplicate
-key, bytes that are no UTF-8. NaN and infinities are read, so that the plan maker can name the kind and field.
+Only a line feed ends a line. Byte order marks, blank lines, duplicate keys and invalid UTF-8 are errors. NaN and
+infinities are passed on, so that the planner can report their kind and field.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from ledger.plan.format.decode import MAX_LINE_BYTES, decode_json
 from ledger.plan.format.errors import JsonDocumentError
 from producers.errors import SourceUnreadableError
 
-MAX_NAMED = 100
-"""Lines of one file that are named as no records; all are counted."""
+MAX_LISTED_LINES = 100
+"""Number of invalid lines that one error lists."""
 
-_CHUNK = 1 << 20
+_CHUNK_SIZE = 1 << 20
 _EXPECTED = "one JSON object in UTF-8"
 
 
@@ -31,6 +31,7 @@ class JsonLinesSource:
         directory = settings.get("directory")
         if not isinstance(directory, str) or not directory:
             raise ConfigurationError(
+                "The source needs the setting 'directory'.",
                 checked="source.settings.directory",
                 expected="the path of a directory of .jsonl files",
                 found="none" if directory is None else f"a {type(directory).__name__}",
@@ -39,6 +40,7 @@ class JsonLinesSource:
         self._directory = (base_directory / directory).resolve()
         if not self._directory.is_dir():
             raise ConfigurationError(
+                f"The source directory {self._directory} does not exist.",
                 checked="source.settings.directory",
                 expected=f"a directory, relative to {base_directory}",
                 found=f"none at {self._directory}",
@@ -47,48 +49,49 @@ class JsonLinesSource:
 
     @property
     def location(self) -> str:
-        """The directory, by its full path."""
+        """The absolute path of the directory."""
         return str(self._directory)
 
     def count(self, endpoint: str) -> int:
-        """The number of lines of the endpoint's file, an unterminated last one included."""
-        path = self._path(endpoint)
+        """Return the number of lines in the endpoint's file."""
+        path = self._resolve_path(endpoint)
         lines, last = 0, b"\n"
         try:
             with path.open("rb") as file:
-                while chunk := file.read(_CHUNK):
+                while chunk := file.read(_CHUNK_SIZE):
                     lines += chunk.count(b"\n")
                     last = chunk[-1:]
         except OSError as exc:
-            raise self._unreadable(endpoint, exc) from exc
+            raise self._unreadable_error(endpoint, exc) from exc
         return lines + (last != b"\n")
 
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
-        """The records of the endpoint's file, in file order.
+        """Yield the rows of the endpoint's file.
 
         Raises:
-            SourceUnreadableError: after the last record, naming every invalid line (at most a hundred of them).
+            SourceUnreadableError: Some lines are invalid. Raised at the end of the file.
         """
-        path = self._path(endpoint)
-        faults = _Faults(path.name)
+        path = self._resolve_path(endpoint)
+        errors = _LineErrors(path.name)
         try:
             with path.open("rb") as file:
-                for number, line in enumerate(_lines(file), start=1):
+                for number, line in enumerate(_read_lines(file), start=1):
                     try:
-                        record = _record(line, f"{path.name} line {number}")
+                        record = _parse_row(line, f"{path.name} line {number}")
                     except SourceUnreadableError as exc:
-                        faults.add(exc)
+                        errors.add(exc)
                         continue
-                    if not faults.total:
+                    if not errors.total:
                         yield record
         except OSError as exc:
-            raise self._unreadable(endpoint, exc) from exc
-        faults.require_none()
+            raise self._unreadable_error(endpoint, exc) from exc
+        errors.raise_if_any()
 
-    def _path(self, endpoint: str) -> Path:
+    def _resolve_path(self, endpoint: str) -> Path:
         path = (self._directory / f"{endpoint}.jsonl").resolve()
         if not path.is_relative_to(self._directory):
             raise ConfigurationError(
+                f"The endpoint {endpoint!r} points outside the source directory.",
                 checked=f"the endpoint {endpoint!r}",
                 expected="a file below the source directory",
                 found="a path that leads out of it",
@@ -96,6 +99,7 @@ class JsonLinesSource:
             )
         if not path.is_file():
             raise SourceUnreadableError(
+                f"The source file {path} does not exist.",
                 checked=f"the endpoint {endpoint!r} of the source",
                 expected=f"a file {path.name} in {self._directory}",
                 found="no such file: a missing endpoint is not an empty one",
@@ -104,8 +108,9 @@ class JsonLinesSource:
         return path
 
     @staticmethod
-    def _unreadable(endpoint: str, exc: OSError) -> SourceUnreadableError:
+    def _unreadable_error(endpoint: str, exc: OSError) -> SourceUnreadableError:
         return SourceUnreadableError(
+            f"Cannot read the source file of endpoint {endpoint!r}.",
             checked=f"the endpoint {endpoint!r} of the source",
             expected="a readable file",
             found=exc.strerror or type(exc).__name__,
@@ -113,58 +118,60 @@ class JsonLinesSource:
         )
 
 
-class _Faults:
-    """Lines that are no records; the first hundred are kept, all are counted."""
+class _LineErrors:
+    """A collector that counts invalid lines and keeps the first errors."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._kept: list[SourceUnreadableError] = []
         self.total = 0
 
-    def add(self, fault: SourceUnreadableError) -> None:
+    def add(self, error: SourceUnreadableError) -> None:
         self.total += 1
-        if len(self._kept) < MAX_NAMED:
-            self._kept.append(fault)
+        if len(self._kept) < MAX_LISTED_LINES:
+            self._kept.append(error)
 
-    def require_none(self) -> None:
-        """Raise what was found: the one fault, or all of them together."""
+    def raise_if_any(self) -> None:
+        """Raise the collected errors, if there are any."""
         if self.total == 1:
             raise self._kept[0]
         if self.total:
             raise SourceUnreadableError(
+                f"{self._name} has {self.total:,} invalid lines.",
                 checked=self._name,
                 expected=_EXPECTED,
                 found=f"{self.total:,} invalid lines, the first of them in {self._kept[0].checked}",
                 next_action="correct these lines of the source",
-                faults=[finding for fault in self._kept for finding in fault.findings],
+                findings=[finding for error in self._kept for finding in error.findings],
             )
 
 
-def _lines(file: IO[bytes]) -> Iterator[bytes]:
-    """Lines with their ends; of a line that is longer than a record may be, only so much that this can be seen."""
+def _read_lines(file: IO[bytes]) -> Iterator[bytes]:
+    """Yield lines with their endings, truncating overlong lines to just above the limit."""
     while line := file.readline(MAX_LINE_BYTES + 2):
         yield line
         while len(line) > MAX_LINE_BYTES + 1 and not line.endswith(b"\n"):
-            line = file.readline(_CHUNK) or b"\n"
+            line = file.readline(_CHUNK_SIZE) or b"\n"
 
 
-def _record(line: bytes, where: str) -> Mapping[str, Any]:
+def _parse_row(line: bytes, position: str) -> Mapping[str, Any]:
     if len(line.rstrip(b"\n")) > MAX_LINE_BYTES:
-        raise _not_a_record(where, f"more than {MAX_LINE_BYTES:,} bytes")
+        raise _invalid_line_error(position, f"more than {MAX_LINE_BYTES:,} bytes")
     if not line.strip():
-        raise _not_a_record(where, "a blank line")
+        raise _invalid_line_error(position, "a blank line")
     try:
-        value = decode_json(line, what=where, any_values=True)
+        value = decode_json(line, what=position, any_values=True)
     except JsonDocumentError as exc:
-        raise _not_a_record(where, exc.found) from exc
+        raise _invalid_line_error(position, exc.found) from exc
     if not isinstance(value, dict):
-        raise _not_a_record(where, f"a {type(value).__name__}")
+        raise _invalid_line_error(position, f"a {type(value).__name__}")
     return value
 
 
-def _not_a_record(where: str, found: str) -> SourceUnreadableError:
+def _invalid_line_error(position: str, found: str) -> SourceUnreadableError:
     return SourceUnreadableError(
-        checked=where,
+        f"{position} is not a valid JSON object.",
+        checked=position,
         expected=_EXPECTED,
         found=found,
         next_action="correct this line of the source",

@@ -128,7 +128,7 @@ def _destinations(
     settings: Settings, loaded: LoadedConfiguration | None, branch: str | None
 ) -> Sequence[DestinationSettings]:
     """The sync's destination, else every declared one."""
-    from producers.config.loader import resolve_binding
+    from producers.config.binding import resolve_binding
 
     if loaded is not None:
         return [settings.declared(resolve_binding(loaded.config, environ=os.environ, branch_flag=branch))]
@@ -153,11 +153,11 @@ async def _of_destination(
     settings: Settings, destination: DestinationSettings, loaded: LoadedConfiguration | None
 ) -> AsyncGenerator[CheckResult, None]:
     from consumers.infrahub.doctor import destination_checks
-    from producers.config.binding import TOKEN_VARIABLE, destination_token
+    from producers.config.binding import TOKEN_VARIABLE, resolve_token
 
     subject = str(destination.binding)
     others = {key: value for key, value in os.environ.items() if key != TOKEN_VARIABLE}
-    in_file = None if loaded is None else destination_token(loaded.config, environ=others)
+    in_file = None if loaded is None else resolve_token(loaded.config, environ=others)
     try:
         reach = infrahub_settings(settings, destination, fallback=in_file)
     except ApplyLedgerError as exc:
@@ -177,7 +177,7 @@ def _identities(loaded: LoadedConfiguration) -> Identities:
 
     def identities(schema: DestinationSchema) -> Mapping[str, Sequence[str]]:
         mapping = compile_mapping(loaded.config, schema)
-        return {kind: tuple(mapping.identity_fields(kind)) for kind in mapping.kinds}
+        return {kind: tuple(mapping.get_identifiers(kind)) for kind in mapping.kinds}
 
     return identities
 

@@ -175,8 +175,7 @@ async def _plan(
     settings: Settings, loaded: LoadedConfiguration, branch: str | None, options: dict[str, Any]
 ) -> PlannedRun:
     from consumers.infrahub.adapter.connection import open_reader
-    from producers.config.binding import TOKEN_VARIABLE, destination_token
-    from producers.config.loader import resolve_binding
+    from producers.config.binding import TOKEN_VARIABLE, resolve_binding, resolve_token
     from producers.planning.sync import PlanOptions, make_plan
 
     binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)
@@ -184,7 +183,7 @@ async def _plan(
     destination = settings.declared(binding)
     # a destination that names another variable must not get the usual one's token: that may be another server's
     others = {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
-    in_file = destination_token(loaded.config, environ=others)
+    in_file = resolve_token(loaded.config, environ=others)
     infrahub = infrahub_settings(settings, destination, fallback=in_file)
     async with open_reader(infrahub, known=known_schemas()) as reader:
         # Before anything is read there: what is written while we read must count as written since.
@@ -220,12 +219,12 @@ async def _position_and_baseline(
 async def _baseline(ledger: Ledger, binding_id: int, source: str) -> dict[str, int] | None:
     """Rows per kind of this source's last applied plan, from the manifest in the ledger (design 4.13)."""
     from ledger.plan.format.manifest import decode_manifest, parse_manifest
-    from producers.runs.guards import rowcounts_of_snapshots
+    from producers.runs.guards import count_snapshot_rows
 
     manifest = await ledger.last_applied_manifest(binding_id, source)
     if manifest is None:
         return None
-    return rowcounts_of_snapshots(parse_manifest(decode_manifest(manifest)).source_snapshot)
+    return count_snapshot_rows(parse_manifest(decode_manifest(manifest)).source_snapshot)
 
 
 def _say_what_decides(loaded: LoadedConfiguration, binding: DestinationBinding) -> None:

@@ -33,7 +33,7 @@ def test_3_a_misspelt_source_setting_is_refused_and_nothing_is_planned(cli: Comm
     cli.source({"name": "a"})
     done = here.run(*PLAN, "--source-setting", "dir=elsewhere")
     assert done.returncode == 3
-    assert "UnknownSourceSettingError" in done.stderr
+    assert "UnsupportedConfigurationKeyError" in done.stderr
     assert "dir (did you mean directory?) in --source-setting" in done.stderr
     path = cli.folder / "config.yml"
     path.write_text(CONFIGURATION.replace("directory: data", "directory: data, directroy: other"), encoding="utf-8")

@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.review import read_saved_plan, render_review
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planning.sync import PlannedRun
-from producers.runs.guards import rowcounts_of_snapshots
+from producers.runs.guards import count_snapshot_rows
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.pipeline import WholePath, names, operations
@@ -30,7 +30,7 @@ async def planned_and_applied(lab: WholePath) -> dict[str, int]:
     """Ten tags at both sides; returns the row counts that the next plan starts from."""
     run = await lab.plan(tags(10), [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
-    return rowcounts_of_snapshots(run.manifest.source_snapshot)
+    return count_snapshot_rows(run.manifest.source_snapshot)
 
 
 @pytest.mark.rules("C3", "C55", "A63")
@@ -98,7 +98,11 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
     lab: WholePath, monkeypatch: pytest.MonkeyPatch, after: int
 ) -> None:
     failure = SourceUnreadableError(
-        checked="page 3", expected="200", found="502", next_action="ask again when the source is well"
+        "The page is missing.",
+        checked="page 3",
+        expected="200",
+        found="502",
+        next_action="ask again when the source is well",
     )
     MemorySource(tags(6), {"tags": (after, failure)}).instead_of_files(monkeypatch)
     with pytest.raises(SourceUnreadableError, match="page 3"):

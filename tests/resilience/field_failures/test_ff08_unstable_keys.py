@@ -11,7 +11,7 @@ from consumers.infrahub.client.errors import PeerAmbiguousError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from producers.errors import MappingRefusedError, PlanRefusedError
+from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import WholePath, names, operations
 from tests.support.plans.operations import create, one
 from tests.support.plans.planning import Rows, entry, mapped
@@ -54,7 +54,7 @@ async def test_ff08_a_key_that_no_create_can_supply_is_refused_when_planned(
 @pytest.mark.rules("C31", "G11")
 async def test_ff08_a_mapping_onto_a_computed_key_is_refused_before_anything_is_read(lab: WholePath) -> None:
     mapping = entry("LabDerived", "rows", ["slug"], mapped("slug"), mapped("name"))
-    with pytest.raises(MappingRefusedError, match="read-only"):
+    with pytest.raises(PlanRefusedError, match="read-only"):
         await lab.plan({"rows": [{"id": 1, "slug": "x"}]}, [mapping])
     assert lab.saved_plans() == []
 

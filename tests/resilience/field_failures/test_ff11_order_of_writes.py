@@ -97,11 +97,11 @@ async def test_ff11_a_mandatory_circle_fails_the_plan_and_names_it(lab: WholePat
     cells: Rows = {"cells": [{"id": n, "name": n, "neighbour": to(other)} for n, other in ("ab", "bc", "ca")]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(cells, [CELLS])
-    assert names(caught.value) == ["MandatoryCycleError"] * 3
+    assert names(caught.value) == ["ReferenceCycleError"] * 3
     assert all(f'LabCell(name="{name}")' in str(finding) for finding in caught.value.findings for name in "abc")
     assert lab.saved_plans() == []
     itself: Rows = {"cells": [{"id": "a", "name": "a", "neighbour": to("a")}]}
-    with pytest.raises(PlanRefusedError, match="MandatoryCycleError"):
+    with pytest.raises(PlanRefusedError, match="ReferenceCycleError"):
         await lab.plan(itself, [CELLS])
 
 

@@ -12,7 +12,7 @@ from consumers.sandbox import RunningSandbox
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from producers.errors import MappingRefusedError
+from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import WholePath
 from tests.support.harness.real_writer import TOKEN
 from tests.support.plans.field_schema import field_schema
@@ -33,7 +33,7 @@ async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before
     )
     no_kind = entry("LabSiet", "sites", ["name"], mapped("name"))
     wrong_peer = entry("LabRoom", "sites", ["name"], mapped("name"), mapped("site", "site", "LabTag"))
-    with pytest.raises(MappingRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(ROWS, [misspelt, relations, no_kind, wrong_peer])
     assert caught.value.exit_code is ExitCode.REFUSED
     told = sorted(finding.checked for finding in caught.value.findings)

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
-from producers.config.binding import destination_token, resolve_binding
+from producers.config.binding import resolve_binding, resolve_token
 from producers.config.model import SyncConfiguration
 from producers.config.settings import protect_settings
 
@@ -75,7 +75,7 @@ def test_g11_unusable_settings_are_refused(settings: dict[str, Any]) -> None:
 def test_variables_in_settings_come_from_the_environment() -> None:
     config = _config(url="http://${HOST}.example", token="${TOKEN}")
     assert resolve_binding(config, environ={"HOST": "here"}).url == "http://here.example"
-    token = destination_token(config, environ={"TOKEN": "t"})
+    token = resolve_token(config, environ={"TOKEN": "t"})
     assert token is not None
     assert token.get_secret_value() == "t"
     with pytest.raises(ConfigurationError, match="HOST"):
@@ -83,7 +83,7 @@ def test_variables_in_settings_come_from_the_environment() -> None:
 
 
 def test_token_of_the_environment_comes_before_the_file() -> None:
-    token = destination_token(_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
+    token = resolve_token(_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
     assert token is not None
     assert token.get_secret_value() == "environment"
-    assert destination_token(_config(), environ={}) is None
+    assert resolve_token(_config(), environ={}) is None

@@ -7,14 +7,17 @@ from typing import Any
 import pytest
 from diffsync.enum import DiffSyncFlags
 
-from producers.diff.compare import Compared, Side, compare, compared_text
+from ledger.plan.format.canonical import canonical_json_text
+from producers.diff.compare import ObjectDiff, Side, compare
 
 
 def _compared(
     source: dict[str, dict[str, Any]], destination: dict[str, dict[str, Any]], flags: DiffSyncFlags = DiffSyncFlags.NONE
-) -> list[Compared]:
+) -> list[ObjectDiff]:
     def side(name: str, objects: dict[str, dict[str, Any]]) -> Side:
-        texts = {key: {field: compared_text(value) for field, value in item.items()} for key, item in objects.items()}
+        texts = {
+            key: {field: canonical_json_text(value) for field, value in item.items()} for key, item in objects.items()
+        }
         return Side(name, {"K": texts})
 
     return sorted(
@@ -36,7 +39,7 @@ def _compared(
     ],
 )
 def test_ff16_values_that_python_or_a_person_takes_for_equal_are_an_update(wanted: Any, observed: Any) -> None:
-    assert _compared({"x": {"f": wanted}}, {"x": {"f": observed}}) == [Compared("K", "x", "update", ("f",))]
+    assert _compared({"x": {"f": wanted}}, {"x": {"f": observed}}) == [ObjectDiff("K", "x", "update", ("f",))]
 
 
 @pytest.mark.parametrize("value", [None, "", 0, False, [], {"b": 1, "a": 2}, 2**53 + 1])
@@ -61,7 +64,7 @@ def test_every_object_of_either_side_has_exactly_one_result() -> None:
 
 
 def test_ff09_identities_that_join_to_one_text_stay_two_objects() -> None:
-    first, second = compared_text(["x__y", "z"]), compared_text(["x", "y__z"])
+    first, second = canonical_json_text(["x__y", "z"]), canonical_json_text(["x", "y__z"])
     assert len(_compared({first: {}, second: {}}, {})) == 2
 
 

@@ -12,7 +12,7 @@ from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.exit_codes import ExitCode
 from producers.config.loader import find_configuration, load_configuration
 from producers.config.model import SyncConfiguration
-from producers.errors import ConfigurationRefusedError
+from producers.errors import PlanRefusedError
 from tests.support.plans.planning import LIBRARY, NETBOX
 
 SECRET = "s3cr3t-t0ken-value"
@@ -74,7 +74,7 @@ def test_g11_unsupported_keys_are_refused_by_name_all_at_once(tmp_path: Path) ->
         source={"name": "jsonl", "adapter": "mine:Adapter"},
         destination={"name": "nautobot"},
     )
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     refused = " ".join(finding.checked for finding in caught.value.findings)
     for key in ("incremental", "adapters_path", "store.type", "source.adapter", "destination.name"):
@@ -167,12 +167,12 @@ def test_flags_are_taken_by_name_and_an_unknown_one_is_refused(tmp_path: Path) -
     assert good.config.flags.name == "SKIP_UNMATCHED_DST"
     ineffective = load_configuration(_write(tmp_path, _document(diffsync_flags=["CONTINUE_ON_FAILURE"])))
     assert any("CONTINUE_ON_FAILURE" in warning for warning in ineffective.warnings)
-    with pytest.raises(ConfigurationRefusedError, match="SKIP_EVERYTHING"):
+    with pytest.raises(PlanRefusedError, match="SKIP_EVERYTHING"):
         load_configuration(_write(tmp_path, _document(diffsync_flags=["SKIP_EVERYTHING"])))
 
 
 def test_g11_an_order_that_leaves_mapped_kinds_out_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, _document(order=["LocationSite", "LocationSite"])))
     found = " ".join(finding.found for finding in caught.value.findings)
     assert "BuiltinTag" in found
@@ -195,7 +195,7 @@ def test_g11_an_order_that_leaves_mapped_kinds_out_is_refused(tmp_path: Path) ->
 def test_g11_faults_of_entries_are_named(tmp_path: Path, entry: dict[str, Any], expected: str) -> None:
     document = _document()
     document["schema_mapping"][0] |= entry
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     assert any(expected in finding.expected for finding in caught.value.findings)
 
@@ -203,7 +203,7 @@ def test_g11_faults_of_entries_are_named(tmp_path: Path, entry: dict[str, Any], 
 def test_g11_all_shape_faults_are_listed_and_nothing_is_coerced(tmp_path: Path) -> None:
     document = _document(name="../elsewhere", source={"name": 5})
     document["schema_mapping"][0]["filters"] = [{"field": "a", "operation": "almost"}]
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     checked = " ".join(finding.checked for finding in caught.value.findings)
     for key in ("name", "source.name", "schema_mapping.0.filters.0.operation"):
@@ -262,7 +262,7 @@ def test_g11_a_misspelt_key_is_named_beside_what_is_missing_for_it(tmp_path: Pat
     document = _document()
     (entry,) = document["schema_mapping"] = _field(name="description", maping="description")
     entry["maping"] = entry.pop("mapping")
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     found = {finding.checked.rsplit(".", 1)[-1]: finding.found for finding in caught.value.findings}
     assert found == {
@@ -276,7 +276,7 @@ def test_g11_so_is_one_for_which_the_format_misses_a_key(tmp_path: Path) -> None
     document = _document()
     document["schema_mapping"][0]["nmae"] = document["schema_mapping"][0].pop("name")
     document["schema_mapping"].append("no table")
-    with pytest.raises(ConfigurationRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     first = caught.value.findings[0]
     assert first.checked == "configuration key schema_mapping.0.name"

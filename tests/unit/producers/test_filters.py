@@ -8,12 +8,12 @@ import pytest
 
 from producers.config.filters import compile_filter
 from producers.config.model import FilterTable
-from producers.errors import FilterEvaluationError
+from producers.errors import InvalidRowError
 
 
 def _holds(operation: str, field: Any, value: Any = None) -> bool:
     table = FilterTable.model_validate({"field": "f", "operation": operation, "value": value})
-    return compile_filter(table).holds({"f": field})
+    return compile_filter(table).matches({"f": field})
 
 
 @pytest.mark.parametrize(
@@ -72,15 +72,15 @@ def test_operation(operation: str, field: Any, value: Any, expected: bool) -> No
     ],
 )
 def test_g11_a_question_without_an_answer_is_a_named_refusal(operation: str, field: Any, value: Any) -> None:
-    with pytest.raises(FilterEvaluationError) as caught:
+    with pytest.raises(InvalidRowError) as caught:
         _holds(operation, field, value)
     assert operation in caught.value.checked
 
 
 def test_field_is_a_dotted_path_and_a_missing_step_is_none() -> None:
     condition = compile_filter(FilterTable(field="device.name", operation="is_not_empty"))
-    assert condition.holds({"device": {"name": "sw1"}})
-    assert not condition.holds({"device": {"name": None}})
-    assert not condition.holds({"device": None})
-    assert not condition.holds({"device": "text"})
-    assert not condition.holds({})
+    assert condition.matches({"device": {"name": "sw1"}})
+    assert not condition.matches({"device": {"name": None}})
+    assert not condition.matches({"device": None})
+    assert not condition.matches({"device": "text"})
+    assert not condition.matches({})

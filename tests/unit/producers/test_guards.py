@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from producers.errors import PlanRefusedError, RunDirectoryError
-from producers.runs.guards import require_no_rowcount_drop, rowcounts_of_snapshots
+from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop
 from producers.runs.run_directory import ROWCOUNTS_FILE, read_rowcounts, write_rowcounts
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, plan, small
@@ -57,7 +57,7 @@ def test_g11_a_drop_has_one_next_action() -> None:
 @pytest.mark.rules("C3", "C55", "A61")
 async def test_ff02_the_manifest_of_the_last_plan_is_the_baseline_of_the_next(tmp_path: Path) -> None:
     first = await plan(small(tmp_path, _rows(10), [TAGS]), FakeDestination(), tmp_path)
-    baseline = rowcounts_of_snapshots(first.manifest.source_snapshot)
+    baseline = count_snapshot_rows(first.manifest.source_snapshot)
     assert baseline == {"BuiltinTag": 10}
     dropped = small(tmp_path, _rows(4), [TAGS])
     with pytest.raises(PlanRefusedError) as caught:

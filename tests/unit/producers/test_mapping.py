@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.core.schema import DestinationSchema, parse_key_path
-from producers.errors import MappingRefusedError
+from producers.errors import PlanRefusedError
 from producers.extract.mapping import compile_mapping
 from tests.support.fakes.reader import FakeDestination, real_schema
 from tests.support.plans.planning import entry, mapped, netbox, plan, small
@@ -43,7 +43,7 @@ async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(
         ),
     ]
     destination = FakeDestination()
-    with pytest.raises(MappingRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         await plan(small(tmp_path, {}, mapping), destination, tmp_path)
     found = [(finding.checked, finding.found) for finding in caught.value.findings]
     assert found == [
@@ -70,7 +70,7 @@ async def test_g12_a_field_that_goes_to_a_password_kind_is_refused(tmp_path: Pat
     schema = _with_attribute("BuiltinTag", "door_code", attribute_kind)
     mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("door_code", "code"))]
     loaded = small(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
-    with pytest.raises(MappingRefusedError) as caught:
+    with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(schema), tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["SecretValueRefusedError"]
     run_dir = next(path for path in (tmp_path / "small").iterdir() if path.is_dir())
@@ -83,7 +83,7 @@ async def test_g12_secret_attributes_are_not_even_read(tmp_path: Path) -> None:
     constraint = (parse_key_path("door_code__value", known.relationships),)
     schema = replace(schema, kinds={**schema.kinds, "BuiltinTag": replace(known, uniqueness_constraints=(constraint,))})
     config = small(tmp_path, {}, [entry("BuiltinTag", "tags", ["name"], mapped("name"))]).config
-    assert compile_mapping(config, schema).selection("BuiltinTag").attributes == ("name",)
+    assert compile_mapping(config, schema).select_fields("BuiltinTag").attributes == ("name",)
 
 
 async def test_identifiers_come_from_the_first_entry_that_has_any(tmp_path: Path) -> None:
@@ -106,7 +106,7 @@ async def test_without_identifiers_the_unique_attributes_that_are_mapped_are_use
         "name",
     )
     neither = [entry("IpamRouteTarget", "a", [], mapped("description"))]
-    with pytest.raises(MappingRefusedError, match="the identifiers of IpamRouteTarget"):
+    with pytest.raises(PlanRefusedError, match="the identifiers of IpamRouteTarget"):
         compile_mapping(small(tmp_path, {}, neither).config, schema)
 
 
@@ -122,7 +122,7 @@ def test_candidates_of_a_reference_are_those_of_all_entries_of_the_kind() -> Non
 def test_key_parts_are_read_even_when_nobody_maps_them(tmp_path: Path) -> None:
     config = small(tmp_path, {}, [entry("DcimDeviceType", "types", ["slug"], mapped("slug"))]).config
     mapping = compile_mapping(config, real_schema())
-    selection = mapping.selection("DcimDeviceType")
+    selection = mapping.select_fields("DcimDeviceType")
     assert (selection.attributes, selection.one) == (("name", "slug"), ("manufacturer",))
     # of a kind that is only somebody's peer, what identifies it is enough
-    assert mapping.selection("OrganizationManufacturer").attributes == ("name",)
+    assert mapping.select_fields("OrganizationManufacturer").attributes == ("name",)

@@ -125,7 +125,7 @@ async def test_ff11_a_mandatory_cycle_fails_the_plan_naming_the_circle(tmp_path:
     loaded = small(tmp_path, rows, [makers, device_types])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path)
-    assert {finding.name for finding in caught.value.findings} == {"MandatoryCycleError"}
+    assert {finding.name for finding in caught.value.findings} == {"ReferenceCycleError"}
     assert len(caught.value.findings) == 2
     assert all("DcimDeviceType" in finding.found for finding in caught.value.findings)
     left = await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path, continue_on_error=True)

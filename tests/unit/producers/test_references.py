@@ -198,7 +198,7 @@ async def test_g11_a_reference_of_another_shape_is_a_fault_of_its_row(tmp_path: 
     rows: Rows = {"sites": [{"id": 1, "name": "s1"}], "groups": [{"id": 1, "name": "g", "scope": value}]}
     findings = await _refused(small(tmp_path, rows, [SITES, groups]), tmp_path)
     assert len(findings) == 1
-    assert "RowShapeError" in findings[0]
+    assert "InvalidRowError" in findings[0]
     assert "scope" in findings[0]
 
 
@@ -267,7 +267,7 @@ async def test_g11_peers_of_several_kinds_in_one_relationship_are_refused(tmp_pa
         ),
     ]
     findings = await _refused(small(tmp_path, rows, mapping), tmp_path)
-    assert any("MixedPeerKindsError" in text and "DcimConsolePort, InterfacePhysical" in text for text in findings)
+    assert any("InvalidRowError" in text and "DcimConsolePort, InterfacePhysical" in text for text in findings)
 
 
 @pytest.mark.rules("G11")
@@ -281,7 +281,7 @@ async def test_an_identity_that_needs_itself_is_refused(tmp_path: Path) -> None:
     )
     by_key = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
     findings = await _refused(small(tmp_path, by_key, [groups]), tmp_path)
-    assert sorted(text.split(":")[0] for text in findings) == ["IdentityCycleError", "IdentityCycleError"]
+    assert sorted(text.split(":")[0] for text in findings) == ["ReferenceCycleError", "ReferenceCycleError"]
     by_text = {"groups": [{"id": 1, "name": "a", "parent": "nobody"}]}
     findings = await _refused(small(tmp_path / "t", by_text, [groups]), tmp_path / "t")
     assert [text.split(":")[0] for text in findings] == ["UnresolvedReferenceError"]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from producers.errors import PlanRefusedError, RowShapeError
-from producers.extract.source import ABSENT, value_or_absent
+from producers.errors import InvalidRowError, PlanRefusedError
+from producers.extract.source import ABSENT, get_path_value
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
@@ -35,14 +35,14 @@ from tests.support.plans.planning import Rows, entry, mapped, operations, plan, 
 )
 def test_absent_is_not_null(row: dict[str, Any], path: str, expected: Any) -> None:
     assert (
-        value_or_absent(row, tuple(path.split("."))) is expected
-        or value_or_absent(row, tuple(path.split("."))) == expected
+        get_path_value(row, tuple(path.split("."))) is expected
+        or get_path_value(row, tuple(path.split("."))) == expected
     )
 
 
 def test_g11_a_path_that_goes_on_below_a_text_is_refused() -> None:
-    with pytest.raises(RowShapeError, match=r"a\.b"):
-        value_or_absent({"a": "text"}, ("a", "b"))
+    with pytest.raises(InvalidRowError, match=r"a\.b"):
+        get_path_value({"a": "text"}, ("a", "b"))
 
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))
@@ -167,8 +167,8 @@ async def test_faults_of_filters_transforms_values_and_identities_are_listed_tog
     with pytest.raises(PlanRefusedError) as caught:
         await plan(small(tmp_path, rows, [tags]), FakeDestination(namespaces=()), tmp_path)
     assert [finding.name for finding in caught.value.findings] == [
-        "FilterEvaluationError",
-        "TransformEvaluationError",
+        "InvalidRowError",
+        "InvalidRowError",
         "UnkeyedCreateRefusedError",
         "UnkeyedCreateRefusedError",
         "DestinationIdentityCollisionError",
@@ -182,7 +182,7 @@ async def test_a_missing_identifier_that_is_no_part_of_the_key_makes_a_nameless_
     with pytest.raises(PlanRefusedError) as caught:
         await plan(small(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
     (finding,) = caught.value.findings
-    assert (finding.name, finding.found) == ("NamelessObjectError", "description is absent")
+    assert (finding.name, finding.found) == ("InvalidRowError", "description is absent")
 
 
 @pytest.mark.rules("H10", "H19", "C56")

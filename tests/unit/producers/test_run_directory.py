@@ -15,11 +15,11 @@ from producers.errors import RunDirectoryError, SyncBusyError
 from producers.runs.run_directory import (
     DEFAULT_ROOT,
     RunRecord,
-    cache_root,
     create_run_directory,
     finish_run,
-    locked,
-    new_run_id,
+    generate_run_id,
+    get_cache_root,
+    lock_sync_directory,
     read_run_record,
     write_run_record,
 )
@@ -29,27 +29,31 @@ NOON = datetime(2026, 7, 26, 18, 4, 30, tzinfo=UTC)
 
 @pytest.mark.rules("C1", "C9")
 def test_root_is_the_variable_or_the_default() -> None:
-    assert cache_root({}) == DEFAULT_ROOT == Path(".infrahub-sync-cache")
-    assert cache_root({"INFRAHUB_SYNC_CACHE_DIR": ""}) == DEFAULT_ROOT
-    assert cache_root({"INFRAHUB_SYNC_CACHE_DIR": "/shared/cache"}) == Path("/shared/cache")
-    assert cache_root({"INFRAHUB_SYNC_CACHE_DIR": "~/cache"}) == Path.home() / "cache"
+    assert get_cache_root({}) == DEFAULT_ROOT == Path(".infrahub-sync-cache")
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": ""}) == DEFAULT_ROOT
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "/shared/cache"}) == Path("/shared/cache")
+    assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "~/cache"}) == Path.home() / "cache"
     with pytest.raises(ConfigurationError):
-        cache_root({"INFRAHUB_SYNC_CACHE_DIR": "cache/../elsewhere"})
+        get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "cache/../elsewhere"})
 
 
 def test_run_ids_are_in_utc_and_differ() -> None:
     east = NOON.astimezone(timezone(timedelta(hours=2)))
-    ids = {new_run_id(east) for _ in range(50)}
+    ids = {generate_run_id(east) for _ in range(50)}
     assert len(ids) == 50
     assert all(re.fullmatch(r"20260726T1804-[0-9a-f]{8}", run_id) for run_id in ids)
 
 
 @pytest.mark.rules("C2")
 def test_one_run_of_a_sync_at_a_time(tmp_path: Path) -> None:
-    with locked(tmp_path / "sync"), pytest.raises(SyncBusyError) as caught, locked(tmp_path / "sync"):
+    with (
+        lock_sync_directory(tmp_path / "sync"),
+        pytest.raises(SyncBusyError) as caught,
+        lock_sync_directory(tmp_path / "sync"),
+    ):
         pass
     assert caught.value.exit_code is ExitCode.BUSY
-    with locked(tmp_path / "sync"), locked(tmp_path / "another"):
+    with lock_sync_directory(tmp_path / "sync"), lock_sync_directory(tmp_path / "another"):
         assert (tmp_path / "sync" / ".lock").exists()
 
 

@@ -11,8 +11,8 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from ledger.plan.format.decode import MAX_LINE_BYTES
 from producers import sources
-from producers.errors import SourceUnreadableError, UnknownSourceSettingError
-from producers.sources import ENTRY_POINT_GROUP, location_of, open_source
+from producers.errors import SourceUnreadableError, UnsupportedConfigurationKeyError
+from producers.sources import ENTRY_POINT_GROUP, get_location, open_source
 from producers.sources.jsonl import JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource
 
@@ -118,7 +118,7 @@ def test_g11_settings_that_the_source_does_not_know_are_all_refused_by_name(
     tmp_path: Path,
 ) -> None:
     settings = {"dir": "day0", "directory": ".", "token": "hunter2"}
-    with pytest.raises(UnknownSourceSettingError) as caught:
+    with pytest.raises(UnsupportedConfigurationKeyError) as caught:
         open_source("jsonl", settings=settings, base_directory=tmp_path, overridden=["dir"])
     assert caught.value.found == "dir (did you mean directory?) in --source-setting, token"
     assert "directory" in caught.value.expected
@@ -138,7 +138,7 @@ def test_settings_of_a_source_that_does_not_say_what_it_knows_are_passed_on_with
     _installed(monkeypatch, ("silent", f"{__name__}:_TellsNothing"))
     told: list[str] = []
     in_file = open_source("silent", settings={"anything": 1}, base_directory=Path(), warn=told.append)
-    assert (told, location_of(in_file)) == ([], None)
+    assert (told, get_location(in_file)) == ([], None)
     open_source("silent", settings={"dir": "x"}, base_directory=Path(), overridden=["dir"], warn=told.append)
     (warning,) = told
     assert "silent" in warning
@@ -148,4 +148,4 @@ def test_settings_of_a_source_that_does_not_say_what_it_knows_are_passed_on_with
 def test_the_jsonl_source_tells_where_it_reads(tmp_path: Path) -> None:
     (tmp_path / "day0").mkdir()
     source = open_source("jsonl", settings={"directory": "day0"}, base_directory=tmp_path)
-    assert location_of(source) == str(tmp_path / "day0")
+    assert get_location(source) == str(tmp_path / "day0")

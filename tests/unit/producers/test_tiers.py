@@ -23,7 +23,7 @@ def _soft(target: str, field: str = "order") -> Edge:
 def test_a_chain_is_ordered_by_its_longest_path() -> None:
     result = assign_tiers({"c": [_hard("b")], "b": [_hard("a")], "a": [], "d": [_hard("a"), _hard("c")]})
     assert result.tiers == {"a": 0, "b": 1, "c": 2, "d": 3}
-    assert (result.cut, result.cycles) == ({}, [])
+    assert (result.deferred, result.cycles) == ({}, [])
 
 
 def test_targets_that_are_no_nodes_are_ignored() -> None:
@@ -32,17 +32,17 @@ def test_targets_that_are_no_nodes_are_ignored() -> None:
 
 def test_an_optional_cycle_is_cut_once() -> None:
     result = assign_tiers({"a": [_optional("b")], "b": [_optional("a")]})
-    assert result.cut == {"b": {"friend"}}
+    assert result.deferred == {"b": {"friend"}}
     assert result.tiers == {"a": 1, "b": 0}
 
 
 def test_the_optional_edge_is_cut_wherever_the_walk_begins() -> None:
-    assert assign_tiers({"a": [_optional("b")], "b": [_hard("a")]}).cut == {"a": {"friend"}}
-    assert assign_tiers({"b": [_optional("a")], "a": [_hard("b")]}).cut == {"b": {"friend"}}
+    assert assign_tiers({"a": [_optional("b")], "b": [_hard("a")]}).deferred == {"a": {"friend"}}
+    assert assign_tiers({"b": [_optional("a")], "a": [_hard("b")]}).deferred == {"b": {"friend"}}
 
 
 def test_a_node_that_refers_to_itself_is_cut_or_reported() -> None:
-    assert assign_tiers({"a": [_optional("a")]}).cut == {"a": {"friend"}}
+    assert assign_tiers({"a": [_optional("a")]}).deferred == {"a": {"friend"}}
     assert assign_tiers({"a": [_hard("a")]}).cycles == [("a",)]
 
 
@@ -59,7 +59,7 @@ def test_a_mandatory_reference_beside_an_optional_one_keeps_the_cycle() -> None:
 
 def test_order_for_its_own_sake_gives_way_before_anything_is_cut() -> None:
     result = assign_tiers({"a": [_soft("b")], "b": [_optional("a")]})
-    assert result.cut == {}
+    assert result.deferred == {}
     assert result.tiers == {"a": 0, "b": 1}
 
 
@@ -67,7 +67,7 @@ def test_depth_is_no_recursion() -> None:
     nodes = {str(number): [_hard(str(number + 1))] for number in range(5_000)}
     assert max(assign_tiers(nodes).tiers.values()) == 4_999
     ring = {str(number): [_optional(str((number + 1) % 5_000))] for number in range(5_000)}
-    assert sum(len(fields) for fields in assign_tiers(ring).cut.values()) == 1
+    assert sum(len(fields) for fields in assign_tiers(ring).deferred.values()) == 1
 
 
 _NODES = "abcdef"
@@ -87,9 +87,9 @@ def test_every_hard_reference_that_is_kept_points_to_a_lower_tier(nodes: dict[st
     on_cycle = {node for cycle in result.cycles for node in cycle}
     for node, edges in nodes.items():
         for edge in edges:
-            if edge.hard and edge.field not in result.cut.get(node, ()) and not {node, edge.target} & on_cycle:
+            if edge.hard and edge.field not in result.deferred.get(node, ()) and not {node, edge.target} & on_cycle:
                 assert result.tiers[node] > result.tiers[edge.target]
-    for node, fields in result.cut.items():
+    for node, fields in result.deferred.items():
         assert all(any(edge.field == name and edge.optional for edge in nodes[node]) for name in fields)
 
 

@@ -9,7 +9,7 @@ import pytest
 from ledger.core.errors import ConfigurationError
 from producers.config.model import TransformTable
 from producers.config.transforms import apply_transforms, compile_transform
-from producers.errors import TransformEvaluationError
+from producers.errors import InvalidRowError
 
 
 def _applied(row: dict[str, Any], *pairs: tuple[str, str]) -> dict[str, Any]:
@@ -40,7 +40,7 @@ def test_each_transform_sees_what_those_before_it_assigned_and_the_row_is_not_ch
     "expression", ["{{ missing }}", "{{ missing.part }}", "{{ a.part }}", "{{ {'x': 1}[a] }}", "{{ 1 / 0 }}"]
 )
 def test_g11_an_expression_that_fails_is_a_named_refusal(expression: str) -> None:
-    with pytest.raises(TransformEvaluationError) as caught:
+    with pytest.raises(InvalidRowError) as caught:
         _applied({"a": "y"}, ("b", expression))
     assert "b = " in caught.value.checked
 
@@ -56,7 +56,7 @@ def test_g11_an_expression_that_fails_is_a_named_refusal(expression: str) -> Non
 )
 def test_expressions_cannot_leave_the_sandbox_or_change_the_row(expression: str) -> None:
     row: dict[str, Any] = {"a": []}
-    with pytest.raises(TransformEvaluationError):
+    with pytest.raises(InvalidRowError):
         _applied(row, ("b", expression))
     assert row == {"a": []}
 
