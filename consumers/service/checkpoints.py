@@ -17,8 +17,8 @@ import structlog
 
 from ledger.audit.checkpoints.note_files import publish_and_keep
 from ledger.audit.checkpoints.publish import Published
+from ledger.audit.checkpoints.published import events_uncovered
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
-from ledger.audit.checkpoints.uncovered import events_uncovered
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.runtime.cancellation import wait_unless_stopped

@@ -11,11 +11,19 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from ledger.audit.checkpoints.checkpoint import Checkpoint, ReadCheckpoint, read_checkpoint
+from ledger.audit.checkpoints.checkpoint import (
+    Checkpoint,
+    ReadCheckpoint,
+    RecordedNotes,
+    Seal,
+    checkpoint_body,
+    frontier_of,
+    note_of,
+    read_checkpoint,
+)
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.checkpoints.recorded_notes import RecordedNotes, Seal, checkpoint_body, frontier_of, note_of
+from ledger.audit.checkpoints.published import events_behind
 from ledger.audit.checkpoints.signed_note import VerifyingKey
-from ledger.audit.checkpoints.uncovered import events_behind
 from ledger.audit.model.errors import CheckpointOfNoBindingError, NoteNotTrustedError, NoTrustedKeyError
 from ledger.audit.model.report import COMPARE_COPIES, LevelReport
 from ledger.audit.model.source import AuditSource

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ledger.audit.checkpoints.checkpoint import Checkpoint, new_checkpoint
+from ledger.audit.checkpoints.checkpoint import Checkpoint, checkpoint_body, frontier_of, new_checkpoint, note_of
 from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.checkpoints.recorded_notes import checkpoint_body, frontier_of, note_of
+from ledger.audit.checkpoints.published import events_behind
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey
-from ledger.audit.checkpoints.uncovered import events_behind
 from ledger.audit.model.errors import CheckpointRefusedError, NothingToSignError
 from ledger.audit.model.records import parsed_object
 from ledger.events.catalog import Body, CheckpointPublished, NewEvent, PlanSealed, new_event

@@ -10,13 +10,12 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ledger.audit.checkpoints.checkpoint import Seal
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.checkpoints.recorded_notes import Seal
 from ledger.audit.model.records import parsed, parsed_object
 from ledger.audit.model.report import LevelReport
 from ledger.audit.model.source import AuditSource
-from ledger.audit.verification.outcome_order import PlannedOrder
-from ledger.audit.verification.plan_lines import planned_pages, told_by
+from ledger.audit.verification.plan_lines import PlannedOrder, planned_pages, told_by
 from ledger.audit.verification.run_traces import RunTrace
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.plan.artifact.checksum import checksummed_body

@@ -7,7 +7,7 @@ from hashlib import sha256
 
 from ledger.audit.model.records import parsed_object
 from ledger.audit.verification.log_order import RunPlace
-from ledger.audit.verification.outcome_order import OutcomeOrder
+from ledger.audit.verification.plan_lines import OutcomeOrder
 from ledger.events.catalog import BODIES, OUTCOME_KINDS, Cut, PlanCommitted, PlanRefused, RunStarted, StoredEvent
 from ledger.plan.format.canonical import canonical_json_bytes
 

@@ -13,8 +13,7 @@ from starlette.responses import Response
 from ledger.api.http.dependencies import BindingId
 from ledger.app.queries.filters import RunFilter
 from ledger.app.queries.models import BindingView
-from ledger.audit.checkpoints.published import known_checkpoint
-from ledger.audit.checkpoints.uncovered import events_uncovered
+from ledger.audit.checkpoints.published import events_uncovered, known_checkpoint
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
 from ledger.dashboard.rendering.verdicts import activity, newest, verdict
 from ledger.store.queries.records import BindingRow

@@ -11,7 +11,7 @@ from pydantic import BaseModel, Field
 from starlette.responses import Response
 
 from ledger.audit.checkpoints.checkpoint import read_checkpoint
-from ledger.audit.checkpoints.uncovered import events_behind
+from ledger.audit.checkpoints.published import events_behind
 from ledger.audit.model.errors import NoteUnreadableError
 from ledger.audit.model.records import parsed_object
 from ledger.core.errors import ApplyLedgerError

@@ -18,8 +18,8 @@ from ledger.audit.checkpoints.heads import trusted_checkpoint
 from ledger.audit.checkpoints.merkle import EMPTY_ROOT
 from ledger.audit.checkpoints.note_files import publish_and_keep, write_note
 from ledger.audit.checkpoints.publish import Published, publish_checkpoint, seal_of
+from ledger.audit.checkpoints.published import events_uncovered
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.audit.checkpoints.uncovered import events_uncovered
 from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NothingToSignError
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.audit.verification.batches import PlainEvents, Stretch
-from ledger.audit.verification.outcome_order import OutcomeOrder, PlannedOrder, planned_record
+from ledger.audit.verification.plan_lines import OutcomeOrder, PlannedOrder, planned_record
 from ledger.audit.verification.projections import FoldedProjection, Sum
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import ChainVerifier, event_hash

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.audit.checkpoints.uncovered import events_behind, events_uncovered
+from ledger.audit.checkpoints.published import events_behind, events_uncovered
 from ledger.events.catalog import CheckpointPublished
 from ledger.store.queries.checkpoints import CheckpointMark
 
