@@ -7,7 +7,17 @@ from typing import Any
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.catalog import TERMINAL_KINDS, StoredEvent, WriterOpened
-from ledger.projections.fold import Fold, Key, Projection, State, body_of, is_recognised, moment_of
+from ledger.projections.fold import (
+    AppliedBatch,
+    BatchTarget,
+    Fold,
+    Key,
+    Projection,
+    State,
+    body_of,
+    is_recognised,
+    moment_of,
+)
 
 
 class Writer(BaseModel):
@@ -87,5 +97,10 @@ def _places(kind: str) -> list[str]:
     return []
 
 
-BINDING_FOLD = Fold(model=BindingStatus, key=_key, step=_step)
+def _batch_step(batch: AppliedBatch, _target: BatchTarget) -> list[int]:
+    """Skip all but the last event, because an outcome changes only the position and the time."""
+    return [len(batch) - 1]
+
+
+BINDING_FOLD = Fold(model=BindingStatus, key=_key, step=_step, batch_step=_batch_step)
 BINDINGS = Projection(name="bindings", version=1, folds=(BINDING_FOLD,))

@@ -8,15 +8,16 @@ a new version: its documents stand beside the old ones until these are removed.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
 from ledger.events.commit import utc_text
+from ledger.events.encoding import event_of
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
 
@@ -73,6 +74,57 @@ S = TypeVar("S", bound=State)
 
 
 @dataclass(frozen=True, slots=True)
+class AppliedBatch:
+    """Consecutive ``operation.applied`` events of one run, each the first attempt at the plan's next operation.
+
+    Attributes:
+        operation_ids: The operation id of each event, in ASCII.
+        hashes: The verified hash of each event.
+        encoded: The bytes that each hash covers.
+    """
+
+    run_id: str
+    writer_epoch: int
+    first_position: int
+    first_ordinal: int
+    operation_ids: Sequence[bytes]
+    hashes: Sequence[bytes]
+    encoded: Sequence[bytes]
+
+    def __len__(self) -> int:
+        return len(self.hashes)
+
+    @property
+    def last_position(self) -> int:
+        """The position of the last event."""
+        return self.first_position + len(self) - 1
+
+    def decode(self, index: int) -> StoredEvent:
+        """Decode the event at ``index``."""
+        return event_of(self.encoded[index], self.hashes[index])
+
+
+class BatchTarget(Protocol):
+    """The documents that a fold updates when it applies a batch."""
+
+    def get(self, subject: str) -> State | None:
+        """Return the document of a subject, if it has one."""
+        ...
+
+    def put(self, subject: str, state: State) -> None:
+        """Replace the document of a subject."""
+        ...
+
+    def list_open_items(self, subject: str) -> list[str]:
+        """Return the items of a subject whose documents can still change."""
+        ...
+
+    def add_final_items(self, subject: str, documents: Iterable[tuple[bytes, bytes]]) -> None:
+        """Add ``(item, canonical JSON)`` pairs that no later event can change."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
 class Fold(Generic[S]):
     """One family of documents.
 
@@ -80,11 +132,19 @@ class Fold(Generic[S]):
         model: of its documents.
         key: the document that an event belongs to, or nothing when the event does not matter here.
         step: the document after an event, from the one before; called at most once per event and key.
+        batch_step: A shortcut that gives the same documents as calling ``step`` for each event of a batch. It returns
+            the indexes of the events that still need ``step``.
     """
 
     model: type[S]
     key: Callable[[StoredEvent], Key | None]
     step: Callable[[S | None, StoredEvent], S]
+    batch_step: Callable[[AppliedBatch, BatchTarget], Iterable[int]] | None = None
+
+    def apply_batch(self, batch: AppliedBatch, target: BatchTarget) -> Iterable[StoredEvent]:
+        """Apply a batch without decoding it, and return the events that the caller must still apply one by one."""
+        remaining = range(len(batch)) if self.batch_step is None else self.batch_step(batch, target)
+        return map(batch.decode, remaining)
 
     def take(self, state: S | None, event: StoredEvent) -> S:
         """The document after ``event``; the same one where it has seen that event."""

@@ -7,12 +7,23 @@ those that have no success are few, and they are named.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict
 
 from ledger.events.catalog import OUTCOME_KINDS, TERMINAL_KINDS, OperationFailed, OperationUnknown, StoredEvent
-from ledger.projections.fold import Fold, Key, Projection, State, body_of, is_recognised, moment_of
+from ledger.projections.fold import (
+    AppliedBatch,
+    BatchTarget,
+    Fold,
+    Key,
+    Projection,
+    State,
+    body_of,
+    is_recognised,
+    moment_of,
+)
 from ledger.projections.runs import RUN_FOLD, Commitment, Mark, RunState
 
 Unsettled = Literal["failed", "unknown"]
@@ -142,5 +153,15 @@ def _outcome(before: RunLine, event: StoredEvent) -> dict[str, Any]:
     return {"unsettled": (*others, operation)}
 
 
-RUN_LINE_FOLD = Fold(model=RunLine, key=_key, step=_step)
+def _batch_step(batch: AppliedBatch, target: BatchTarget) -> Iterable[int]:
+    """Add the batch to the run's count, unless it could resolve a failed or unknown operation."""
+    line = target.get(batch.run_id)
+    if not isinstance(line, RunLine) or line.unsettled or line.position >= batch.first_position:
+        return range(len(batch))
+    changes = {"position": batch.last_position, "applied": line.applied + len(batch)}
+    target.put(batch.run_id, line.model_copy(update=changes))
+    return ()
+
+
+RUN_LINE_FOLD = Fold(model=RunLine, key=_key, step=_step, batch_step=_batch_step)
 RUN_LINES = Projection(name="run_lines", version=1, folds=(RUN_LINE_FOLD,))
