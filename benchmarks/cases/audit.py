@@ -17,10 +17,10 @@ from benchmarks.apart import run_apart
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
 from benchmarks.recorded import BINDING, record_runs
 from benchmarks.server import connection_to, ledger_server
-from ledger.audit.checkpoints.heads import trusted_checkpoint
+from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.audit.history.state import asserted_states
+from ledger.audit.history.state import iter_states
 from ledger.audit.verification.verify import verify_binding
 from ledger.cli.main import CYCLE_SEARCH
 from ledger.projections.registry import PROJECTIONS
@@ -85,7 +85,7 @@ async def _signed(dsn: str) -> str:
 
 
 async def _verified(dsn: str, *, note: str) -> int:
-    kept = trusted_checkpoint(note.encode(), "kept.note", [_KEY.public])
+    kept = load_trusted_checkpoint(note.encode(), "kept.note", [_KEY.public])
     async with await Ledger.open(dsn) as ledger:
         report = await verify_binding(ledger, BINDING, checkpoints=[kept], keys=[_KEY.public])
     report.require_intact()
@@ -95,7 +95,7 @@ async def _verified(dsn: str, *, note: str) -> int:
 async def _folded(dsn: str) -> int:
     async with await Ledger.open(dsn) as ledger:
         (row,) = await ledger.bindings()
-        async for state in asserted_states(ledger, row, until=row.head_position):
+        async for state in iter_states(ledger, row, until=row.head_position):
             if not state.is_asserted:
                 raise RuntimeError("a state of nothing")
         return row.head_position

@@ -15,9 +15,9 @@ from typing import Protocol
 
 import structlog
 
-from ledger.audit.checkpoints.note_files import publish_and_keep
-from ledger.audit.checkpoints.publish import Published
-from ledger.audit.checkpoints.published import events_uncovered
+from ledger.audit.checkpoints.note_files import publish_and_save
+from ledger.audit.checkpoints.publish import PublishedCheckpoint
+from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -92,7 +92,7 @@ class CheckpointKeeper:
     async def is_due(self, ledger: HeadLedger, row: BindingRow) -> bool:
         """Whether it is time for the next checkpoint of a binding."""
         last = await ledger.last_checkpoint(row.id)
-        since = events_uncovered(row.head_position, last)
+        since = count_uncovered_events(row.head_position, last)
         if since == 0:
             return False
         if self.policy.events is not None and since >= self.policy.events:
@@ -104,7 +104,7 @@ class CheckpointKeeper:
     async def _publish(self, ledger: Ledger, row: BindingRow) -> None:
         try:
             policy = self.policy
-            done, path = await publish_and_keep(ledger, row, policy.keys(), policy.folder, known=policy.known())
+            done, path = await publish_and_save(ledger, row, policy.keys(), policy.folder, known=policy.known())
         except ApplyLedgerError as exc:
             self.trouble = f"{type(exc).__name__}: {exc.checked}: {exc.found}"
             if self.trouble != self._told:
@@ -115,5 +115,5 @@ class CheckpointKeeper:
         _say(done, path)
 
 
-def _say(done: Published, path: Path) -> None:
+def _say(done: PublishedCheckpoint, path: Path) -> None:
     _log.info("published a checkpoint", url=done.url, branch=done.branch, position=done.position, file=str(path))

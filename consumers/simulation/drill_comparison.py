@@ -64,7 +64,7 @@ class DrillComparison:
         async for item in observed_objects(reader, selections):
             record = {"kind": item.kind, "identity": item.id, "values": self._observed(item)}
             self.spill.put(_place(item.kind, item.id), _FOUND, canonical_json_bytes(record))
-        for _, records in self.spill.objects():
+        for _, records in self.spill.iter_objects():
             self._judge(dict(records))
         return self.result
 

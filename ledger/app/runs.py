@@ -14,7 +14,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import utc_text
 
 if TYPE_CHECKING:
-    from ledger.audit.history.timeline import Step
+    from ledger.audit.history.timeline import TimelineEntry
     from ledger.core.binding import DestinationBinding
     from ledger.projections.run_summary import RunSummary
     from ledger.store.embedded.server import Dsns
@@ -110,7 +110,7 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
         LookupError: the run has no events there.
         StoreError: the database.
     """
-    from ledger.audit.history.timeline import steps
+    from ledger.audit.history.timeline import build_timeline
     from ledger.projections.run_summary import fold_run
 
     row = await ledger.binding(binding)
@@ -131,7 +131,7 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
         "reason": None if commit is None else commit.reason,
         "committed_at": None if commit is None else commit.committed_at,
         "events": _events_of(summary),
-        "happened": [_step_document(step) for step in reversed(steps(marks))],
+        "happened": [_step_document(step) for step in reversed(build_timeline(marks))],
         "attempts": _attempts(summary),
         "open_orders": [order_document(order) for order in await ledger.open_orders(row.id) if order.run_id == run_id],
         "served": await is_served(ledger, row),
@@ -142,9 +142,9 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
     return RunResult(document, findings)
 
 
-def _step_document(step: Step) -> dict[str, Any]:
+def _step_document(step: TimelineEntry) -> dict[str, Any]:
     texts = {name: getattr(step, name) or None for name in ("by", "reason", "policy", "detail")}
-    return {"position": step.position, "what": step.word, "at": utc_text(step.at.astimezone(UTC)), **texts}
+    return {"position": step.position, "what": step.label, "at": utc_text(step.at.astimezone(UTC)), **texts}
 
 
 def _events_of(summary: RunSummary) -> int:

@@ -148,13 +148,13 @@ def _checkpoints(settings: Settings) -> CheckpointPolicy | None:
     from ledger.cli.commands.checkpoint import key_folder
 
     keys = key_folder(settings)
-    keys.signing()
+    keys.load_signing_keys()
     return CheckpointPolicy(
         settings.checkpoint_events,
         settings.checkpoint_seconds,
-        keys.signing,
+        keys.load_signing_keys,
         settings.checkpoint_dir,
-        known=keys.public_keys,
+        known=keys.load_public_keys,
     )
 
 

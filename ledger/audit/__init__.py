@@ -4,12 +4,12 @@
 evidence; ``export`` and ``proof`` are evidence that needs neither this database nor this service.
 """
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, trusted_checkpoint
-from ledger.audit.checkpoints.publish import Published, publish_checkpoint
-from ledger.audit.history.objects import ObjectHistory, object_history
-from ledger.audit.history.state import ObjectState, StateChange, asserted_states, state_changes
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint
+from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint
+from ledger.audit.history.objects import ObjectHistory, load_history
+from ledger.audit.history.state import ObjectState, StateChange, iter_state_changes, iter_states
 from ledger.audit.model.errors import LedgerTamperedError, UnknownBindingToVerifyError
-from ledger.audit.model.records import replay_record
+from ledger.audit.model.records import event_to_dict
 from ledger.audit.model.report import Break, Level, LevelReport, Status, VerifyReport
 from ledger.audit.verification.verify import verify_binding
 
@@ -20,17 +20,17 @@ __all__ = [
     "LevelReport",
     "ObjectHistory",
     "ObjectState",
-    "Published",
+    "PublishedCheckpoint",
     "StateChange",
     "Status",
     "TrustedCheckpoint",
     "UnknownBindingToVerifyError",
     "VerifyReport",
-    "asserted_states",
-    "object_history",
+    "event_to_dict",
+    "iter_state_changes",
+    "iter_states",
+    "load_history",
+    "load_trusted_checkpoint",
     "publish_checkpoint",
-    "replay_record",
-    "state_changes",
-    "trusted_checkpoint",
     "verify_binding",
 ]

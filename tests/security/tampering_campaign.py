@@ -22,7 +22,7 @@ import asyncpg
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Level, verify_binding
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, trusted_checkpoint
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.verifying import verify_export
@@ -84,10 +84,10 @@ def _run(server: PostgresServer, count: int, seed: int, folder: Path, told: Call
             await record_orders(recording)
             row = (await recording.ledger.bindings())[0]
             published = await publish_checkpoint(recording.ledger, row, [KEY])
-            await export_binding(recording.ledger, (await recording.ledger.bindings())[0], exported, group=10)
+            await export_binding(recording.ledger, (await recording.ledger.bindings())[0], exported, row_group_size=10)
         async with await ProjectionStore.open(dsns["projector"], allow_unsafe_fsync=True) as store:
             await store.catch_up()
-        kept.append(trusted_checkpoint(published.note.encode(), "kept.note", [KEY.public]))
+        kept.append(load_trusted_checkpoint(published.note.encode(), "kept.note", [KEY.public]))
 
     name = server.create_database()
     run_apart(prepare(server.dsn(name)))

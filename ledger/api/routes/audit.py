@@ -28,8 +28,8 @@ from ledger.api.routes.audit_responses import ARCHIVE, LINES, Asker
 from ledger.api.routes.runs import KindName
 from ledger.app.queries import audit_models as models
 from ledger.app.queries.models import Page as PageOf
-from ledger.audit.export.archive import archive_name
-from ledger.audit.export.layout import EVENTS_IN_A_GROUP
+from ledger.audit.export.archive import format_archive_name
+from ledger.audit.export.layout import EVENT_ROW_GROUP_SIZE
 
 router = APIRouter(prefix=BASE, tags=["audit"])
 
@@ -94,7 +94,7 @@ class ExportQuery(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     row_group: int = Field(
-        default=EVENTS_IN_A_GROUP, ge=1, le=100_000, description="Events in a row group of the Parquet file."
+        default=EVENT_ROW_GROUP_SIZE, ge=1, le=100_000, description="Events in a row group of the Parquet file."
     )
     ndjson: bool = Field(default=True, description="Write the events as lines of JSON as well.")
 
@@ -159,7 +159,7 @@ async def verify(
     server; else verify an export, or with the command, against a checkpoint that was kept elsewhere."""
     row = await reader.binding_row(binding_id)
     report = await asker.result(audit_work.verification(row, reader.evidence(row, order)))
-    return Response(json.dumps(report.document(), ensure_ascii=False), media_type="application/json")
+    return Response(json.dumps(report.to_dict(), ensure_ascii=False), media_type="application/json")
 
 
 @router.get(
@@ -211,7 +211,7 @@ async def export(
     row = await reader.binding_row(binding_id)
     most = asker.service.limits.max_export_bytes
     work = audit_work.export(row, group=query.row_group, lines=query.ndjson, most_bytes=most)
-    headers = {"Cache-Control": "no-store", **as_file(f"{archive_name(row)}.tar")}
+    headers = {"Cache-Control": "no-store", **as_file(f"{format_archive_name(row)}.tar")}
     return await asker.stream(work, media_type=ARCHIVE, headers=headers)
 
 

@@ -12,11 +12,16 @@ from ledger.app.queries import audit_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
 from ledger.app.queries.models import Page
 from ledger.app.queries.runs import LedgerReader
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, require_of_these, require_signed, trusted_checkpoint
+from ledger.audit.checkpoints.heads import (
+    TrustedCheckpoint,
+    load_trusted_checkpoint,
+    require_known_bindings,
+    require_signed,
+)
 from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.audit.checkpoints.published import KnownCheckpoint, known_checkpoint, known_checkpoints
+from ledger.audit.checkpoints.published import RecordedCheckpoint, decode_checkpoint, list_checkpoints
 from ledger.audit.checkpoints.signed_note import VerifyingKey, parse_verifying_key
-from ledger.audit.history.window import last_position, place_of
+from ledger.audit.history.window import parse_bound, resolve_upper_bound
 from ledger.audit.model.errors import KeyUnreadableError, NoteUnreadableError
 from ledger.core.errors import UsageError
 from ledger.store.queries.records import BindingRow
@@ -40,7 +45,7 @@ class AuditReader:
             InvalidPlaceError: it is neither a position nor a time.
         """
         try:
-            found = None if place is None else place_of(place, option=f"the parameter {parameter}")
+            found = None if place is None else parse_bound(place, option=f"the parameter {parameter}")
         except UsageError as exc:
             raise InvalidPlaceError(
                 checked=exc.checked,
@@ -48,7 +53,7 @@ class AuditReader:
                 found="something else",
                 next_action="events have positions and times: GET /api/v1/bindings/{binding_id}/events",
             ) from None
-        return await last_position(self.reader.ledger, row, found)
+        return await resolve_upper_bound(self.reader.ledger, row, found)
 
     async def decided_by(self, row: BindingRow, what: str, position: int) -> list[bytes]:
         """Everything that decides a state as of a position: the hash of the event there covers all before it."""
@@ -70,12 +75,12 @@ class AuditReader:
         kept = [_trusted(text, f"checkpoints {number}", keys) for number, text in enumerate(order.checkpoints)]
         start = None if order.resume_from is None else _trusted(order.resume_from, "resume_from", keys)
         kept += [] if start is None else [start]
-        require_of_these(kept, [row])
+        require_known_bindings(kept, [row])
         return Evidence(kept, start, keys)
 
     def _keys(self, given: Sequence[str]) -> list[VerifyingKey]:
         if not given:
-            return self.key_folder.public_keys()
+            return self.key_folder.load_public_keys()
         try:
             return [parse_verifying_key(text) for text in given]
         except KeyUnreadableError as exc:
@@ -84,8 +89,8 @@ class AuditReader:
     def keys(self) -> list[models.KeyView]:
         """The public keys of this installation; raises :class:`KeyUnreadableError`."""
         return [
-            models.KeyView(name=known.key.name, signs=known.signs, key=known.key.text())
-            for known in self.key_folder.known()
+            models.KeyView(name=known.key.name, signs=known.signs, key=known.key.to_text())
+            for known in self.key_folder.list_keys()
         ]
 
     async def checkpoints(self, binding_id: int, *, cursor: str | None, limit: int) -> Page[models.CheckpointView]:
@@ -97,7 +102,7 @@ class AuditReader:
         row = await self.binding_row(binding_id)
         scope = ["checkpoints", binding_id]
         before = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        found = await known_checkpoints(self.reader.ledger, row, before=before, limit=limit + 1)
+        found = await list_checkpoints(self.reader.ledger, row, before=before, limit=limit + 1)
         shown = found[:limit]
         return Page(
             items=[_view(item) for item in shown],
@@ -112,7 +117,7 @@ class AuditReader:
         """
         row = await self.binding_row(binding_id)
         marks = await self.reader.ledger.checkpoints_page(row.id, before=event + 1, limit=1)
-        found = [known_checkpoint(mark) for mark in marks if mark.position == event]
+        found = [decode_checkpoint(mark) for mark in marks if mark.position == event]
         if not found or found[0].body is None:
             raise not_there(
                 f"the checkpoint of event {event}", "list them: GET /api/v1/bindings/{binding_id}/checkpoints"
@@ -122,7 +127,7 @@ class AuditReader:
 
 def _trusted(text: str, name: str, keys: Sequence[VerifyingKey]) -> TrustedCheckpoint:
     try:
-        trusted = trusted_checkpoint(text.encode("utf-8", "surrogatepass"), name, keys)
+        trusted = load_trusted_checkpoint(text.encode("utf-8", "surrogatepass"), name, keys)
     except NoteUnreadableError as exc:
         raise _no_evidence(f"the note in {name}", exc.expected) from None
     require_signed(trusted, keys)
@@ -138,7 +143,7 @@ def _no_evidence(checked: str, expected: str) -> InvalidEvidenceError:
     )
 
 
-def _view(item: KnownCheckpoint) -> models.CheckpointView:
+def _view(item: RecordedCheckpoint) -> models.CheckpointView:
     body = item.body
     return models.CheckpointView(
         event=item.event_position,

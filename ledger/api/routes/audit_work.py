@@ -13,11 +13,11 @@ from ledger.api.http.errors import ExportTooLargeError
 from ledger.api.http.jobs import Audit, Work
 from ledger.api.http.streaming import KEEP_ALIVE
 from ledger.audit.checkpoints.heads import TrustedCheckpoint
-from ledger.audit.checkpoints.proof import proof_file, prove_operation
+from ledger.audit.checkpoints.proof import encode_proof, prove_operation
 from ledger.audit.checkpoints.signed_note import VerifyingKey
-from ledger.audit.export.archive import archive_name, comment, write_archive
-from ledger.audit.export.layout import size_below
-from ledger.audit.history.state import change_records, state_records
+from ledger.audit.export.archive import build_comment_header, format_archive_name, write_archive
+from ledger.audit.export.layout import measure_size
+from ledger.audit.history.state import iter_change_records, iter_state_records
 from ledger.audit.model.report import VerifyReport
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.ndjson import record_line, stream_head
@@ -51,7 +51,7 @@ def states(row: BindingRow, until: int, kind: str | None) -> Work[None]:
 
     async def work(audit: Audit[None]) -> None:
         async with audit.ledger() as ledger:
-            await _tell(audit, STATE, state_records(ledger, row, until=until, kind=kind, progress=audit.progress))
+            await _tell(audit, STATE, iter_state_records(ledger, row, until=until, kind=kind, progress=audit.progress))
 
     return work
 
@@ -61,7 +61,7 @@ def changes(row: BindingRow, first: int, second: int, kind: str | None) -> Work[
 
     async def work(audit: Audit[None]) -> None:
         async with audit.ledger() as ledger:
-            records = change_records(ledger, row, first=first, second=second, kind=kind, progress=audit.progress)
+            records = iter_change_records(ledger, row, first=first, second=second, kind=kind, progress=audit.progress)
             await _tell(audit, DIFF, records)
 
     return work
@@ -113,7 +113,7 @@ def proof(row: BindingRow, run_id: str, operation_id: str) -> Work[bytes]:
 
     async def work(audit: Audit[bytes]) -> bytes:
         async with audit.ledger() as ledger:
-            return proof_file(await prove_operation(ledger, row, run_id, operation_id))
+            return encode_proof(await prove_operation(ledger, row, run_id, operation_id))
 
     return work
 
@@ -129,9 +129,9 @@ def export(row: BindingRow, *, group: int, lines: bool, most_bytes: int) -> Work
                 root = stack.enter_context(private_folder(temporary))
             guard = _ExportGuard(audit, root, most_bytes)
             async with audit.ledger() as ledger:
-                await export_binding(ledger, row, root, group=group, lines=lines, progress=guard.told)
+                await export_binding(ledger, row, root, row_group_size=group, ndjson=lines, progress=guard.told)
             guard.look()
-            write_archive(root, archive_name(row), audit.say)
+            write_archive(root, format_archive_name(row), audit.say)
 
     return work
 
@@ -164,7 +164,7 @@ class _ExportGuard:
             self.look()
         if now - self.said >= KEEP_ALIVE:  # whoever stands in between takes a silent connection for dead
             self.said = now
-            self.audit.say(comment(f"{done} of {total} events"))
+            self.audit.say(build_comment_header(f"{done} of {total} events"))
 
     def look(self) -> None:
         """Refuse an export that takes too much room.
@@ -172,7 +172,7 @@ class _ExportGuard:
         Raises:
             ExportTooLargeError: it does.
         """
-        size = size_below(self.root)
+        size = measure_size(self.root)
         if size > self.most:
             raise ExportTooLargeError(
                 checked="the files of this export",

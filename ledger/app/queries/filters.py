@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from ledger.app.queries import models, views
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.store.queries.pages import OperationRow, RunRow
 
 
@@ -77,7 +77,7 @@ class OperationFilter:
         outcome = views.outcome_of(row)
         if self.outcome not in (None, outcome) or outcome == self.but:
             return False
-        return self.kind is None or (parsed_object(row.line) or {}).get("kind") == self.kind
+        return self.kind is None or (try_parse_object(row.line) or {}).get("kind") == self.kind
 
     @property
     def takes_all(self) -> bool:

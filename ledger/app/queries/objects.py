@@ -10,10 +10,10 @@ from ledger.api.http.errors import NotThereError, not_there
 from ledger.app.queries import object_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
 from ledger.app.queries.runs import LedgerReader
-from ledger.audit.history.lookup import named_in_part
-from ledger.audit.history.object_pages import history_page, short_blame
-from ledger.audit.history.objects import outcome_name
-from ledger.audit.model.records import parsed_object
+from ledger.audit.history.lookup import find_partial_matches
+from ledger.audit.history.object_pages import load_blame_summary, load_history_page
+from ledger.audit.history.objects import get_outcome_name
+from ledger.audit.model.records import try_parse_object
 from ledger.events.commit import utc_text
 from ledger.plan.format.canonical import object_key
 from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
@@ -51,7 +51,7 @@ class ObjectReader:
             if known := await self._known(rows, key):
                 return known
         for identity in identities:
-            if meant := await named_in_part(self._ledger, rows, kind, identity):
+            if meant := await find_partial_matches(self._ledger, rows, kind, identity):
                 keys = [object_key(kind, named) for named in meant[:MOST]]
                 return [known for key in keys for known in await self._known(rows, key)]
         return []
@@ -82,14 +82,18 @@ class ObjectReader:
         row = await self._reader.binding_row(binding_id)
         scope = ["history", binding_id, key]
         before = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        found = await history_page(self._ledger, row, bytes.fromhex(key), before=before, newest=limit + 1)
+        found = await load_history_page(self._ledger, row, bytes.fromhex(key), before=before, limit=limit + 1)
         if found is None and before is None:
             raise _unknown_object(row, key)
-        told = [] if found is None else found.document()["assertions"][::-1]
+        told = [] if found is None else found.to_dict()["assertions"][::-1]
         shown = told[:limit]
         return models.ObjectHistoryView.model_validate(
             {
-                **(found.head() if found else {"url": row.url, "branch": row.branch, "kind": "", "identity": {}}),
+                **(
+                    found.describe_object()
+                    if found
+                    else {"url": row.url, "branch": row.branch, "kind": "", "identity": {}}
+                ),
                 "binding_id": binding_id,
                 "object_key": key,
                 "items": shown,
@@ -100,7 +104,7 @@ class ObjectReader:
     async def blame(self, binding_id: int, key: str) -> models.BlameView:
         """Who is behind each value of an object; raises :class:`NotThereError` as :meth:`history`."""
         row = await self._reader.binding_row(binding_id)
-        document = await short_blame(self._ledger, row, bytes.fromhex(key), most=MOST)
+        document = await load_blame_summary(self._ledger, row, bytes.fromhex(key), limit=MOST)
         if document is None:
             raise _unknown_object(row, key)
         return models.BlameView.model_validate({**document, "binding_id": binding_id, "object_key": key})
@@ -112,14 +116,14 @@ class ObjectReader:
 
 
 def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes) -> models.ObjectView:
-    record = parsed_object(outcome.line) or {}
+    record = try_parse_object(outcome.line) or {}
     identity = record.get("identity")
     return models.ObjectView(
         binding_id=row.id,
         object_key=key.hex(),
         kind=str(record.get("kind")),
         identity=identity if isinstance(identity, dict) else {},
-        outcome=outcome_name(outcome.kind),
+        outcome=get_outcome_name(outcome.kind),
         run_id=outcome.run_id,
         position=outcome.position,
         recorded_at=utc_text(outcome.recorded_at.astimezone(UTC)),

@@ -15,8 +15,8 @@ from ledger.app.queries import models, views
 from ledger.app.queries.cursors import new_cursor, read_cursor
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.follower import ProjectionFollower
-from ledger.audit.history.before_images import coverage_of
-from ledger.audit.model.records import parsed_object
+from ledger.audit.history.before_images import find_coverage
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import observed_values
 from ledger.projections.run_lines import RunLine
@@ -183,7 +183,7 @@ class LedgerReader:
                 f"the operation {ordinal} of run {run_id}",
                 "list its operations; there are none before a writer has verified the plan",
             )
-        coverage = await coverage_of(self.ledger, checksum, parsed_object(rows[0].line) or {}, ordinal=ordinal)
+        coverage = await find_coverage(self.ledger, checksum, try_parse_object(rows[0].line) or {}, ordinal=ordinal)
         return views.operation_detail(rows[0], observed_values(coverage))
 
     async def events(

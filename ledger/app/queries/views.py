@@ -8,7 +8,7 @@ from datetime import UTC
 from typing import Any, cast
 
 from ledger.app.queries import models
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import utc_text
 from ledger.projections.binding_status import BindingStatus
@@ -116,7 +116,7 @@ def run_detail(
             position=end.position,
             kind=end.kind,
             recorded_at=end.recorded_at,
-            body=parsed_object(end.body) or {},
+            body=try_parse_object(end.body) or {},
         ),
         overlaps=list(overlaps),
         overlaps_total=overlaps_total,
@@ -132,7 +132,7 @@ def plan_refusal_view(mark: RefusalMark, run: RunRow | None) -> models.PlanRefus
         run_id=mark.run_id,
         position=mark.position,
         recorded_at=mark.recorded_at,
-        body=parsed_object(mark.body) or {},
+        body=try_parse_object(mark.body) or {},
         run=None if run is None else run_view(run),
     )
 
@@ -144,12 +144,12 @@ def outcome_of(row: OperationRow) -> models.OutcomeName:
 
 def operation_view(row: OperationRow) -> models.OperationView:
     """An operation in a list."""
-    return models.OperationView(**_operation_fields(row, parsed_object(row.line) or {}))
+    return models.OperationView(**_operation_fields(row, try_parse_object(row.line) or {}))
 
 
 def operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> models.OperationDetail:
     """An operation, whole."""
-    record = parsed_object(row.line) or {}
+    record = try_parse_object(row.line) or {}
     return models.OperationDetail(
         **_operation_fields(row, record),
         destination_id=record.get("destination_id"),

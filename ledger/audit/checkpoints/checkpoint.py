@@ -18,7 +18,7 @@ from typing import NamedTuple
 from ledger.audit.checkpoints.merkle import Frontier
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey, parse_note, sign_note
 from ledger.audit.model.errors import NoteUnreadableError
-from ledger.audit.model.records import parsed
+from ledger.audit.model.records import try_parse_json
 from ledger.events.catalog import CheckpointPublished
 from ledger.events.commit import utc_text
 from ledger.plan.format.canonical import canonical_json_text
@@ -48,7 +48,7 @@ class Checkpoint:
     head_hash: bytes
     signed_at: datetime
 
-    def text(self) -> str:
+    def to_text(self) -> str:
         """The lines that are signed."""
         return (
             f"{_ORIGIN}{canonical_json_text([self.url, self.branch])}\n"
@@ -58,24 +58,24 @@ class Checkpoint:
             f"{_TIME}{utc_text(self.signed_at)}\n"
         )
 
-    def note(self, keys: list[SigningKey]) -> str:
+    def sign(self, keys: list[SigningKey]) -> str:
         """The signed note."""
-        return sign_note(self.text(), keys)
+        return sign_note(self.to_text(), keys)
 
 
 @dataclass(frozen=True, slots=True)
-class ReadCheckpoint:
+class SignedCheckpoint:
     """A checkpoint as read from a note, and who signed it; nothing of it is proven by itself."""
 
     checkpoint: Checkpoint
     note: SignedNote
 
-    def signers(self, keys: list[VerifyingKey]) -> list[str]:
+    def find_signers(self, keys: list[VerifyingKey]) -> list[str]:
         """The names of those keys that signed it."""
-        return [key.name for key in self.note.signed_by(keys)]
+        return [key.name for key in self.note.find_signers(keys)]
 
 
-def read_checkpoint(data: bytes) -> ReadCheckpoint:
+def parse_checkpoint(data: bytes) -> SignedCheckpoint:
     """Read a note that holds a checkpoint.
 
     Raises:
@@ -85,7 +85,7 @@ def read_checkpoint(data: bytes) -> ReadCheckpoint:
     lines = note.text.decode().split("\n")[:-1]
     try:
         origin, size, root, head, time = lines
-        names = parsed(origin.removeprefix(_ORIGIN).encode())
+        names = try_parse_json(origin.removeprefix(_ORIGIN).encode())
         checkpoint = Checkpoint(
             url=str(names[0]),
             branch=str(names[1]),
@@ -96,9 +96,9 @@ def read_checkpoint(data: bytes) -> ReadCheckpoint:
         )
     except (ValueError, TypeError, IndexError, KeyError, binascii.Error):
         raise _no_checkpoint(lines) from None
-    if checkpoint.position < 0 or checkpoint.signed_at.tzinfo is None or checkpoint.text().encode() != note.text:
+    if checkpoint.position < 0 or checkpoint.signed_at.tzinfo is None or checkpoint.to_text().encode() != note.text:
         raise _no_checkpoint(lines)
-    return ReadCheckpoint(checkpoint, note)
+    return SignedCheckpoint(checkpoint, note)
 
 
 def new_checkpoint(url: str, branch: str, position: int, *, root: bytes, head: bytes) -> Checkpoint:
@@ -159,7 +159,7 @@ class RecordedNotes:
         )
 
 
-def checkpoint_body(data: bytes) -> CheckpointPublished | None:
+def parse_checkpoint_body(data: bytes) -> CheckpointPublished | None:
     """The body of a recorded checkpoint, where it is one whose hashes are hashes."""
     try:
         body = CheckpointPublished.model_validate_json(data)
@@ -169,10 +169,10 @@ def checkpoint_body(data: bytes) -> CheckpointPublished | None:
     return body if body.position >= 0 and all(len(value) == 32 for value in hashes) else None
 
 
-def note_of(url: str, branch: str, body: CheckpointPublished) -> ReadCheckpoint | None:
+def parse_recorded_note(url: str, branch: str, body: CheckpointPublished) -> SignedCheckpoint | None:
     """The note in a recorded checkpoint, where it says what the body says."""
     try:
-        read = read_checkpoint(body.note.encode())
+        read = parse_checkpoint(body.note.encode())
     except (NoteUnreadableError, UnicodeEncodeError):
         return None
     said = read.checkpoint
@@ -181,7 +181,7 @@ def note_of(url: str, branch: str, body: CheckpointPublished) -> ReadCheckpoint 
     return read if same and hashes else None
 
 
-def frontier_of(body: CheckpointPublished, root: bytes) -> Frontier | None:
+def restore_frontier(body: CheckpointPublished, root: bytes) -> Frontier | None:
     """The tree at a trusted checkpoint, where the log's account of it leads to the root that was signed."""
     try:
         frontier = Frontier(body.position, [bytes.fromhex(text) for text in body.frontier])

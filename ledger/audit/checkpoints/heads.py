@@ -13,16 +13,16 @@ from dataclasses import dataclass, field
 
 from ledger.audit.checkpoints.checkpoint import (
     Checkpoint,
-    ReadCheckpoint,
     RecordedNotes,
     Seal,
-    checkpoint_body,
-    frontier_of,
-    note_of,
-    read_checkpoint,
+    SignedCheckpoint,
+    parse_checkpoint,
+    parse_checkpoint_body,
+    parse_recorded_note,
+    restore_frontier,
 )
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.checkpoints.published import events_behind
+from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.checkpoints.signed_note import VerifyingKey
 from ledger.audit.model.errors import CheckpointOfNoBindingError, NoteNotTrustedError, NoTrustedKeyError
 from ledger.audit.model.report import COMPARE_COPIES, LevelReport
@@ -59,30 +59,30 @@ class TrustedCheckpoint:
         """The hash of that event."""
         return self.checkpoint.head_hash
 
-    def is_of(self, url: str, branch: str) -> bool:
+    def belongs_to(self, url: str, branch: str) -> bool:
         """Whether it is about this binding."""
         return (self.checkpoint.url, self.checkpoint.branch) == (url, branch)
 
 
-def trusted_checkpoint(data: bytes, name: str, keys: Sequence[VerifyingKey]) -> TrustedCheckpoint:
+def load_trusted_checkpoint(data: bytes, name: str, keys: Sequence[VerifyingKey]) -> TrustedCheckpoint:
     """Read a checkpoint that was kept elsewhere.
 
     Raises:
         NoTrustedKeyError: there is no key to check it with.
         NoteUnreadableError: it is no checkpoint.
     """
-    read: ReadCheckpoint = read_checkpoint(data)
+    read: SignedCheckpoint = parse_checkpoint(data)
     if not keys:
         raise NoTrustedKeyError(
             checked=f"the signature of {name}",
             expected="a public key that is known to be genuine",
-            found=f"none; it says it was signed by {', '.join(read.note.names())}",
+            found=f"none; it says it was signed by {', '.join(read.note.list_key_names())}",
             next_action="name the key with --key, as whoever publishes the checkpoints gave it to you",
         )
-    return TrustedCheckpoint(read.checkpoint, name, tuple(read.signers(list(keys))))
+    return TrustedCheckpoint(read.checkpoint, name, tuple(read.find_signers(list(keys))))
 
 
-def require_of_these(kept: Sequence[TrustedCheckpoint], rows: Sequence[BindingRow]) -> None:
+def require_known_bindings(kept: Sequence[TrustedCheckpoint], rows: Sequence[BindingRow]) -> None:
     """A checkpoint of a binding that is not there is what a ledger looks like from which a binding was removed.
 
     Raises:
@@ -90,7 +90,7 @@ def require_of_these(kept: Sequence[TrustedCheckpoint], rows: Sequence[BindingRo
     """
     for trusted in kept:
         said = trusted.checkpoint
-        if not any(trusted.is_of(row.url, row.branch) for row in rows):
+        if not any(trusted.belongs_to(row.url, row.branch) for row in rows):
             raise CheckpointOfNoBindingError(
                 checked=f"the binding of {trusted.name}",
                 expected=f"{said.url} [{said.branch}] with {said.position:,} events or more",
@@ -128,7 +128,7 @@ class _Claim:
 
 
 @dataclass(slots=True)
-class Heads:
+class CheckpointVerifier:
     """Compares claims with the events as they go by."""
 
     report: LevelReport
@@ -185,7 +185,7 @@ class Heads:
             self.report.notes.append(self.recorded.told())
         if self._furthest is not None:
             self._tell_reach(self._furthest)
-        self.report.ended()
+        self.report.finish()
 
     def compare_kept(self, kept: TrustedCheckpoint, found: bytes | None) -> None:
         """Compare with the event at the position of one that was kept, found apart from those that go by."""
@@ -198,7 +198,7 @@ class Heads:
         self.report.notes.append(f"{covered}: covered by {signed}")
         own = self.recorded.events.get(kept.position)
         later = f"they came after {kept.name} was signed, and no signed head that was given covers them"
-        if events_behind(self.head_position, kept.position, own):
+        if count_events_after_checkpoint(self.head_position, kept.position, own):
             self.report.unchecked.append(f"events {kept.position + 1:,} to {self.head_position:,}: {later}")
         elif kept.position < self.head_position:
             self.report.notes.append(f"event {own:,}: not covered; it records that {kept.name} was signed")
@@ -250,14 +250,14 @@ def _between(after: int, position: int) -> str:
     return f"the log differs from what was signed at or before event {position:,}"
 
 
-async def recorded_heads(
+async def create_checkpoint_verifier(
     ledger: AuditSource,
     row: BindingRow,
     kept: Sequence[TrustedCheckpoint],
     resume_from: TrustedCheckpoint | None,
     report: LevelReport,
     keys: Sequence[VerifyingKey] = (),
-) -> Heads:
+) -> CheckpointVerifier:
     """The claims of kept and of recorded checkpoints, to be compared with the events behind ``resume_from``.
 
     Args:
@@ -269,14 +269,14 @@ async def recorded_heads(
         keys: that are known; recorded notes are named by them.
     """
     after = 0 if resume_from is None else resume_from.position
-    heads = Heads(report, {}, row.head_position)
+    heads = CheckpointVerifier(report, {}, row.head_position)
     frontier: Frontier | None = Frontier() if after == 0 else None
     async for mark in ledger.checkpoint_marks(row.id, until=row.head_position):
         if mark.kind == "plan.sealed":
             _take_seal(heads, mark.body)
         elif (body := _recorded_body(mark, row, heads, keys)) is not None:
             if resume_from is not None and after and body.position == after:
-                frontier = frontier_of(body, resume_from.checkpoint.tree_root) or frontier
+                frontier = restore_frontier(body, resume_from.checkpoint.tree_root) or frontier
             if body.position > after or after == 0:
                 says = f"the checkpoint of event {mark.position}"
                 claim = _Claim(bytes.fromhex(body.head_hash), bytes.fromhex(body.tree_root), says)
@@ -295,7 +295,7 @@ async def _take_kept(
     row: BindingRow,
     kept: Sequence[TrustedCheckpoint],
     resume_from: TrustedCheckpoint | None,
-    heads: Heads,
+    heads: CheckpointVerifier,
 ) -> None:
     """Those among the events that go by are compared as they do; the others with what stands at their place."""
     after = 0 if resume_from is None else resume_from.position
@@ -327,7 +327,7 @@ async def _hash_at(ledger: AuditSource, row: BindingRow, position: int) -> bytes
     return found
 
 
-def _take_seal(heads: Heads, data: bytes) -> None:
+def _take_seal(heads: CheckpointVerifier, data: bytes) -> None:
     try:
         seal = PlanSealed.model_validate_json(data)
     except ValueError:
@@ -347,10 +347,10 @@ def _require_signed(trusted: TrustedCheckpoint, report: LevelReport) -> None:
 
 
 def _recorded_body(
-    mark: CheckpointMark, row: BindingRow, heads: Heads, keys: Sequence[VerifyingKey]
+    mark: CheckpointMark, row: BindingRow, heads: CheckpointVerifier, keys: Sequence[VerifyingKey]
 ) -> CheckpointPublished | None:
     """What an event of the log says of a signed head; None where it is no such event."""
-    report, body = heads.report, checkpoint_body(mark.body)
+    report, body = heads.report, parse_checkpoint_body(mark.body)
     if body is None:
         report.add(
             "CheckpointBodyInvalid",
@@ -363,8 +363,8 @@ def _recorded_body(
     read = _compare_note(row, body, mark.position, report)
     signers: list[str] = []
     if read is not None:
-        signers = read.signers(list(keys))
-        for name in read.note.forged(keys):
+        signers = read.find_signers(list(keys))
+        for name in read.note.find_forged(keys):
             report.add(
                 "CheckpointNotSigned",
                 checked=f"the note in event {mark.position}",
@@ -378,9 +378,9 @@ def _recorded_body(
 
 def _compare_note(
     row: BindingRow, body: CheckpointPublished, position: int, report: LevelReport
-) -> ReadCheckpoint | None:
+) -> SignedCheckpoint | None:
     """The note in the event must say what the event says."""
-    read = note_of(row.url, row.branch, body)
+    read = parse_recorded_note(row.url, row.branch, body)
     if read is None:
         report.add(
             "CheckpointNoteMismatch",

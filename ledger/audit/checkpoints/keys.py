@@ -16,7 +16,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_verifying_key, valid_key_name
+from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_verifying_key, validate_key_name
 from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError
 from ledger.plan.storage.files import sync_directory, write_durably, write_failures_of
 
@@ -38,7 +38,7 @@ class KeyFolder:
 
     path: Path
 
-    def new(self, name: str) -> VerifyingKey:
+    def create(self, name: str) -> VerifyingKey:
         """Make a key.
 
         Raises:
@@ -46,7 +46,7 @@ class KeyFolder:
             KeyUnreadableError: no key can have this name.
             PlanWriteFailedError: the files cannot be written.
         """
-        valid_key_name(name)
+        validate_key_name(name)
         with write_failures_of(self.path):
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._file(name, _PUBLIC).exists() or self._file(name, _PRIVATE).exists():
@@ -61,38 +61,38 @@ class KeyFolder:
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         self._write_private(name, pem)
-        write_durably(self._file(name, _PUBLIC), f"{key.public.text()}\n".encode(), replace=False)
+        write_durably(self._file(name, _PUBLIC), f"{key.public.to_text()}\n".encode(), replace=False)
         return key.public
 
-    def known(self) -> list[KnownKey]:
+    def list_keys(self) -> list[KnownKey]:
         """All keys, by name.
 
         Raises:
             KeyUnreadableError: a file is no key.
         """
         names = sorted(path.name.removesuffix(_PUBLIC) for path in self._entries() if path.name.endswith(_PUBLIC))
-        return [KnownKey(self.public(name), self._file(name, _PRIVATE).exists()) for name in names]
+        return [KnownKey(self.load_public_key(name), self._file(name, _PRIVATE).exists()) for name in names]
 
-    def public(self, name: str) -> VerifyingKey:
+    def load_public_key(self, name: str) -> VerifyingKey:
         """One public key.
 
         Raises:
             KeyUnreadableError: there is none of this name, or its file is no key.
         """
-        return parse_verifying_key(self._read(valid_key_name(name), _PUBLIC).decode("utf-8", errors="replace"))
+        return parse_verifying_key(self._read(validate_key_name(name), _PUBLIC).decode("utf-8", errors="replace"))
 
-    def public_keys(self) -> list[VerifyingKey]:
+    def load_public_keys(self) -> list[VerifyingKey]:
         """Every public key of the folder, also of keys that sign no more; raises as :meth:`known`."""
-        return [known.key for known in self.known()]
+        return [known.key for known in self.list_keys()]
 
-    def signing(self) -> list[SigningKey]:
+    def load_signing_keys(self) -> list[SigningKey]:
         """Every key that signs.
 
         Raises:
             NoSigningKeyError: there is none.
             KeyUnreadableError: a file is no key, is not the one whose public key stands beside it, or is not private.
         """
-        keys = [self._signing(known.key) for known in self.known() if known.signs]
+        keys = [self._signing(known.key) for known in self.list_keys() if known.signs]
         if not keys:
             raise NoSigningKeyError(
                 checked=f"the private keys in {self.path}",
@@ -108,7 +108,7 @@ class KeyFolder:
         Raises:
             KeyUnreadableError: there is no private key of this name.
         """
-        key = self.public(name)
+        key = self.load_public_key(name)
         self._read(name, _PRIVATE)
         with write_failures_of(self.path):
             self._file(name, _PRIVATE).unlink()
@@ -163,7 +163,7 @@ class KeyFolder:
         return self.path / f"{name}{suffix}"
 
 
-def trusted_keys(given: Sequence[str], folder: KeyFolder) -> list[VerifyingKey]:
+def load_trusted_keys(given: Sequence[str], folder: KeyFolder) -> list[VerifyingKey]:
     """The public keys that were named, else those of the folder.
 
     Args:
@@ -174,7 +174,7 @@ def trusted_keys(given: Sequence[str], folder: KeyFolder) -> list[VerifyingKey]:
         KeyUnreadableError: one of them is no key.
     """
     if not given:
-        return [known.key for known in folder.known()]
+        return [known.key for known in folder.list_keys()]
     keys = []
     for text in given:
         if "+" in text and not Path(text).is_file():

@@ -8,9 +8,9 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from ledger.audit.checkpoints.checkpoint import read_checkpoint
+from ledger.audit.checkpoints.checkpoint import parse_checkpoint
 from ledger.audit.checkpoints.heads import TrustedCheckpoint
-from ledger.audit.checkpoints.publish import Published, publish_checkpoint, require_no_forgery
+from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint, require_no_forgery
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, SigningKey, VerifyingKey
 from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NoteUnreadableError
 from ledger.plan.format.errors import PlanAlreadyWrittenError
@@ -21,9 +21,9 @@ from ledger.store.queries.records import BindingRow
 _NAME = re.compile(r"^([0-9]{12,19})(?:-[0-9a-f]{8})?\.note$")
 
 
-async def publish_and_keep(
+async def publish_and_save(
     ledger: Ledger, row: BindingRow, keys: Sequence[SigningKey], folder: Path, *, known: Sequence[VerifyingKey] = ()
-) -> tuple[Published, Path]:
+) -> tuple[PublishedCheckpoint, Path]:
     """Publish a checkpoint that extends the newest one below ``folder``, and write it there; returns where.
 
     Args:
@@ -41,12 +41,12 @@ async def publish_and_keep(
         StoreError: the database.
     """
     ours = [*(key.public for key in keys), *known]
-    kept = await asyncio.to_thread(newest_note, folder, row, ours)
+    kept = await asyncio.to_thread(find_latest_note, folder, row, ours)
     done = await publish_checkpoint(ledger, row, keys, known=known, kept=kept)
     return done, await asyncio.to_thread(write_note, folder, done)
 
 
-def newest_note(folder: Path, row: BindingRow, known: Sequence[VerifyingKey]) -> TrustedCheckpoint | None:
+def find_latest_note(folder: Path, row: BindingRow, known: Sequence[VerifyingKey]) -> TrustedCheckpoint | None:
     """The newest note of a binding below ``folder`` that a known key signed; those of other keys are passed over.
 
     Raises:
@@ -54,25 +54,25 @@ def newest_note(folder: Path, row: BindingRow, known: Sequence[VerifyingKey]) ->
             not sign it.
         PlanWriteFailedError: the folder cannot be read.
     """
-    place = folder / folder_name(row.url, row.branch)
+    place = folder / format_folder_name(row.url, row.branch)
     with write_failures_of(place):
         names = sorted((path.name for path in place.iterdir()), reverse=True) if place.is_dir() else []
     for name, number in ((name, found[1]) for name in names if (found := _NAME.fullmatch(name))):
         data = _read(place / name)
         try:
-            read = read_checkpoint(data)
+            read = parse_checkpoint(data)
         except NoteUnreadableError as exc:
             raise _changed(place / name, exc.expected, exc.found) from exc
         said = read.checkpoint
         if (said.url, said.branch, said.position) != (row.url, row.branch, int(number)):
             raise _changed(place / name, f"a note of {row.binding} at {int(number)}", f"one at {said.position}")
         require_no_forgery(row, str(place / name), read.note, known)
-        if signers := read.signers(list(known)):
+        if signers := read.find_signers(list(known)):
             return TrustedCheckpoint(said, str(place / name), tuple(signers))
     return None
 
 
-def write_note(folder: Path, done: Published) -> Path:
+def write_note(folder: Path, done: PublishedCheckpoint) -> Path:
     """Write a published checkpoint below ``folder``; returns where. Writing the same one again changes nothing.
 
     Two notes of one head, signed at another time or by other keys, both stay.
@@ -81,7 +81,7 @@ def write_note(folder: Path, done: Published) -> Path:
         NoteContradictsError: there is a note of this position that says something else.
         PlanWriteFailedError: the file cannot be written.
     """
-    place = folder / folder_name(done.url, done.branch)
+    place = folder / format_folder_name(done.url, done.branch)
     with write_failures_of(place):
         place.mkdir(parents=True, exist_ok=True)
     path, data = place / f"{done.position:012}.note", done.note.encode()
@@ -98,10 +98,10 @@ def write_note(folder: Path, done: Published) -> Path:
 
 
 def _require_same_head(path: Path, standing: bytes, data: bytes) -> None:
-    new = read_checkpoint(data).checkpoint
+    new = parse_checkpoint(data).checkpoint
     expected = f"head {new.head_hash.hex()} at {new.position}, as it was signed now"
     try:
-        old = read_checkpoint(standing).checkpoint
+        old = parse_checkpoint(standing).checkpoint
     except NoteUnreadableError as exc:
         found = exc.found
     else:
@@ -123,7 +123,7 @@ def _require_same_head(path: Path, standing: bytes, data: bytes) -> None:
     )
 
 
-def folder_name(url: str, branch: str) -> str:
+def format_folder_name(url: str, branch: str) -> str:
     """A name for the files of one binding: readable, and never that of another one."""
     readable = re.sub(r"[^a-z0-9]+", "-", f"{url.split('://')[-1]}-{branch}".lower()).strip("-")[:60]
     return f"{readable}-{hashlib.sha256(f'{url} {branch}'.encode()).hexdigest()[:8]}"

@@ -21,10 +21,10 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.audit.checkpoints.checkpoint import read_checkpoint
+from ledger.audit.checkpoints.checkpoint import parse_checkpoint
 from ledger.audit.checkpoints.merkle import InclusionProof
 from ledger.audit.model.errors import NoCheckpointForProofError, OperationNotProvableError
-from ledger.audit.model.records import parsed_object, replay_record
+from ledger.audit.model.records import event_to_dict, try_parse_object
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -90,7 +90,7 @@ async def prove_operation(ledger: Ledger, row: BindingRow, run_id: str, operatio
     }
 
 
-def proof_file(proof: Mapping[str, Any]) -> bytes:
+def encode_proof(proof: Mapping[str, Any]) -> bytes:
     """The file of a proof, as ``prove`` writes it and ``verify --proof`` reads it."""
     return json.dumps(proof, indent=1, ensure_ascii=False).encode() + b"\n"
 
@@ -134,7 +134,7 @@ async def _events(ledger: Ledger, row: BindingRow, run_id: str, operation_id: st
 
 
 def _is_start_on_somebodys_word(event: StoredEvent) -> bool:
-    body = (parsed_object(event.body) or {}) if event.kind == "run.started" else {}
+    body = (try_parse_object(event.body) or {}) if event.kind == "run.started" else {}
     return body.get("by") is not None and not body.get("overlaps")
 
 
@@ -142,12 +142,12 @@ async def _checkpoint(ledger: Ledger, row: BindingRow, checksum: str, last: int)
     """The first note that covers both the plan's seal and everything up to a position; its size, and the seal's."""
     seal: int | None = None
     async for mark in ledger.checkpoint_marks(row.id, until=row.head_position):
-        body = parsed_object(mark.body) or {}
+        body = try_parse_object(mark.body) or {}
         if mark.kind == "plan.sealed" and body.get("plan_checksum") == checksum and seal is None:
             seal = mark.position
         elif mark.kind == "checkpoint.published" and seal is not None:
             note = str(body.get("note"))
-            size = read_checkpoint(note.encode()).checkpoint.position
+            size = parse_checkpoint(note.encode()).checkpoint.position
             if size >= max(seal, last):
                 return note, size, seal
     raise NoCheckpointForProofError(
@@ -175,7 +175,7 @@ async def _hashes(ledger: Ledger, row: BindingRow, size: int) -> AsyncIterator[b
 
 def _record(event: StoredEvent) -> Mapping[str, Any]:
     """The event with its body as the very text that was hashed."""
-    record = {key: value for key, value in replay_record(event).items() if key not in ("body", "body_text")}
+    record = {key: value for key, value in event_to_dict(event).items() if key not in ("body", "body_text")}
     return {**record, "body": event.body.decode("utf-8", errors="backslashreplace")}
 
 

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from ledger.audit.checkpoints.checkpoint import Checkpoint, read_checkpoint
+from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
 from ledger.audit.checkpoints.merkle import root_from_path
 from ledger.audit.checkpoints.signed_note import VerifyingKey
 from ledger.audit.model.errors import LedgerTamperedError, NoteUnreadableError, NoTrustedKeyError, ProofUnreadableError
@@ -129,7 +129,7 @@ class Proof(_Closed):
 
 
 @dataclass(slots=True)
-class CheckedProof:
+class ProofReport:
     """What a proof shows.
 
     Attributes:
@@ -157,7 +157,7 @@ class CheckedProof:
 _NEXT = "ask for another proof, made from a ledger that `apply-ledger verify` holds to be whole"
 
 
-def check_proof(data: bytes, keys: Sequence[VerifyingKey]) -> CheckedProof:
+def check_proof(data: bytes, keys: Sequence[VerifyingKey]) -> ProofReport:
     """Check a proof.
 
     Args:
@@ -176,7 +176,7 @@ def check_proof(data: bytes, keys: Sequence[VerifyingKey]) -> CheckedProof:
             found="none",
             next_action="name the key with --key, as whoever publishes the checkpoints gave it to you",
         )
-    checked = CheckedProof()
+    checked = ProofReport()
     checkpoint, signers = _signed(proof, keys, checked)
     shown = _shown(proof, _events(proof, checkpoint, checked), checkpoint, checked)
     if shown is not None and not checked.findings:
@@ -201,14 +201,14 @@ def _read(data: bytes) -> Proof:
     )
 
 
-def _signed(proof: Proof, keys: Sequence[VerifyingKey], checked: CheckedProof) -> tuple[Checkpoint, list[str]]:
+def _signed(proof: Proof, keys: Sequence[VerifyingKey], checked: ProofReport) -> tuple[Checkpoint, list[str]]:
     try:
-        read = read_checkpoint(proof.checkpoint.encode())
+        read = parse_checkpoint(proof.checkpoint.encode())
     except NoteUnreadableError as exc:
         raise ProofUnreadableError(
             checked="the proof's checkpoint", expected=exc.expected, found=exc.found, next_action=exc.next_action
         ) from exc
-    signers = read.signers(list(keys))
+    signers = read.find_signers(list(keys))
     if not signers:
         checked.wrong("CheckpointNotSigned", "the signature of the checkpoint", "one by a key that is trusted", "none")
     return read.checkpoint, signers
@@ -222,7 +222,7 @@ class _Held:
     body: Body
 
 
-def _events(proof: Proof, checkpoint: Checkpoint, checked: CheckedProof) -> list[_Held]:
+def _events(proof: Proof, checkpoint: Checkpoint, checked: ProofReport) -> list[_Held]:
     """The events that hold; what is said of them by other parts of the proof is compared with these alone."""
     held: list[_Held] = []
     last = 0
@@ -262,7 +262,7 @@ def _body(event: StoredEvent) -> Body | None:
         return None
 
 
-def _shown(proof: Proof, held: Sequence[_Held], checkpoint: Checkpoint, checked: CheckedProof) -> _Shown | None:
+def _shown(proof: Proof, held: Sequence[_Held], checkpoint: Checkpoint, checked: ProofReport) -> _Shown | None:
     """The line leads to the seal, the seal is of the plan that was committed, and the outcomes are of that line."""
     commits = [item.body.commit for item in held if isinstance(item.body, PlanCommitted)]
     seals = [item.body for item in held if isinstance(item.body, PlanSealed)]
@@ -299,7 +299,7 @@ def _shown(proof: Proof, held: Sequence[_Held], checkpoint: Checkpoint, checked:
     return _Shown(commit, line, outcomes, resumptions)
 
 
-def _compare_outcomes(outcomes: Sequence[_Held], line: OperationLine, ordinal: int, checked: CheckedProof) -> None:
+def _compare_outcomes(outcomes: Sequence[_Held], line: OperationLine, ordinal: int, checked: ProofReport) -> None:
     for item in outcomes:
         event = item.event
         if (event.operation_id, event.ordinal) != (line.operation_id, ordinal):

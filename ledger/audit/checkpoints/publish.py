@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ledger.audit.checkpoints.checkpoint import Checkpoint, checkpoint_body, frontier_of, new_checkpoint, note_of
+from ledger.audit.checkpoints.checkpoint import (
+    Checkpoint,
+    new_checkpoint,
+    parse_checkpoint_body,
+    parse_recorded_note,
+    restore_frontier,
+)
 from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.checkpoints.published import events_behind
+from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey
 from ledger.audit.model.errors import CheckpointRefusedError, NothingToSignError
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import Body, CheckpointPublished, NewEvent, PlanSealed, new_event
 from ledger.events.chain import GENESIS, ChainVerifier
 from ledger.store.ledger import Ledger
@@ -21,7 +27,7 @@ _BATCH = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Published:
+class PublishedCheckpoint:
     """A checkpoint that is recorded.
 
     Attributes:
@@ -67,7 +73,7 @@ async def publish_checkpoint(
     *,
     known: Sequence[VerifyingKey] = (),
     kept: TrustedCheckpoint | None = None,
-) -> Published:
+) -> PublishedCheckpoint:
     """Sign the head of a binding and record it.
 
     What is signed extends what was signed before: the log has to chain from the last checkpoint of a known key to its
@@ -89,17 +95,23 @@ async def publish_checkpoint(
     row = await _fresh(ledger, row)
     _require_events(row)
     await _require_extended(ledger, row, kept)
-    if last is not None and not events_behind(row.head_position, last.body.position, last.event_position):
+    if last is not None and not count_events_after_checkpoint(
+        row.head_position, last.body.position, last.event_position
+    ):
         names, note = tuple(last.body.keys), last.body.note
-        return Published(row.url, row.branch, last.body.position, last.event_position, note, names, 0, new=False)
+        return PublishedCheckpoint(
+            row.url, row.branch, last.body.position, last.event_position, note, names, 0, new=False
+        )
     sealed = await _seal_plans(ledger, row)
     row = await _fresh(ledger, row)
     frontier = await _checked(ledger, row, _start(row, last))
     checkpoint = new_checkpoint(row.url, row.branch, row.head_position, root=frontier.root(), head=row.head_hash)
-    note = checkpoint.note(list(keys))
+    note = checkpoint.sign(list(keys))
     appended = await ledger.append_control(row.id, [_published_event(row, checkpoint, frontier, note, keys)])
     names = tuple(key.name for key in keys)
-    return Published(row.url, row.branch, row.head_position, appended.last_position, note, names, sealed, new=True)
+    return PublishedCheckpoint(
+        row.url, row.branch, row.head_position, appended.last_position, note, names, sealed, new=True
+    )
 
 
 async def _last_own(ledger: Ledger, row: BindingRow, known: Sequence[VerifyingKey]) -> _Own | None:
@@ -110,14 +122,14 @@ async def _last_own(ledger: Ledger, row: BindingRow, known: Sequence[VerifyingKe
     before: int | None = None
     while marks := await ledger.checkpoints_page(row.id, before=before, limit=1 if before is None else _BATCH):
         for mark in marks:
-            body = checkpoint_body(mark.body)
+            body = parse_checkpoint_body(mark.body)
             if body is None:
                 raise _refused(row, f"the checkpoint of event {mark.position}", "a body of that kind", "another one")
-            read = note_of(row.url, row.branch, body)
+            read = parse_recorded_note(row.url, row.branch, body)
             if read is None:
                 raise _refused(row, f"the checkpoint of event {mark.position}", "a note that says the same", "another")
             require_no_forgery(row, f"the note in event {mark.position}", read.note, known)
-            if read.signers(list(known)):
+            if read.find_signers(list(known)):
                 return _Own(mark.position, body)
         before = marks[-1].position
     return None
@@ -129,7 +141,7 @@ def require_no_forgery(row: BindingRow, what: str, note: SignedNote, known: Sequ
     Raises:
         CheckpointRefusedError: it is not.
     """
-    for name in note.forged(known):
+    for name in note.find_forged(known):
         raise _refused(row, f"the signature of {name} on {what}", "one over this text", "another one")
 
 
@@ -163,7 +175,7 @@ def _published_event(
         head_hash=checkpoint.head_hash.hex(),
         tree_root=checkpoint.tree_root.hex(),
         frontier=[root.hex() for root in frontier.roots],
-        signed_at=checkpoint.text().split("\n")[4].removeprefix("time "),
+        signed_at=checkpoint.to_text().split("\n")[4].removeprefix("time "),
         keys=[key.name for key in keys],
         note=note,
     )
@@ -175,7 +187,7 @@ def _start(row: BindingRow, last: _Own | None) -> _Start:
     """The last own checkpoint; without one everything is read from the first event."""
     if last is None:
         return _Start(0, GENESIS, Frontier())
-    frontier = frontier_of(last.body, bytes.fromhex(last.body.tree_root))
+    frontier = restore_frontier(last.body, bytes.fromhex(last.body.tree_root))
     if frontier is None:
         raise _refused(row, f"the checkpoint of event {last.event_position}", "the roots of its tree", "others")
     return _Start(last.body.position, bytes.fromhex(last.body.head_hash), frontier)
@@ -200,21 +212,21 @@ async def _checked(ledger: Ledger, row: BindingRow, start: _Start) -> Frontier:
 async def _seal_plans(ledger: Ledger, row: BindingRow) -> int:
     """Seal every plan of the binding that is not sealed yet; returns how many."""
     sealed = {
-        str((parsed_object(mark.body) or {}).get("plan_checksum"))
+        str((try_parse_object(mark.body) or {}).get("plan_checksum"))
         async for mark in ledger.checkpoint_marks(row.id, until=row.head_position)
         if mark.kind == "plan.sealed"
     }
     wanted = [checksum for checksum in await ledger.verified_plans(row.id) if checksum not in sealed]
     for first in range(0, len(wanted), _BATCH):
         events = [
-            _event(row, "plan.sealed", await seal_of(ledger, checksum), checksum)
+            _event(row, "plan.sealed", await compute_seal(ledger, checksum), checksum)
             for checksum in wanted[first : first + _BATCH]
         ]
         await ledger.append_control(row.id, events)
     return len(wanted)
 
 
-async def seal_of(ledger: Ledger, checksum: str) -> PlanSealed:
+async def compute_seal(ledger: Ledger, checksum: str) -> PlanSealed:
     """The seal of a stored plan: the root over its lines, each with its newline.
 
     Raises:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import CheckpointPublished
 from ledger.store.ledger import Ledger
 from ledger.store.queries.checkpoints import CheckpointMark
@@ -16,7 +16,7 @@ _PAGE = 500
 
 
 @dataclass(frozen=True, slots=True)
-class KnownCheckpoint:
+class RecordedCheckpoint:
     """A checkpoint as its event has it; nothing of it is proven by that.
 
     Attributes:
@@ -28,23 +28,23 @@ class KnownCheckpoint:
 
     event_position: int
     recorded_at: datetime
-    said: dict[str, Any]
+    raw_body: dict[str, Any]
     body: CheckpointPublished | None
 
 
-def known_checkpoint(mark: CheckpointMark) -> KnownCheckpoint:
+def decode_checkpoint(mark: CheckpointMark) -> RecordedCheckpoint:
     """What an event of the kind ``checkpoint.published`` says."""
-    said = parsed_object(mark.body) or {}
+    said = try_parse_object(mark.body) or {}
     try:
         body: CheckpointPublished | None = CheckpointPublished.model_validate(said)
     except ValueError:
         body = None  # shown as it is; a verification says what is wrong with it
-    return KnownCheckpoint(mark.position, mark.recorded_at, said, body)
+    return RecordedCheckpoint(mark.position, mark.recorded_at, said, body)
 
 
-async def known_checkpoints(
+async def list_checkpoints(
     ledger: Ledger, row: BindingRow, *, before: int | None = None, limit: int
-) -> list[KnownCheckpoint]:
+) -> list[RecordedCheckpoint]:
     """Checkpoints of a binding, newest first.
 
     Args:
@@ -56,21 +56,21 @@ async def known_checkpoints(
     Raises:
         StoreError: the database cannot be read.
     """
-    return [known_checkpoint(mark) for mark in await ledger.checkpoints_page(row.id, before=before, limit=limit)]
+    return [decode_checkpoint(mark) for mark in await ledger.checkpoints_page(row.id, before=before, limit=limit)]
 
 
-async def all_checkpoints(ledger: Ledger, row: BindingRow) -> list[KnownCheckpoint]:
-    """Every checkpoint of a binding, newest first; raises as :func:`known_checkpoints`."""
-    found: list[KnownCheckpoint] = []
+async def list_all_checkpoints(ledger: Ledger, row: BindingRow) -> list[RecordedCheckpoint]:
+    """Every checkpoint of a binding, newest first; raises as :func:`list_checkpoints`."""
+    found: list[RecordedCheckpoint] = []
     while True:
         before = found[-1].event_position if found else None
-        page = await known_checkpoints(ledger, row, before=before, limit=_PAGE)
+        page = await list_checkpoints(ledger, row, before=before, limit=_PAGE)
         found += page
         if len(page) < _PAGE:
             return found
 
 
-def events_behind(head_position: int, signed_position: int, event_position: int | None) -> int:
+def count_events_after_checkpoint(head_position: int, signed_position: int, event_position: int | None) -> int:
     """How many events up to the head a signed head does not cover.
 
     What is appended while a head is signed stands between it and the event that records it, and is covered by neither;
@@ -85,9 +85,9 @@ def events_behind(head_position: int, signed_position: int, event_position: int 
     return max(0, head_position - signed_position - (1 if own else 0))
 
 
-def events_uncovered(head_position: int, last: CheckpointMark | None) -> int:
+def count_uncovered_events(head_position: int, last: CheckpointMark | None) -> int:
     """How many events up to the head the last checkpoint of a log does not cover; all, where it is none of ours."""
     if last is None:
         return head_position
-    body = known_checkpoint(last).body
-    return events_behind(head_position, 0 if body is None else body.position, last.position)
+    body = decode_checkpoint(last).body
+    return count_events_after_checkpoint(head_position, 0 if body is None else body.position, last.position)

@@ -38,7 +38,7 @@ class VerifyingKey:
         """Four bytes by which a signature line names its key."""
         return hashlib.sha256(self.name.encode() + b"\n" + _ED25519 + self.public).digest()[:4]
 
-    def text(self) -> str:
+    def to_text(self) -> str:
         """``name+hash+key``, the spelling of C2SP."""
         return f"{self.name}+{self.key_hash.hex()}+{base64.b64encode(_ED25519 + self.public).decode()}"
 
@@ -76,7 +76,7 @@ class SignedNote:
     text: bytes
     signatures: tuple[tuple[str, bytes, bytes], ...]
 
-    def signed_by(self, keys: Iterable[VerifyingKey]) -> list[VerifyingKey]:
+    def find_signers(self, keys: Iterable[VerifyingKey]) -> list[VerifyingKey]:
         """Those of the keys that signed this very text."""
         return [
             key
@@ -87,19 +87,19 @@ class SignedNote:
             )
         ]
 
-    def forged(self, keys: Iterable[VerifyingKey]) -> list[str]:
+    def find_forged(self, keys: Iterable[VerifyingKey]) -> list[str]:
         """The names of those keys of which a signature stands here that is not theirs over this text."""
         keys = list(keys)
-        signed = self.signed_by(keys)
+        signed = self.find_signers(keys)
         named = {(name, key_hash) for name, key_hash, _ in self.signatures}
         return [key.name for key in keys if (key.name, key.key_hash) in named and key not in signed]
 
-    def names(self) -> list[str]:
+    def list_key_names(self) -> list[str]:
         """The names of the keys that it says it was signed with."""
         return [name for name, _, _ in self.signatures]
 
 
-def valid_key_name(name: str) -> str:
+def validate_key_name(name: str) -> str:
     """The name, where a key can have it: letters, digits, dot, dash and underscore.
 
     Raises:
@@ -127,7 +127,7 @@ def parse_verifying_key(text: str) -> VerifyingKey:
         raise _bad_key("a public key", expected, text[:200]) from None
     if data[:1] != _ED25519 or len(data) != 33:
         raise _bad_key("a public key", expected, "a key of another kind")
-    key = VerifyingKey(valid_key_name(name), data[1:])
+    key = VerifyingKey(validate_key_name(name), data[1:])
     if key.key_hash.hex() != key_hash.lower():
         raise _bad_key("the hash of a public key", key.key_hash.hex(), key_hash)
     return key

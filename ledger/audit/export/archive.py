@@ -11,20 +11,20 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
-from ledger.audit.checkpoints.note_files import folder_name
-from ledger.audit.export.layout import MANIFEST, files_below
+from ledger.audit.checkpoints.note_files import format_folder_name
+from ledger.audit.export.layout import MANIFEST, list_files
 from ledger.plan.storage.files import write_failures_of
 from ledger.store.queries.records import BindingRow
 
-PIECE = 256 * 1024
+CHUNK_SIZE = 256 * 1024
 """Bytes that are written at once; a whole number of blocks."""
 
 _MODE = 0o644
 
 
-def archive_name(row: BindingRow) -> str:
+def format_archive_name(row: BindingRow) -> str:
     """The name of the folder in the archive: which binding, up to which position."""
-    return f"{folder_name(row.url, row.branch)}-{row.head_position}"
+    return f"{format_folder_name(row.url, row.branch)}-{row.head_position}"
 
 
 def write_archive(root: Path, name: str, write: Callable[[bytes], object]) -> None:
@@ -39,8 +39,8 @@ def write_archive(root: Path, name: str, write: Callable[[bytes], object]) -> No
     Raises:
         PlanWriteFailedError: a file of the export cannot be read.
     """
-    with tarfile.open(mode="w|", fileobj=_Sink(write), format=tarfile.PAX_FORMAT, bufsize=PIECE) as archive:
-        for path in (*files_below(root), root / MANIFEST):
+    with tarfile.open(mode="w|", fileobj=_Sink(write), format=tarfile.PAX_FORMAT, bufsize=CHUNK_SIZE) as archive:
+        for path in (*list_files(root), root / MANIFEST):
             with write_failures_of(path), path.open("rb") as file:
                 entry = archive.gettarinfo(arcname=f"{name}/{path.relative_to(root).as_posix()}", fileobj=file)
                 # Who serves the ledger, and under which account, is not part of the record.
@@ -51,7 +51,7 @@ def write_archive(root: Path, name: str, write: Callable[[bytes], object]) -> No
             path.unlink()
 
 
-def comment(text: str) -> bytes:
+def build_comment_header(text: str) -> bytes:
     """Blocks that may stand in front of an archive and hold no file: every reader of pax archives passes over them."""
     return tarfile.TarInfo.create_pax_global_header({"comment": text})
 

@@ -29,7 +29,7 @@ DETAILS = "details"
 PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE = "body.json", "operations.jsonl", "coverage.jsonl"
 PLAN_FILES = (PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE, "plan.parquet")
 FORMAT, VERSION = "apply-ledger-export", 1
-EVENTS_IN_A_GROUP = 50_000
+EVENT_ROW_GROUP_SIZE = 50_000
 """Events in a row group of the Parquet file, unless told otherwise."""
 
 _CHUNK = 1 << 20
@@ -66,7 +66,7 @@ class ExportManifest(BaseModel):
     files: list[ExportedFile]
 
 
-def file_record(root: Path, path: Path) -> ExportedFile:
+def describe_file(root: Path, path: Path) -> ExportedFile:
     """Size and digest of a file of an export."""
     digest, size = hashlib.sha256(), 0
     with path.open("rb") as file:
@@ -76,7 +76,7 @@ def file_record(root: Path, path: Path) -> ExportedFile:
     return ExportedFile(path=path.relative_to(root).as_posix(), bytes=size, sha256=digest.hexdigest())
 
 
-def files_below(root: Path) -> Iterable[Path]:
+def list_files(root: Path) -> Iterable[Path]:
     """Every file of an export but its manifest, by name; what is no file, or is a link, is none."""
     return [path for path, regular in entries_below(root) if regular and path != root / MANIFEST]
 
@@ -127,7 +127,7 @@ def digest_name(text: str) -> str:
     return text if _DIGEST.fullmatch(text) else "none"
 
 
-def size_below(root: Path) -> int:
+def measure_size(root: Path) -> int:
     """Bytes of all files of an export, also while it is being written."""
     total = 0
     for path in root.rglob("*"):

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ledger.audit.export.reading import ExportedLedger
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
 from ledger.plan.format.canonical import canonical_json_text
 
@@ -45,7 +45,7 @@ class LoggedRuns:
 
 
 def _row(event: StoredEvent) -> dict[str, Any]:
-    commit = (parsed_object(event.body) or {}).get("commit")
+    commit = (try_parse_object(event.body) or {}).get("commit")
     said = commit if isinstance(commit, dict) else {}
     return {
         "run_id": event.run_id,

@@ -19,7 +19,7 @@ from ledger.audit.export.layout import digest_name, read_manifest, regular_file
 from ledger.audit.export.parquet import Table
 from ledger.audit.export.runs_table import RunsTable
 from ledger.audit.export.tables import OPERATIONS_IN_A_GROUP, plan_file, plan_lines
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
@@ -164,7 +164,7 @@ class ExportedLedger:
             return None
         coverage = plan_file(self.root, checksum, layout.PLAN_COVERAGE)
         count = None if coverage is None else sum(1 for _ in file_lines(coverage))
-        document = parsed_object(body) or {}
+        document = try_parse_object(body) or {}
         operations = document.get("operations_count")
         # A digest beside the plan and a seal stand in the database alone; here they are what follows from the files.
         digest = None if coverage is None else _digest(coverage)
@@ -173,7 +173,7 @@ class ExportedLedger:
     async def stored_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
         """The lines of a plan. What stands beside a line is looked up nowhere here, so it is what the line says."""
         for line in plan_lines(self.root, checksum, layout.PLAN_OPERATIONS):
-            record = parsed_object(line) or {}
+            record = try_parse_object(line) or {}
             yield StoredOperation(line, str(record.get("operation_id")), _key(record))
 
     async def stored_coverage(self, checksum: str) -> AsyncIterator[bytes]:

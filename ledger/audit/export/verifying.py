@@ -15,15 +15,15 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, require_of_these, trusted_checkpoint
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint, require_known_bindings
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, VerifyingKey
 from ledger.audit.export import layout
-from ledger.audit.export.layout import digest_name, entries_below, file_record, files_below
+from ledger.audit.export.layout import describe_file, digest_name, entries_below, list_files
 from ledger.audit.export.logged_runs import ROW_OF_COMMIT, LoggedRuns
 from ledger.audit.export.parquet import Table
 from ledger.audit.export.reading import ExportedLedger
 from ledger.audit.export.tables import operation_rows, plan_lines
-from ledger.audit.export.writing import event_line
+from ledger.audit.export.writing import encode_event_line
 from ledger.audit.model.errors import ExportUnreadableError
 from ledger.audit.model.report import COMPARE, Level, LevelReport, VerifyReport
 from ledger.audit.verification.verify import verify_binding
@@ -64,7 +64,7 @@ async def verify_export(
         binding = DestinationBinding(url=exported.manifest.url, branch=exported.manifest.branch)
         row = await exported.binding(binding)
         own, note = _own_checkpoint(root, keys)
-        require_of_these([*own, *checkpoints], [] if row is None else [row])
+        require_known_bindings([*own, *checkpoints], [] if row is None else [row])
         report = await verify_binding(
             exported,
             binding,
@@ -73,7 +73,7 @@ async def verify_export(
             keys=keys,
         )
         if note:
-            report.level(Level.CHECKPOINTS).unchecked.append(note)
+            report.get_level(Level.CHECKPOINTS).unchecked.append(note)
         logged, plans = LoggedRuns(exported), _plans_of(exported)
         tables = _tables(exported, logged, plans, report.events)
         _files_that_belong(exported, logged, plans, files)
@@ -97,7 +97,7 @@ def _own_checkpoint(root: Path, keys: Sequence[VerifyingKey]) -> tuple[list[Trus
     if not keys:
         return [], f"the signature of {layout.CHECKPOINT}: no public key was given (--key)"
     with path.open("rb") as file:
-        return [trusted_checkpoint(file.read(MAX_NOTE_BYTES + 1), layout.CHECKPOINT, keys)], ""
+        return [load_trusted_checkpoint(file.read(MAX_NOTE_BYTES + 1), layout.CHECKPOINT, keys)], ""
 
 
 def _files(root: Path) -> LevelReport:
@@ -114,7 +114,7 @@ def _files(root: Path) -> LevelReport:
             _wrong_file(report, name, f"a file with sha256 {listed[name].sha256}", "none")
         elif name not in listed:
             _wrong_file(report, name, "a file that the manifest lists", "another one")
-        elif (found := file_record(root, path)) != listed[name]:
+        elif (found := describe_file(root, path)) != listed[name]:
             expected = f"{listed[name].bytes:,} bytes with sha256 {listed[name].sha256}"
             _wrong_file(report, name, expected, f"{found.bytes:,} bytes with sha256 {found.sha256}")
     return report
@@ -135,11 +135,11 @@ def _files_that_belong(exported: ExportedLedger, logged: LoggedRuns, plans: Sequ
         *(f"{layout.PLANS}/{checksum}/{name}" for checksum in plans for name in layout.PLAN_FILES),
         *(f"{layout.DETAILS}/{sha256}" for sha256 in logged.details),
     }
-    for path in files_below(exported.root):
+    for path in list_files(exported.root):
         name = path.relative_to(exported.root).as_posix()
         if name not in belong:
             _wrong_file(report, name, "a file that an event, or the plan of a run, leads to", "another one")
-    report.ended()
+    report.finish()
 
 
 def _tables(exported: ExportedLedger, logged: LoggedRuns, plans: Sequence[str], events: int) -> LevelReport:
@@ -154,11 +154,11 @@ def _tables(exported: ExportedLedger, logged: LoggedRuns, plans: Sequence[str], 
         lines, coverage = (plan_lines(root, checksum, part) for part in (layout.PLAN_OPERATIONS, layout.PLAN_COVERAGE))
         _compare(report, name, _plan_table(root, name), plan_rows(lines, coverage))
     if (path := layout.regular_file(root, layout.EVENTS_LINES)) is not None:
-        _compare(report, layout.EVENTS_LINES, file_lines(path), map(event_line, exported.every_event()))
+        _compare(report, layout.EVENTS_LINES, file_lines(path), map(encode_event_line, exported.every_event()))
     manifest = exported.manifest
     _compare(report, f"the plans of {layout.MANIFEST}", manifest.plans, plans)
     _compare(report, f"the number of events in {layout.MANIFEST}", [manifest.events], [events])
-    report.ended()
+    report.finish()
     return report
 
 

@@ -17,17 +17,17 @@ import pyarrow.parquet as pq
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, RUNS
 from ledger.audit.export.layout import (
-    EVENTS_IN_A_GROUP,
+    EVENT_ROW_GROUP_SIZE,
     ExportedFile,
     ExportManifest,
-    file_record,
-    files_below,
+    describe_file,
+    list_files,
     write_manifest,
 )
 from ledger.audit.export.runs_table import RUNS_IN_A_GROUP
 from ledger.audit.export.tables import event_columns, write_operations_table
 from ledger.audit.model.errors import ExportExistsError
-from ledger.audit.model.records import parsed_object, replay_record
+from ledger.audit.model.records import event_to_dict, try_parse_object
 from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
 from ledger.events.commit import utc_text
 from ledger.plan.storage.files import DurableFile, write_durably, write_failures_of
@@ -52,8 +52,8 @@ async def export_binding(
     root: Path,
     *,
     program: str | None = None,
-    group: int = EVENTS_IN_A_GROUP,
-    lines: bool = True,
+    row_group_size: int = EVENT_ROW_GROUP_SIZE,
+    ndjson: bool = True,
     progress: Progress | None = None,
 ) -> ExportManifest:
     """Export one binding up to its head as it was in ``row``.
@@ -75,7 +75,7 @@ async def export_binding(
     """
     _make_folder(root)
     tell = partial(progress or _told_nobody, row.head_position, row.head_position)
-    seen = await _events(ledger, row, root, group, lines=lines, progress=progress)
+    seen = await _events(ledger, row, root, row_group_size, lines=ndjson, progress=progress)
     plans = await _runs(ledger, row, root, seen.runs)
     for checksum in plans:
         await _plan(ledger, root, checksum, tell)
@@ -91,9 +91,9 @@ async def export_binding(
         events=row.head_position,
         head_position=row.head_position,
         head_hash=row.head_hash.hex(),
-        events_in_a_row_group=group,
+        events_in_a_row_group=row_group_size,
         plans=list(plans),
-        files=[_file(root, path, tell) for path in files_below(root)],
+        files=[_file(root, path, tell) for path in list_files(root)],
     )
     write_manifest(root, manifest)
     return manifest
@@ -105,7 +105,7 @@ def _told_nobody(_done: int, _total: int) -> None:
 
 def _file(root: Path, path: Path, tell: Callable[[], None]) -> ExportedFile:
     tell()
-    return file_record(root, path)
+    return describe_file(root, path)
 
 
 def _make_folder(root: Path) -> None:
@@ -132,7 +132,7 @@ async def _events(
                 for event in events:
                     _look(event, seen, known)
                     if lines:
-                        text.file.write(event_line(event))
+                        text.file.write(encode_event_line(event))
                 if progress:
                     progress(events[-1].position, row.head_position)
         table.commit()
@@ -141,9 +141,9 @@ async def _events(
     return seen
 
 
-def event_line(event: StoredEvent) -> bytes:
+def encode_event_line(event: StoredEvent) -> bytes:
     """The line of an event in the NDJSON file: the record that ``replay`` shows."""
-    return json.dumps(replay_record(event), ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
+    return json.dumps(event_to_dict(event), ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
 async def _groups(events: AsyncIterator[StoredEvent], size: int) -> AsyncIterator[list[StoredEvent]]:
@@ -186,7 +186,7 @@ async def _runs(ledger: Ledger, row: BindingRow, root: Path, runs: Sequence[str]
 async def _run(ledger: Ledger, row: BindingRow, run_id: str) -> dict[str, Any]:
     order = await ledger.committed_order(row.id, run_id)
     artifact = await ledger.stored_artifact(row.id, run_id)
-    commit = {} if order is None else (parsed_object(order.body) or {})
+    commit = {} if order is None else (try_parse_object(order.body) or {})
     return {
         "run_id": run_id,
         **{name: commit.get(name) for name in ("actor", "reason", "committed_at", "operations_count")},
@@ -238,6 +238,6 @@ async def _detail(ledger: Ledger, root: Path, sha256: str) -> None:
 async def _checkpoint(ledger: Ledger, row: BindingRow, root: Path) -> None:
     """The newest note that this export extends."""
     last = await ledger.last_checkpoint(row.id)
-    note = None if last is None else (parsed_object(last.body) or {}).get("note")
+    note = None if last is None else (try_parse_object(last.body) or {}).get("note")
     if last is not None and last.position <= row.head_position and isinstance(note, str):
         write_durably(root / layout.CHECKPOINT, note.encode())

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.plan.format.asserted import coverage_order
 from ledger.store.ledger import Ledger
 
 
-async def coverage_of(
+async def find_coverage(
     ledger: Ledger, checksum: str, operation: Mapping[str, Any], *, ordinal: int = 0
 ) -> dict[str, Any] | None:
     """The coverage record of an operation of a stored plan.
@@ -49,4 +49,4 @@ async def coverage_of(
 
 async def _record(ledger: Ledger, checksum: str, ordinal: int) -> dict[str, Any] | None:
     line = await ledger.coverage_line(checksum, ordinal)
-    return None if line is None else parsed_object(line)
+    return None if line is None else try_parse_object(line)

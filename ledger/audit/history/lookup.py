@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ledger.audit.model.errors import NeverWrittenError
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import UsageError
 from ledger.core.text import with_close_match
 from ledger.plan.format.describe import identity_text, is_reference, object_text
@@ -15,7 +15,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
 
-def identities_of(arguments: Sequence[str]) -> list[dict[str, Any]]:
+def parse_identity(arguments: Sequence[str]) -> list[dict[str, Any]]:
     """What the arguments can mean, the likeliest first: values as text, then as the JSON that they look like.
 
     Raises:
@@ -60,7 +60,7 @@ _LINES_FOR_OBJECTS = 5_000
 """Bounds: this only helps with a slip of the hand, and a ledger may hold millions of lines."""
 
 
-async def known_kinds(ledger: Ledger, rows: Sequence[BindingRow]) -> list[str]:
+async def list_known_kinds(ledger: Ledger, rows: Sequence[BindingRow]) -> list[str]:
     """The kinds of the plans that were committed last on these bindings, by name."""
     return sorted({kind for row in rows for kind in await ledger.known_kinds(row.id, among=_LINES_FOR_KINDS)})
 
@@ -71,7 +71,7 @@ async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: s
     Raises:
         NeverWrittenError: the plans that were committed last have no object of this kind.
     """
-    kinds = await known_kinds(ledger, rows)
+    kinds = await list_known_kinds(ledger, rows)
     if kinds and kind not in kinds:
         raise NeverWrittenError(
             checked=f"the kind {kind} on {', '.join(str(row.binding) for row in rows)}",
@@ -81,7 +81,7 @@ async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: s
         )
 
 
-async def named_in_part(
+async def find_partial_matches(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
 ) -> list[dict[str, Any]]:
     """The identities that somebody may mean who names only some fields, or a reference by a value of its object.
@@ -126,12 +126,14 @@ def _leaves(value: Any) -> Iterator[Any]:
 
 
 def _identity(line: bytes, kind: str) -> dict[str, Any] | None:
-    record = parsed_object(line) or {}
+    record = try_parse_object(line) or {}
     identity = record.get("identity")
     return identity if record.get("kind") == kind and isinstance(identity, dict) else None
 
 
-async def none_but(ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]) -> str:
+async def describe_near_matches(
+    ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
+) -> str:
     """That there is none, and what is known instead: a close kind, a close object, or by which fields others are named.
 
     Args:
@@ -140,7 +142,7 @@ async def none_but(ledger: Ledger, rows: Sequence[BindingRow], kind: str, identi
         kind: that was named.
         identity: that was named.
     """
-    kinds = await known_kinds(ledger, rows)
+    kinds = await list_known_kinds(ledger, rows)
     if kind not in kinds:
         return f"no object of the kind {with_close_match(kind, kinds)}" if kinds else "none: no plan was committed"
     lines = [line for row in rows for line in await ledger.known_lines(row.id, kind, most=_LINES_FOR_OBJECTS)]

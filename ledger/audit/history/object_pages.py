@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from ledger.audit.history.objects import Assertion, Attributed, ObjectHistory, assertions_of
-from ledger.audit.model.records import parsed_object
+from ledger.audit.history.objects import Assertion, AttributeBlame, ObjectHistory, load_assertions
+from ledger.audit.model.records import try_parse_object
 from ledger.plan.format.asserted import asserted_fields
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, ObjectOutcome
@@ -18,10 +18,10 @@ _ALONE_KNOWN_IN_WHOLE = ("before", "resumed")
 """What an earlier assertion leaves out here: the history has it."""
 
 
-async def history_page(
-    ledger: Ledger, row: BindingRow, key: bytes, *, before: int | None, newest: int
+async def load_history_page(
+    ledger: Ledger, row: BindingRow, key: bytes, *, before: int | None, limit: int
 ) -> ObjectHistory | None:
-    """The last ``newest`` assertions of an object before a position, oldest first.
+    """The last ``limit`` assertions of an object before a position, oldest first.
 
     Args:
         ledger: open, with any role that may read.
@@ -33,11 +33,11 @@ async def history_page(
     Returns:
         The history; None if there is none before this position.
     """
-    outcomes = await ledger.object_outcomes(row.id, key, before=before, newest=newest)
-    return _history(row, outcomes, await assertions_of(ledger, row.id, outcomes)) if outcomes else None
+    outcomes = await ledger.object_outcomes(row.id, key, before=before, newest=limit)
+    return _history(row, outcomes, await load_assertions(ledger, row.id, outcomes)) if outcomes else None
 
 
-async def short_blame(ledger: Ledger, row: BindingRow, key: bytes, *, most: int) -> dict[str, Any] | None:
+async def load_blame_summary(ledger: Ledger, row: BindingRow, key: bytes, *, limit: int) -> dict[str, Any] | None:
     """As :meth:`ledger.audit.history.objects.ObjectHistory.blame`, with bounded lists, newest first, and how long they are.
 
     Args:
@@ -55,28 +55,28 @@ async def short_blame(ledger: Ledger, row: BindingRow, key: bytes, *, most: int)
     history = _history(row, outcomes, list(_unexplained(outcomes)))
     attributed, deletes = history.attributed(), history.deletes_recorded()
     shown = {
-        found.outcome.position for one in attributed for found in (one.last, *_newest(one.in_doubt, most)) if found
+        found.outcome.position for one in attributed for found in (one.last, *_newest(one.in_doubt, limit)) if found
     }
-    explained = await assertions_of(ledger, row.id, [found for found in outcomes if found.position in shown])
+    explained = await load_assertions(ledger, row.id, [found for found in outcomes if found.position in shown])
     by_position = {assertion.outcome.position: assertion for assertion in explained}
     return {
-        **history.head(),
+        **history.describe_object(),
         "node_id": history.node_id(),
-        "attributes": [_short(one, by_position, most) for one in attributed],
-        "deletes_recorded": [_in_short(found.facts) for found in _newest(deletes, most)],
+        "attributes": [_short(one, by_position, limit) for one in attributed],
+        "deletes_recorded": [_in_short(found.provenance) for found in _newest(deletes, limit)],
         "deletes_recorded_total": len(deletes),
     }
 
 
-def _short(one: Attributed, explained: Mapping[int, Assertion], most: int) -> dict[str, Any]:
+def _short(one: AttributeBlame, explained: Mapping[int, Assertion], most: int) -> dict[str, Any]:
     """One attribute; what was there before, and on whose word it went on, with its value and what is in doubt alone."""
-    whole = Attributed(
+    whole = AttributeBlame(
         one.name,
         None if one.last is None else explained[one.last.outcome.position],
         earlier=(),
         in_doubt=[explained[found.outcome.position] for found in _newest(one.in_doubt, most)],
     )
-    return whole.document() | {
+    return whole.to_dict() | {
         "earlier": [_in_short(one.told(found)) for found in _newest(one.earlier, most)],
         "earlier_total": len(one.earlier),
         "in_doubt_total": len(one.in_doubt),
@@ -84,7 +84,7 @@ def _short(one: Attributed, explained: Mapping[int, Assertion], most: int) -> di
 
 
 def _history(row: BindingRow, outcomes: Sequence[ObjectOutcome], assertions: Sequence[Assertion]) -> ObjectHistory:
-    record = parsed_object(outcomes[-1].line) or {}
+    record = try_parse_object(outcomes[-1].line) or {}
     identity = record.get("identity")
     named = dict(sorted(identity.items())) if isinstance(identity, dict) else {}
     return ObjectHistory(row.url, row.branch, str(record.get("kind")), named, assertions)
@@ -96,7 +96,7 @@ def _unexplained(outcomes: Sequence[ObjectOutcome]) -> Iterator[Assertion]:
     for outcome in outcomes:
         place = (outcome.plan_checksum, outcome.operation_id)
         if place not in lines:
-            record = parsed_object(outcome.line) or {}
+            record = try_parse_object(outcome.line) or {}
             lines[place] = (str(record.get("action")), asserted_fields(record))
         action, fields = lines[place]
         yield Assertion(outcome, action, fields, observed={}, coverage_recorded=False, resumed=None)

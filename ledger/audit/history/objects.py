@@ -13,10 +13,10 @@ from datetime import UTC
 from functools import cached_property, partial
 from typing import Any, Literal, TypeVar
 
-from ledger.audit.history.before_images import coverage_of
-from ledger.audit.history.lookup import named_in_part, none_but
+from ledger.audit.history.before_images import find_coverage
+from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
 from ledger.audit.model.errors import NeverWrittenError
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.commit import utc_text
 from ledger.plan.format.asserted import asserted_fields, observed_values
 from ledger.plan.format.canonical import canonical_identity, object_key
@@ -39,7 +39,7 @@ _OUTCOMES: Mapping[str, Result] = {
 }
 
 
-def outcome_name(kind: str) -> Result:
+def get_outcome_name(kind: str) -> Result:
     """The outcome that an event of this kind records."""
     return _OUTCOMES.get(kind, "unknown")
 
@@ -67,13 +67,13 @@ class Assertion:
     @property
     def result(self) -> Result:
         """What became of it."""
-        return outcome_name(self.outcome.kind)
+        return get_outcome_name(self.outcome.kind)
 
     @cached_property
-    def facts(self) -> Mapping[str, Any]:
+    def provenance(self) -> Mapping[str, Any]:
         """Which event this is, and on whose word it was sent."""
-        outcome, body = self.outcome, parsed_object(self.outcome.body) or {}
-        commit = parsed_object(outcome.commit) or {}
+        outcome, body = self.outcome, try_parse_object(self.outcome.body) or {}
+        commit = try_parse_object(outcome.commit) or {}
         return {
             "position": outcome.position,
             "recorded_at": utc_text(outcome.recorded_at.astimezone(UTC)),
@@ -122,7 +122,7 @@ class ObjectHistory:
     identity: Mapping[str, Any]
     assertions: Sequence[Assertion]
 
-    def head(self) -> dict[str, Any]:
+    def describe_object(self) -> dict[str, Any]:
         """Which object, where."""
         key = object_key(self.kind, self.identity).hex()
         return {
@@ -133,27 +133,27 @@ class ObjectHistory:
             "object_key": key,
         }
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """The history for machines, oldest first."""
         return {
-            **self.head(),
-            "assertions": [{**assertion.facts, "fields": assertion.changes} for assertion in self.assertions],
+            **self.describe_object(),
+            "assertions": [{**assertion.provenance, "fields": assertion.changes} for assertion in self.assertions],
         }
 
     def blame(self) -> dict[str, Any]:
         """Each attribute with the assertion that its value is from, the earlier ones, and what is in doubt since."""
         return {
-            **self.head(),
+            **self.describe_object(),
             "node_id": self.node_id(),
             "node_changes": self.node_changes(),
-            "attributes": [attributed.document() for attributed in self.attributed()],
-            "deletes_recorded": [dict(assertion.facts) for assertion in self.deletes_recorded()],
+            "attributes": [attributed.to_dict() for attributed in self.attributed()],
+            "deletes_recorded": [dict(assertion.provenance) for assertion in self.deletes_recorded()],
         }
 
     def node_id(self) -> str | None:
         """The last one that the destination named of it."""
         applied = (assertion for assertion in reversed(self.assertions) if assertion.result == "applied")
-        return next((node for node in (assertion.facts["node_id"] for assertion in applied) if node), None)
+        return next((node for node in (assertion.provenance["node_id"] for assertion in applied) if node), None)
 
     def node_changes(self) -> list[dict[str, Any]]:
         """Each write that the destination answered with another node id than the one before it; oldest first.
@@ -163,9 +163,9 @@ class ObjectHistory:
         changes: list[dict[str, Any]] = []
         last: str | None = None
         for assertion in self.assertions:
-            node = assertion.facts["node_id"] if assertion.result == "applied" else None
+            node = assertion.provenance["node_id"] if assertion.result == "applied" else None
             if node is not None and last not in (None, node):
-                said = {name: assertion.facts[name] for name in ("position", "recorded_at", "action", "run_id")}
+                said = {name: assertion.provenance[name] for name in ("position", "recorded_at", "action", "run_id")}
                 changes.append({**said, "node_id": node, "before": last})
             last = node or last
         return changes
@@ -174,7 +174,7 @@ class ObjectHistory:
         """The deletes of it that were planned, and are never executed; oldest first."""
         return [found for found in self.assertions if found.action == "delete" and found.result == "skipped"]
 
-    def attributed(self) -> list[Attributed]:
+    def attributed(self) -> list[AttributeBlame]:
         """Its attributes by name, each with the assertions that have, or may have, reached the destination."""
         told: dict[str, list[Assertion]] = {}
         for assertion in self.assertions:
@@ -185,7 +185,7 @@ class ObjectHistory:
 
 
 @dataclass(frozen=True, slots=True)
-class Attributed:
+class AttributeBlame:
     """Who is behind one attribute.
 
     Attributes:
@@ -200,7 +200,7 @@ class Attributed:
     earlier: Sequence[Assertion]
     in_doubt: Sequence[Assertion]
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """All of it for machines."""
         return {
             "name": self.name,
@@ -211,19 +211,17 @@ class Attributed:
 
     def told(self, assertion: Assertion) -> dict[str, Any]:
         """What one assertion says of this attribute, and whose word it is."""
-        return {**assertion.changes[self.name], **assertion.facts}
+        return {**assertion.changes[self.name], **assertion.provenance}
 
 
-def _attributed(name: str, told: Sequence[Assertion]) -> Attributed:
+def _attributed(name: str, told: Sequence[Assertion]) -> AttributeBlame:
     applied = [assertion for assertion in told if assertion.result == "applied"]
     since = applied[-1].outcome.position if applied else 0
     doubt = [found for found in told if found.result == "unknown" and found.outcome.position > since]
-    return Attributed(name, applied[-1] if applied else None, applied[:-1], doubt)
+    return AttributeBlame(name, applied[-1] if applied else None, applied[:-1], doubt)
 
 
-async def object_history(
-    ledger: Ledger, row: BindingRow, kind: str, identity: Mapping[str, Any]
-) -> ObjectHistory | None:
+async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Mapping[str, Any]) -> ObjectHistory | None:
     """Everything that was ever asserted of one object on one binding.
 
     Args:
@@ -242,17 +240,17 @@ async def object_history(
     outcomes = await ledger.object_outcomes(row.id, object_key(kind, identity))
     if not outcomes:
         return None
-    assertions = await assertions_of(ledger, row.id, outcomes)
+    assertions = await load_assertions(ledger, row.id, outcomes)
     return ObjectHistory(row.url, row.branch, kind, canonical_identity(identity, kind=kind), assertions)
 
 
-async def assertions_of(ledger: Ledger, binding_id: int, outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
+async def load_assertions(ledger: Ledger, binding_id: int, outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
     """Outcomes with what their plans had observed before, and on whose word each attempt ran."""
-    records = {_place(outcome): parsed_object(outcome.line) or {} for outcome in outcomes}
+    records = {_place(outcome): try_parse_object(outcome.line) or {} for outcome in outcomes}
     ordinals = {_place(outcome): outcome.ordinal for outcome in outcomes}
     runs = {outcome.run_id: None for outcome in outcomes}
     coverages = await _side_by_side(
-        [partial(coverage_of, ledger, at[0], records[at], ordinal=ordinals[at]) for at in records]
+        [partial(find_coverage, ledger, at[0], records[at], ordinal=ordinals[at]) for at in records]
     )
     resumptions = await _side_by_side([partial(ledger.resumptions, binding_id, run_id) for run_id in runs])
     coverage_at, resumed_in = dict(zip(records, coverages, strict=True)), dict(zip(runs, resumptions, strict=True))
@@ -306,14 +304,16 @@ async def require_histories(
         return found
     meant: list[dict[str, Any]] = []
     for identity in identities:
-        meant = meant or await named_in_part(ledger, rows, kind, identity)
+        meant = meant or await find_partial_matches(ledger, rows, kind, identity)
     if len(meant) == 1 and (found := await _first_known(ledger, rows, kind, meant)):
         return found
     where = ", ".join(str(row.binding) for row in rows) or "any destination"
     raise NeverWrittenError(
         checked=f"the object {object_text(kind, identities[0])} on {where}",
         expected="an operation on it that was attempted",
-        found=_several(kind, meant) if len(meant) > 1 else await none_but(ledger, rows, kind, identities[0]),
+        found=_several(kind, meant)
+        if len(meant) > 1
+        else await describe_near_matches(ledger, rows, kind, identities[0]),
         next_action="compare kind and identity with a plan (`apply-ledger show RUN`); a reference is named by a value"
         " of its object (site=lab, or site.name=lab)",
     )
@@ -323,7 +323,7 @@ async def _first_known(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identities: Sequence[Mapping[str, Any]]
 ) -> list[ObjectHistory]:
     for identity in identities:
-        found = [history for row in rows if (history := await object_history(ledger, row, kind, identity)) is not None]
+        found = [history for row in rows if (history := await load_history(ledger, row, kind, identity)) is not None]
         if found:
             return found
     return []
@@ -335,7 +335,7 @@ def _several(kind: str, meant: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _resumption(resumed: Resumption) -> dict[str, Any]:
-    body = parsed_object(resumed.body) or {}
+    body = try_parse_object(resumed.body) or {}
     return {"position": resumed.position, "by": _said(body, "by"), "reason": _said(body, "reason")}
 
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ledger.audit.model.errors import PlanOfRunMissingError
-from ledger.audit.model.records import parsed
+from ledger.audit.model.records import try_parse_json
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeRow
 
@@ -21,7 +21,7 @@ FOLDED_KINDS = frozenset({"operation.applied", "operation.unknown", "operation.s
 
 
 @dataclass(frozen=True, slots=True)
-class OutcomeWithLine:
+class OperationOutcome:
     """An outcome of an operation; ``node_id`` is empty unless it was applied."""
 
     position: int
@@ -30,9 +30,9 @@ class OutcomeWithLine:
     node_id: str
 
 
-async def outcomes_with_lines(
+async def iter_outcomes(
     ledger: Ledger, row: BindingRow, *, until: int
-) -> AsyncIterator[tuple[OutcomeWithLine, bytes]]:
+) -> AsyncIterator[tuple[OperationOutcome, bytes]]:
     """Every applied, unknown and skipped operation up to a position, in order, with the plan's line.
 
     Raises:
@@ -40,7 +40,7 @@ async def outcomes_with_lines(
         StoreError: the database cannot be read.
     """
     async for outcome, _, line in outcome_lines(ledger, row, until, None):
-        yield OutcomeWithLine(outcome.position, outcome.kind, outcome.run_id, node_id_of(outcome)), line
+        yield OperationOutcome(outcome.position, outcome.kind, outcome.run_id, node_id_of(outcome)), line
 
 
 async def outcome_lines(
@@ -107,5 +107,5 @@ def node_id_of(outcome: OutcomeRow) -> str:
         return ""
     if found := _NODE_ID.search(outcome.body):
         return found[1]
-    body = parsed(outcome.body.encode())
+    body = try_parse_json(outcome.body.encode())
     return str(body.get("node_id") or "") if isinstance(body, dict) else ""

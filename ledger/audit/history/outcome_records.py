@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from ledger.audit.history.outcome_lines import checksum_of_run
-from ledger.audit.model.records import parsed
+from ledger.audit.model.records import try_parse_json
 from ledger.events.commit import utc_text
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeHeads
@@ -60,7 +60,7 @@ def node_id_in(record: bytes) -> str:
     body_at = _RUN_AT + _SIZE(record, _RUN_AT - 4)[0] + 4
     if found := _NODE_ID.match(record, body_at):
         return found[1].decode()
-    body = parsed(record[body_at : body_at + _SIZE(record, body_at - 4)[0]])
+    body = try_parse_json(record[body_at : body_at + _SIZE(record, body_at - 4)[0]])
     return str(body.get("node_id") or "") if isinstance(body, dict) else ""
 
 
@@ -81,7 +81,7 @@ def parsed_line(record: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         return {}
     if text[end:] != "\n":
-        value = parsed(line)
+        value = try_parse_json(line)
     return value if isinstance(value, dict) else {}
 
 

@@ -45,7 +45,7 @@ class ObjectSpill:
         if self._held > _IN_MEMORY:
             self._write_out()
 
-    def objects(self) -> Iterator[tuple[bytes, Iterable[tuple[int, bytes]]]]:
+    def iter_objects(self) -> Iterator[tuple[bytes, Iterable[tuple[int, bytes]]]]:
         """Each object's key and its records with their positions; of a large part they are read as they are wanted."""
         for number in range(_PARTS):
             if self._size(number) <= _IN_MEMORY:

@@ -57,16 +57,16 @@ class ObjectState:
     run_id: str | None = None
     recorded_at: str | None = None
     node_id: str | None = None
-    doubts: dict[int, dict[str, Any]] = field(default_factory=dict)
+    in_doubt: dict[int, dict[str, Any]] = field(default_factory=dict)
     delete_recorded: int | None = None
     _applied: list[bytes] = field(default_factory=list, repr=False, compare=False)
 
     @property
     def is_asserted(self) -> bool:
         """Whether anything was applied to it, or may have been."""
-        return self.position > 0 or bool(self.doubts)
+        return self.position > 0 or bool(self.in_doubt)
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """The state for machines."""
         return {
             "object_key": self.object_key.hex(),
@@ -77,7 +77,7 @@ class ObjectState:
             "recorded_at": self.recorded_at,
             "run_id": self.run_id,
             "node_id": self.node_id,
-            "in_doubt": [{"position": position, "fields": fields} for position, fields in self.doubts.items()],
+            "in_doubt": [{"position": position, "fields": fields} for position, fields in self.in_doubt.items()],
             "delete_recorded": self.delete_recorded,
         }
 
@@ -92,7 +92,7 @@ class ObjectState:
             self.run_id,
             self.recorded_at,
             self.node_id,
-            dict(self.doubts),
+            dict(self.in_doubt),
             self.delete_recorded,
             list(self._applied),
         )
@@ -108,18 +108,18 @@ class ObjectState:
             return
         fields = asserted_fields(operation)
         if kind == _UNKNOWN:
-            self.doubts[position] = fields
+            self.in_doubt[position] = fields
             return
         self.fields |= fields
         self.position = position
         self._keep(record)
         self.delete_recorded = None
-        if self.doubts:
+        if self.in_doubt:
             left = {
                 place: {name: value for name, value in doubted.items() if name not in fields}
-                for place, doubted in self.doubts.items()
+                for place, doubted in self.in_doubt.items()
             }
-            self.doubts = {place: doubted for place, doubted in left.items() if doubted}
+            self.in_doubt = {place: doubted for place, doubted in left.items() if doubted}
 
     def settled(self) -> ObjectState:
         """Itself, with what is said of the last event alone."""
@@ -158,7 +158,7 @@ class StateChange:
             return "removed"
         return "added" if self.before is None else "changed"
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """The change for machines: each field with ``before`` and ``after``, where there was one."""
         old = {} if self.before is None else self.before.fields
         new = self.after.fields
@@ -178,12 +178,12 @@ class StateChange:
             "position": self.after.position or None,
             "recorded_at": self.after.recorded_at,
             "run_id": self.after.run_id,
-            "in_doubt": self.after.document()["in_doubt"],
+            "in_doubt": self.after.to_dict()["in_doubt"],
             "delete_recorded": self.after.delete_recorded,
         }
 
 
-async def asserted_states(
+async def iter_states(
     ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
 ) -> AsyncGenerator[ObjectState, None]:
     """Every object that was asserted up to a position, in the order of object keys.
@@ -201,7 +201,7 @@ async def asserted_states(
     """
     with ObjectSpill() as spill:
         await _collect(ledger, row, until, spill, progress)
-        for number, (object_key, records) in enumerate(spill.objects()):
+        for number, (object_key, records) in enumerate(spill.iter_objects()):
             await _breathe(number)
             state = ObjectState(object_key)
             for position, record in records:
@@ -210,7 +210,7 @@ async def asserted_states(
                 yield state.settled()
 
 
-async def state_changes(
+async def iter_state_changes(
     ledger: Ledger,
     row: BindingRow,
     *,
@@ -230,26 +230,26 @@ async def state_changes(
     low, high = sorted((first, second))
     with ObjectSpill() as spill:
         await _collect(ledger, row, high, spill, progress)
-        for number, (object_key, records) in enumerate(spill.objects()):
+        for number, (object_key, records) in enumerate(spill.iter_objects()):
             await _breathe(number)
             older, newer = _two_states(object_key, records, low)
             if kind in (None, newer.kind) and (change := _change(older, newer, back=second < first)) is not None:
                 yield change
 
 
-async def state_records(
+async def iter_state_records(
     ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
 ) -> AsyncGenerator[dict[str, Any], None]:
     """The records of ``replay --state``: each state's document, with the binding and the position that it is as of.
 
-    Takes and raises what :func:`asserted_states` does.
+    Takes and raises what :func:`iter_states` does.
     """
-    async with aclosing(asserted_states(ledger, row, until=until, kind=kind, progress=progress)) as states:
+    async with aclosing(iter_states(ledger, row, until=until, kind=kind, progress=progress)) as states:
         async for state in states:
-            yield {"url": row.url, "branch": row.branch, "as_of": until, **state.document()}
+            yield {"url": row.url, "branch": row.branch, "as_of": until, **state.to_dict()}
 
 
-async def change_records(
+async def iter_change_records(
     ledger: Ledger,
     row: BindingRow,
     *,
@@ -260,12 +260,12 @@ async def change_records(
 ) -> AsyncGenerator[dict[str, Any], None]:
     """The records of ``replay --diff``: each change's document, with the binding and the two positions.
 
-    Takes and raises what :func:`state_changes` does.
+    Takes and raises what :func:`iter_state_changes` does.
     """
-    found = state_changes(ledger, row, first=first, second=second, kind=kind, progress=progress)
+    found = iter_state_changes(ledger, row, first=first, second=second, kind=kind, progress=progress)
     async with aclosing(found) as changes:
         async for change in changes:
-            yield {"url": row.url, "branch": row.branch, "from": first, "to": second, **change.document()}
+            yield {"url": row.url, "branch": row.branch, "from": first, "to": second, **change.to_dict()}
 
 
 async def _breathe(number: int) -> None:
@@ -288,8 +288,8 @@ def _change(older: ObjectState, newer: ObjectState, *, back: bool) -> StateChang
         return None
     one, other = (newer, older) if back else (older, newer)
     change = StateChange(one if one.is_asserted else None, other)
-    document = change.document()
-    differs = document["fields"] or one.doubts != other.doubts or one.delete_recorded != other.delete_recorded
+    document = change.to_dict()
+    differs = document["fields"] or one.in_doubt != other.in_doubt or one.delete_recorded != other.delete_recorded
     return change if differs else None
 
 

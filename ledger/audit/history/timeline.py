@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.store.queries.pages import RunMark
 
 
-class Step(NamedTuple):
+class TimelineEntry(NamedTuple):
     """One thing that happened to a run as a whole; texts are empty where the event says nothing.
 
     Attributes:
@@ -24,7 +24,7 @@ class Step(NamedTuple):
     """
 
     position: int
-    word: str
+    label: str
     at: datetime
     by: str
     reason: str
@@ -44,28 +44,28 @@ _STEPS: Mapping[str, str] = {
 }
 
 
-def steps(marks: Sequence[RunMark]) -> list[Step]:
+def build_timeline(marks: Sequence[RunMark]) -> list[TimelineEntry]:
     """What happened to a run, in the order of the marks; the bodies may be of a program that is newer than this one."""
     found = []
     for mark in marks:
-        body = parsed_object(mark.body) or {}
+        body = try_parse_object(mark.body) or {}
         commit = body.get("commit")
         said = commit if isinstance(commit, dict) else body
         found.append(
-            Step(
+            TimelineEntry(
                 mark.position,
                 _STEPS.get(mark.kind, mark.kind),
                 mark.recorded_at,
                 _text(said.get("by")) or _text(said.get("actor")),
                 _text(said.get("reason")),
-                policy_words(said.get("policy")),
+                format_policy(said.get("policy")),
                 _detail(body),
             )
         )
     return found
 
 
-def policy_words(policy: object) -> str:
+def format_policy(policy: object) -> str:
     """A policy in a line; empty for what is none."""
     if not isinstance(policy, dict):
         return ""

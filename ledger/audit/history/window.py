@@ -16,11 +16,11 @@ from ledger.store.queries.records import BindingRow
 
 _TO_THE_SECOND = re.compile(r"[T ]\d\d:\d\d:\d\d(?![.,\d])")
 
-Place = int | datetime
+Bound = int | datetime
 """A position, or a moment with its zone."""
 
 
-def place_of(text: str, *, option: str, ends: bool = False) -> Place:
+def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
     """Read a place.
 
     Args:
@@ -36,7 +36,7 @@ def place_of(text: str, *, option: str, ends: bool = False) -> Place:
         return int(text)
     try:
         moment = datetime.fromisoformat(text)
-        if ends and _TO_THE_SECOND.search(text):
+        if upper and _TO_THE_SECOND.search(text):
             moment = moment.replace(microsecond=999_999)
         return (moment.replace(tzinfo=UTC) if moment.tzinfo is None else moment).astimezone(UTC)
     except (ValueError, OverflowError):  # an OverflowError: no year of UTC
@@ -48,7 +48,7 @@ def place_of(text: str, *, option: str, ends: bool = False) -> Place:
         ) from None
 
 
-async def last_position(ledger: Ledger, row: BindingRow, place: Place | None) -> int:
+async def resolve_upper_bound(ledger: Ledger, row: BindingRow, place: Bound | None) -> int:
     """The position of the last event that had happened at a place; 0 where none had.
 
     Args:
@@ -63,7 +63,7 @@ async def last_position(ledger: Ledger, row: BindingRow, place: Place | None) ->
     return await _count(ledger, row, place, inclusive=True)
 
 
-async def before(ledger: Ledger, row: BindingRow, place: Place | None) -> int:
+async def resolve_lower_bound(ledger: Ledger, row: BindingRow, place: Bound | None) -> int:
     """The position of the last event in front of a place, so that reading after it begins there."""
     if place is None:
         return 0

@@ -11,7 +11,7 @@ from ledger.events.commit import utc_text
 from ledger.plan.format.canonical import canonical_json_bytes
 
 
-def parsed(data: bytes) -> Any:
+def try_parse_json(data: bytes) -> Any:
     """The value, or None where the bytes are no JSON."""
     try:
         return json.loads(data.decode())  # as text: from bytes it would look for other encodings first
@@ -19,15 +19,15 @@ def parsed(data: bytes) -> Any:
         return None
 
 
-def parsed_object(data: bytes) -> dict[str, Any] | None:
+def try_parse_object(data: bytes) -> dict[str, Any] | None:
     """The object, or None where the bytes are none or have no canonical form."""
-    value = parsed(data)
+    value = try_parse_json(data)
     return value if isinstance(value, dict) and _encoded(value) is not None else None
 
 
 def is_canonical(data: bytes) -> bool:
     """Whether the bytes are the one spelling of their value."""
-    value = parsed(data)
+    value = try_parse_json(data)
     return value is not None and _encoded(value) == data
 
 
@@ -38,7 +38,7 @@ def _encoded(value: Any) -> bytes | None:
         return None
 
 
-def replay_record(event: StoredEvent) -> dict[str, Any]:
+def event_to_dict(event: StoredEvent) -> dict[str, Any]:
     """The event as a JSON-able mapping, in the order in which people read it.
 
     ``body`` is the parsed body. Its canonical encoding gives back the very bytes that were hashed; where it would not,
@@ -57,7 +57,7 @@ def replay_record(event: StoredEvent) -> dict[str, Any]:
         "ordinal": event.ordinal,
         "attempt": event.attempt,
         "writer_epoch": event.writer_epoch,
-        "body": parsed(event.body),
+        "body": try_parse_json(event.body),
         **({} if text is None else {"body_text": text}),
         "event_id": str(event.event_id),
         "prev_hash": event.prev_hash.hex(),

@@ -27,7 +27,7 @@ class Level(StrEnum):
     CATALOGUE = "catalogue"
     PLANS = "plans"
     OUTCOMES = "outcomes"
-    ORDERS = "orders"
+    COMMANDS = "commands"
     GUARDS = "guards"
     CHECKPOINTS = "checkpoints"
     PROJECTIONS = "projections"
@@ -39,7 +39,7 @@ EXPORT_LEVELS = frozenset({Level.FILES, Level.TABLES})
 """Only an export has them."""
 
 
-SAYS: Mapping[Level, str] = {
+LEVEL_DESCRIPTIONS: Mapping[Level, str] = {
     Level.POSITIONS: "every position from the first to the head is there once, in order, and no row beside them",
     Level.CHAIN: "each event carries the hash of its own fields and of the event before it",
     Level.HEAD: "the last event is the one that the binding's head names, and the last claim the one of its epoch",
@@ -48,7 +48,7 @@ SAYS: Mapping[Level, str] = {
     Level.PLANS: "each plan is sealed, its bytes hash to its checksum, its artifact digest and its coverage digest, and"
     " the columns by which plans and commits are looked up say what those bytes say, each line at its own ordinal once",
     Level.OUTCOMES: "outcomes are those of the plan's operations, in the plan's order, none passed over, none twice",
-    Level.ORDERS: "the inbox holds the orders that the log knows, none taken out, each closed as its run's end says",
+    Level.COMMANDS: "the inbox holds the orders that the log knows, none taken out, each closed as its run's end says",
     Level.GUARDS: "the triggers that refuse changes are in force, in every session, on every table that they guard, and"
     " so is every key that refuses a second row; the functions are those of the migrations, word for word",
     Level.CHECKPOINTS: "the log agrees with each signed head that was kept outside this database, as far as that"
@@ -59,14 +59,14 @@ SAYS: Mapping[Level, str] = {
     " row for row",
 }
 
-COUNTS: Mapping[Level, str] = {
+LEVEL_UNITS: Mapping[Level, str] = {
     Level.POSITIONS: "events",
     Level.CHAIN: "events",
     Level.HEAD: "heads",
     Level.CATALOGUE: "events",
     Level.PLANS: "plans",
     Level.OUTCOMES: "outcomes",
-    Level.ORDERS: "orders",
+    Level.COMMANDS: "orders",
     Level.GUARDS: "databases",
     Level.CHECKPOINTS: "signed heads",
     Level.PROJECTIONS: "documents",
@@ -103,7 +103,7 @@ class Break:
     after: int | None = field(default=None, compare=False)
 
     @property
-    def where(self) -> str:
+    def location(self) -> str:
         """The place in words."""
         if self.after is None:
             return f"event {self.position:,}"
@@ -144,7 +144,7 @@ class LevelReport:
             return Status.HELD
         return Status.NOT_CHECKED if self.unchecked or not self._ended else Status.NOTHING_THERE
 
-    def ended(self) -> None:
+    def finish(self) -> None:
         """Everything that there is for this level was looked at, but for what ``unchecked`` names."""
         self._ended = True
         if self._more_unchecked:
@@ -208,7 +208,7 @@ class VerifyReport:
     covered_to: int | None = None
 
     @property
-    def holds(self) -> bool:
+    def is_intact(self) -> bool:
         """Whether nothing that could be checked is wrong."""
         return all(level.status is not Status.FAILED for level in self.levels)
 
@@ -227,7 +227,7 @@ class VerifyReport:
         """Everything that is wrong, in the order of the levels."""
         return tuple(finding for level in self.levels for finding in level.findings)
 
-    def level(self, level: Level) -> LevelReport:
+    def get_level(self, level: Level) -> LevelReport:
         """The report of one level."""
         return next(report for report in self.levels if report.level is level)
 
@@ -237,19 +237,19 @@ class VerifyReport:
         Raises:
             LedgerTamperedError: with every finding.
         """
-        if not self.holds:
+        if not self.is_intact:
             raise LedgerTamperedError(
                 checked=f"the ledger of {self.url} [{self.branch}]",
                 findings=self.findings,
                 next_action=COMPARE,
             )
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """The report for machines."""
         return {
             "url": self.url,
             "branch": self.branch,
-            "holds": self.holds,
+            "holds": self.is_intact,
             "head_position": self.head_position,
             "head_hash": self.head_hash.hex(),
             "events": self.events,
@@ -265,7 +265,7 @@ class VerifyReport:
             "levels": [
                 {
                     "level": str(level.level),
-                    "says": SAYS[level.level],
+                    "says": LEVEL_DESCRIPTIONS[level.level],
                     "status": str(level.status),
                     "checked": level.checked,
                     "findings": [finding.model_dump(mode="json") for finding in level.findings],

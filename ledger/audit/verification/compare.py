@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from ledger.audit.model.records import parsed
+from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import AuditSource
 from ledger.events.catalog import StoredEvent
 from ledger.store.db.errors import UnreadableValueError
@@ -42,7 +42,7 @@ class Difference:
     here: StoredEvent | None
     there: StoredEvent | None
 
-    def fields(self) -> dict[str, tuple[Any, Any]]:
+    def diff_fields(self) -> dict[str, tuple[Any, Any]]:
         """What differs, by name, here and there; of a body the innermost values that do."""
         here, there = self.here, self.there
         if here is None or there is None:
@@ -54,7 +54,7 @@ class Difference:
             found |= _bodies(here.body, there.body)
         return found or {"hash": (here.hash.hex(), there.hash.hex())}
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """For machines."""
         told = self.here or self.there
         return {
@@ -66,7 +66,8 @@ class Difference:
             "operation_id": None if told is None else told.operation_id,
             "recorded_at": None if told is None else told.recorded_at.isoformat(),
             "fields": {
-                name: {"here": _shown(here), "there": _shown(there)} for name, (here, there) in self.fields().items()
+                name: {"here": _shown(here), "there": _shown(there)}
+                for name, (here, there) in self.diff_fields().items()
             },
         }
 
@@ -87,14 +88,14 @@ class Comparison:
     compared: int = 0
     differences: list[Difference] = field(default_factory=list)
     total: int = 0
-    behind_here: int = 0
-    behind_there: int = 0
+    trailing_here: int = 0
+    trailing_there: int = 0
     unreadable: list[str] = field(default_factory=list)
 
     @property
-    def same(self) -> bool:
+    def is_consistent(self) -> bool:
         """Whether the other copy is this one, or its beginning."""
-        return not (self.total or self.behind_there or self.unreadable)
+        return not (self.total or self.trailing_there or self.unreadable)
 
     def add(self, difference: Difference) -> None:
         """Take one."""
@@ -153,7 +154,7 @@ async def compare_copies(here: AuditSource, row: BindingRow, there: AuditSource,
             await _realign(found, ours, theirs)
     found.unreadable = [side.broken for side in (ours, theirs) if side.broken]
     if not found.unreadable:
-        found.behind_here, found.behind_there = await _rest(ours), await _rest(theirs)
+        found.trailing_here, found.trailing_there = await _rest(ours), await _rest(theirs)
     return found
 
 
@@ -182,7 +183,7 @@ async def _realign(found: Comparison, ours: _Side, theirs: _Side) -> None:
 
 def _bodies(here: bytes, there: bytes) -> dict[str, tuple[Any, Any]]:
     try:
-        values = dict(_differing("body", parsed(here), parsed(there)))
+        values = dict(_differing("body", try_parse_json(here), try_parse_json(there)))
     except RecursionError:  # no program of ours stores such a thing
         values = {}
     return values or {"body": (f"{len(here):,} bytes", f"{len(there):,} other bytes")}

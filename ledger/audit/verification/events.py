@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
-from ledger.audit.checkpoints.heads import Heads
+from ledger.audit.checkpoints.heads import CheckpointVerifier
 from ledger.audit.model.records import is_canonical
 from ledger.audit.model.report import Level, LevelReport
 from ledger.audit.model.source import AuditSource, HashedSource
@@ -48,7 +48,7 @@ class EventPass:
 
     row: BindingRow
     reports: dict[Level, LevelReport]
-    heads: Heads
+    heads: CheckpointVerifier
     after: int = 0
     trusted: bytes = GENESIS
     folded: Sequence[FoldedProjection] = ()
@@ -79,7 +79,7 @@ class EventPass:
         await self._beside_pages(ledger)
         await self._behind_head(ledger)
         for level in (Level.POSITIONS, Level.CHAIN, Level.CATALOGUE, Level.HEAD):
-            self.reports[level].ended()
+            self.reports[level].finish()
         self._over = list(dict.fromkeys([*self._over, *self.runs]))
         await self._audit_over()
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.audit.model.report import LevelReport
 from ledger.events.catalog import BY_WRITER, CRASH_ERRORS
 from ledger.events.commit import Policy
@@ -29,7 +29,7 @@ async def check_orders(orders: AsyncIterator[AuditedOrder] | None, report: Level
         _check_place(order, report)
         _check_state(order, report)
         _check_words(order, report)
-    report.ended()
+    report.finish()
 
 
 def check_marks(marks: Sequence[UnorderedMark], report: LevelReport) -> None:
@@ -104,7 +104,7 @@ def _check_words(order: AuditedOrder, report: LevelReport) -> None:
 
 
 def _object(data: bytes | None) -> dict[str, Any]:
-    return parsed_object(data or b"") or {}
+    return try_parse_object(data or b"") or {}
 
 
 def _within(said: Any, recorded: Any) -> bool:

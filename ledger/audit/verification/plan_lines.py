@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any
 
-from ledger.audit.model.records import parsed
+from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import AuditSource, HashedSource
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -139,7 +139,7 @@ def told_by(lines: Sequence[bytes], data: bytes) -> Told:
 
 def _told(line: bytes) -> tuple[bytes, bytes, bytes]:
     # An unreadable line has no id; that it was changed shows in the hash anyway, and so does another spelling.
-    record = parsed(line)
+    record = try_parse_json(line)
     record = record if isinstance(record, dict) else {}
     name = str(record.get("operation_id")).encode("utf-8", "surrogatepass")
     action = str(record.get("action")).encode("utf-8", "surrogatepass")

@@ -12,7 +12,7 @@ from typing import Any
 
 from ledger.audit.checkpoints.checkpoint import Seal
 from ledger.audit.checkpoints.merkle import Frontier
-from ledger.audit.model.records import parsed, parsed_object
+from ledger.audit.model.records import try_parse_json, try_parse_object
 from ledger.audit.model.report import LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plan_lines import PlannedOrder, planned_pages, told_by
@@ -59,7 +59,7 @@ class RunAudit:
         return artifact.checksum
 
     async def _plan(self, artifact: StoredArtifact) -> None:
-        document = parsed_object(artifact.manifest)
+        document = try_parse_object(artifact.manifest)
         stored = await self.ledger.plan(artifact.checksum)
         if document is None or stored is None:
             self._wrong_plan("whether its plan is stored", "a plan", "none" if stored is None else "no manifest")
@@ -250,7 +250,7 @@ class _Walk:
         if stored is None:
             return False
         # An unreadable line has no id; that it was changed shows in the hash anyway, and so does another spelling.
-        record = parsed(stored.line)
+        record = try_parse_json(stored.line)
         record = record if isinstance(record, dict) else {}
         self.at = _Line(self.lines_seen, str(record.get("operation_id")), str(record.get("action")))
         self.lines_seen += 1

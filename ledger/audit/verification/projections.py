@@ -285,7 +285,7 @@ def report_projections(folded: Sequence[FoldedProjection], report: LevelReport, 
         elif projection.live.count != projection.rows:
             # Where the key is gone, a page may end between two documents of one place; the next one shows neither.
             _differs(report, projection, f"{projection.live.count} documents by key", f"{projection.rows}")
-    report.ended()
+    report.finish()
 
 
 def _differs(report: LevelReport, projection: FoldedProjection, expected: str, found: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from ledger.audit.checkpoints.heads import Heads
+from ledger.audit.checkpoints.heads import CheckpointVerifier
 from ledger.audit.model.report import LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plans import RunAudit
@@ -26,7 +26,7 @@ class RunAudits:
 
     ledger: AuditSource
     row: BindingRow
-    heads: Heads
+    heads: CheckpointVerifier
     plans: LevelReport
     outcomes: LevelReport
     _unexplained: set[str] = field(init=False)
@@ -51,8 +51,8 @@ class RunAudits:
                 self._missing(checksum, expected, "no such plan")
             elif not resumed:
                 self._missing(checksum, expected, "no such run")
-        self.plans.ended()
-        self.outcomes.ended()
+        self.plans.finish()
+        self.outcomes.finish()
 
     def _missing(self, checksum: str, expected: str, found: str) -> None:
         self.plans.add(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from hashlib import sha256
 
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.audit.verification.log_order import RunPlace
 from ledger.audit.verification.plan_lines import OutcomeOrder
 from ledger.events.catalog import BODIES, OUTCOME_KINDS, Cut, PlanCommitted, PlanRefused, RunStarted, StoredEvent
@@ -46,7 +46,7 @@ class RunTrace:
         """Take one of its events, with its body where that is one of its kind."""
         if isinstance(body, PlanCommitted):
             # As it was received, whatever this program's version of a commit would add.
-            received = canonical_json_bytes((parsed_object(event.body) or {}).get("commit"))
+            received = canonical_json_bytes((try_parse_object(event.body) or {}).get("commit"))
             said = body.commit
             self.commit = CommitSaid(
                 said.commit_id,

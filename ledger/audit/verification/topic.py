@@ -47,7 +47,7 @@ class TopicBreak:
 
 
 @dataclass(slots=True)
-class BindingOnTopic:
+class TopicChain:
     """The events of one binding as the topic has them."""
 
     verifier: ChainVerifier
@@ -87,7 +87,7 @@ class BindingOnTopic:
         if len(self.breaks) < MAX_BREAKS:
             self.breaks.append(found)
 
-    def document(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """For machines."""
         first = self.breaks[0] if self.breaks else None
         return {
@@ -121,7 +121,7 @@ class TopicAudit:
         messages: how many were read.
     """
 
-    bindings: dict[tuple[str, str], BindingOnTopic] = field(default_factory=dict)
+    bindings: dict[tuple[str, str], TopicChain] = field(default_factory=dict)
     unreadable: list[Finding] = field(default_factory=list)
     total_unreadable: int = 0
     messages: int = 0
@@ -141,11 +141,11 @@ class TopicAudit:
             return
         names = (event.url, event.branch)
         if names not in self.bindings:
-            self.bindings[names] = BindingOnTopic(ChainVerifier(*names))
+            self.bindings[names] = TopicChain(ChainVerifier(*names))
         self.bindings[names].feed(event, place)
 
     @property
-    def holds(self) -> bool:
+    def is_intact(self) -> bool:
         """Whether nothing is wrong with anything that was read."""
         return not self.unreadable and not any(binding.breaks for binding in self.bindings.values())
 
@@ -161,5 +161,5 @@ class TopicAudit:
         Raises:
             LedgerTamperedError: with every finding.
         """
-        if not self.holds:
+        if not self.is_intact:
             raise LedgerTamperedError(checked="the topic of events", findings=self.findings, next_action=_NEXT)

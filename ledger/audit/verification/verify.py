@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, recorded_heads
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, create_checkpoint_verifier
 from ledger.audit.checkpoints.signed_note import VerifyingKey
 from ledger.audit.model.errors import UnknownBindingToVerifyError
 from ledger.audit.model.report import EXPORT_LEVELS, Level, LevelReport, VerifyReport
@@ -69,13 +69,13 @@ async def verify_binding(
             next_action="list the bindings with 'apply-ledger runs'",
         )
     reports = {level: LevelReport(level) for level in Level if level not in EXPORT_LEVELS}
-    kept = [checkpoint for checkpoint in checkpoints if checkpoint.is_of(row.url, row.branch)]
+    kept = [checkpoint for checkpoint in checkpoints if checkpoint.belongs_to(row.url, row.branch)]
     if not kept and resume_from is None:
         reports[Level.CHECKPOINTS].unchecked.append(_NO_CHECKPOINT)
     if resume_from is not None:
         _tell_skipped(resume_from, reports)
     with closing_all(folded):
-        heads = await recorded_heads(ledger, row, kept, resume_from, reports[Level.CHECKPOINTS], keys)
+        heads = await create_checkpoint_verifier(ledger, row, kept, resume_from, reports[Level.CHECKPOINTS], keys)
         runs = RunAudits(ledger, row, heads, reports[Level.PLANS], reports[Level.OUTCOMES])
         after, trusted = (0, GENESIS) if resume_from is None else (resume_from.position, resume_from.head_hash)
         events = EventPass(row, reports, heads, after, trusted, folded, runs.audit)
@@ -83,8 +83,8 @@ async def verify_binding(
         heads.finish()
         report_projections(folded, reports[Level.PROJECTIONS], resumed=resume_from is not None)
     await runs.finish(resumed=resume_from is not None)
-    await check_orders(ledger.audited_orders(row.id), reports[Level.ORDERS])
-    check_marks(await ledger.unordered_marks(row.id), reports[Level.ORDERS])
+    await check_orders(ledger.audited_orders(row.id), reports[Level.COMMANDS])
+    check_marks(await ledger.unordered_marks(row.id), reports[Level.COMMANDS])
     await _check_guards(ledger, reports[Level.GUARDS])
     return VerifyReport(
         url=row.url,
@@ -97,7 +97,7 @@ async def verify_binding(
     )
 
 
-def in_one_spelling(row: BindingRow) -> bool:
+def is_normalised(row: BindingRow) -> bool:
     """Whether a binding stands in the table as every program registers it."""
     try:
         return row.binding.normalised() == row.binding
@@ -117,7 +117,7 @@ def _tell_skipped(start: TrustedCheckpoint, reports: Mapping[Level, LevelReport]
 async def _check_bindings(ledger: AuditSource, strangers: Sequence[tuple[str, int]], report: LevelReport) -> None:
     """Each destination has one log: a second one in another spelling is shown to readers, and verified by nobody."""
     for row in await ledger.bindings():
-        if not in_one_spelling(row):
+        if not is_normalised(row):
             report.add(
                 "BindingSpelledOtherwise",
                 checked=f"the binding {row.id}",
@@ -141,7 +141,7 @@ async def _check_guards(ledger: AuditSource, report: LevelReport) -> None:
         report.unchecked.append("the triggers, functions and keys of the database that this was exported from")
         return
     report.checked = 1
-    report.ended()
+    report.finish()
     for table in unguarded:
         report.add(
             "GuardOffError",

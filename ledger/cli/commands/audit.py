@@ -128,7 +128,7 @@ class _Given:
 
     @classmethod
     def read(cls, settings: Settings, checkpoints: Sequence[Path], start: Path | None, keys: Sequence[str]) -> _Given:
-        from ledger.audit.checkpoints.heads import require_signed, trusted_checkpoint
+        from ledger.audit.checkpoints.heads import load_trusted_checkpoint, require_signed
         from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES
 
         trusted = trusted_of(settings, keys)
@@ -136,7 +136,7 @@ class _Given:
             str(path): read_file(path, MAX_NOTE_BYTES)
             for path in [*checkpoints, *([start] if start is not None else [])]
         }
-        notes = {name: trusted_checkpoint(data, name, trusted) for name, data in files.items()}
+        notes = {name: load_trusted_checkpoint(data, name, trusted) for name, data in files.items()}
         for note in notes.values():
             require_signed(note, trusted)
         kept = [notes[str(path)] for path in checkpoints]
@@ -171,7 +171,7 @@ def _refuse_unused(given: Mapping[str, object]) -> None:
 
 
 def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: OutputForm) -> int:
-    documents = [report.document() | {"verification": record.document()} for report in reports]
+    documents = [report.to_dict() | {"verification": record.document()} for report in reports]
     if output is OutputForm.TABLE:
         for report in reports:
             print_report(report, record)
@@ -186,7 +186,7 @@ def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: O
             found="none",
             next_action="check APPLY_LEDGER_DATA_DIR or APPLY_LEDGER_DSN; `apply-ledger runs` lists what was committed",
         )
-    if all(report.holds for report in reports):
+    if all(report.is_intact for report in reports):
         return ExitCode.DONE
     if output is not OutputForm.TABLE or not sys.stdout.isatty():
         for report in reports:
@@ -196,8 +196,8 @@ def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: O
 
 async def _verify(settings: Settings, url: str | None, branch: str | None, given: _Given) -> list[VerifyReport]:
     from ledger.audit import verify_binding
-    from ledger.audit.checkpoints.heads import require_of_these
-    from ledger.audit.verification.verify import in_one_spelling
+    from ledger.audit.checkpoints.heads import require_known_bindings
+    from ledger.audit.verification.verify import is_normalised
 
     start = given.start
     checkpoints = [*given.kept, *([start] if start is not None else [])]
@@ -205,9 +205,9 @@ async def _verify(settings: Settings, url: str | None, branch: str | None, given
         reports = []
         rows = await chosen_bindings(ledger, url, branch)
         # one that somebody put in under another spelling is a finding of every other one
-        rows = [row for row in rows if in_one_spelling(row)] or rows
-        require_of_these(checkpoints, rows)
-        for row in [row for row in rows if start is None or start.is_of(row.url, row.branch)]:
+        rows = [row for row in rows if is_normalised(row)] or rows
+        require_known_bindings(checkpoints, rows)
+        for row in [row for row in rows if start is None or start.belongs_to(row.url, row.branch)]:
             with progress("events") as report:
                 found = await verify_binding(
                     ledger,

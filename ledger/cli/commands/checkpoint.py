@@ -15,7 +15,7 @@ from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
     from ledger.audit.checkpoints.keys import KeyFolder
-    from ledger.audit.checkpoints.publish import Published
+    from ledger.audit.checkpoints.publish import PublishedCheckpoint
     from ledger.audit.checkpoints.signed_note import SigningKey
     from ledger.settings.installation import Settings
 
@@ -50,7 +50,7 @@ def publish(
     Copy the files to a place where the owner of the database cannot change them; otherwise they prove nothing.
     """
     settings = settings_of(context)
-    keys = key_folder(settings).signing()
+    keys = key_folder(settings).load_signing_keys()
     require_ledger(settings)
     published = run_async(_publish(settings, keys, to or settings.checkpoint_dir, url, branch))
     rows = [_row(done, path) for done, path in published]
@@ -91,8 +91,8 @@ def new_key(context: typer.Context, name: NameArgument, output: OutputOption = O
     To replace a key without a gap, create the new one, let both sign until auditors have it, then retire the old one.
     """
     folder = key_folder(settings_of(context))
-    made = folder.new(name)
-    write_rows([{"name": name, "signs": True, "key": made.text()}], form=output, stream="keys", columns=KEY_COLUMNS)
+    made = folder.create(name)
+    write_rows([{"name": name, "signs": True, "key": made.to_text()}], form=output, stream="keys", columns=KEY_COLUMNS)
     people.print(f"the private key is {folder.path / name}.key; whoever has it can sign in this ledger's name")
     return ExitCode.DONE
 
@@ -101,7 +101,7 @@ def new_key(context: typer.Context, name: NameArgument, output: OutputOption = O
 def list_keys(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> int:
     """List keys, and which of them sign."""
     folder = key_folder(settings_of(context))
-    rows = [{"name": known.key.name, "signs": known.signs, "key": known.key.text()} for known in folder.known()]
+    rows = [{"name": known.key.name, "signs": known.signs, "key": known.key.to_text()} for known in folder.list_keys()]
     write_rows(rows, form=output, stream="keys", columns=KEY_COLUMNS)
     if not rows:
         people.print(f"none in {folder.path}")
@@ -116,9 +116,13 @@ def public_key(
 ) -> int:
     """Print public keys, one per line, as auditors need them for `verify --key`."""
     folder = key_folder(settings_of(context))
-    found = [folder.public(name)] if name is not None else [known.key for known in folder.known() if known.signs]
+    found = (
+        [folder.load_public_key(name)]
+        if name is not None
+        else [known.key for known in folder.list_keys() if known.signs]
+    )
     for public in found:
-        typer.echo(public.text())
+        typer.echo(public.to_text())
     if not found:
         next_command("apply-ledger checkpoint key new NAME")
     return ExitCode.DONE
@@ -132,7 +136,7 @@ def retire_key(
 ) -> int:
     """Remove a private key for ever; the public key is kept, so that its checkpoints can still be checked."""
     folder = key_folder(settings_of(context))
-    folder.public(name)
+    folder.load_public_key(name)
     if not yes and typer.prompt(f"type {name} to remove its private key") != name:
         people.print("nothing was removed")
         return ExitCode.ERROR
@@ -150,29 +154,29 @@ def key_folder(settings: Settings) -> KeyFolder:
 
 async def _publish(
     settings: Settings, keys: list[SigningKey], folder: Path, url: str | None, branch: str | None
-) -> list[tuple[Published, Path]]:
-    from ledger.audit.checkpoints.note_files import publish_and_keep
+) -> list[tuple[PublishedCheckpoint, Path]]:
+    from ledger.audit.checkpoints.note_files import publish_and_save
 
-    known = key_folder(settings).public_keys()
+    known = key_folder(settings).load_public_keys()
     async with open_ledger(settings) as ledger:
         rows = await chosen_bindings(ledger, url, branch)
         # A destination that was registered and never written to has no head; it is no fault of the others.
         signable = [row for row in rows if row.head_position or url is not None]
-        return [await publish_and_keep(ledger, row, keys, folder, known=known) for row in signable]
+        return [await publish_and_save(ledger, row, keys, folder, known=known) for row in signable]
 
 
 async def _listed(settings: Settings, url: str | None, branch: str | None) -> list[dict[str, Any]]:
-    from ledger.audit.checkpoints.published import all_checkpoints
+    from ledger.audit.checkpoints.published import list_all_checkpoints
 
     found: list[dict[str, Any]] = []
     async with open_ledger(settings) as ledger:
         for row in await chosen_bindings(ledger, url, branch):
-            known = await all_checkpoints(ledger, row)
-            found += [{"binding": str(row.binding), "event": item.event_position, **item.said} for item in known]
+            known = await list_all_checkpoints(ledger, row)
+            found += [{"binding": str(row.binding), "event": item.event_position, **item.raw_body} for item in known]
     return sorted(found, key=lambda record: str(record.get("signed_at")), reverse=True)
 
 
-def _row(done: Published, path: Path) -> dict[str, Any]:
+def _row(done: PublishedCheckpoint, path: Path) -> dict[str, Any]:
     return {
         "binding": f"{done.url} [{done.branch}]",
         "position": done.position,

@@ -75,8 +75,8 @@ def export(
 
 def _key_options(settings: Settings) -> list[str]:
     """The public keys that sign here, as whoever gets the files has to name them; without one nothing is proven."""
-    signing = [known.key for known in key_folder(settings).known() if known.signs]
-    return [word for public in signing for word in ("--key", public.text())]
+    signing = [known.key for known in key_folder(settings).list_keys() if known.signs]
+    return [word for public in signing for word in ("--key", public.to_text())]
 
 
 async def _export(
@@ -91,8 +91,8 @@ async def _export(
                 ledger,
                 row,
                 folder,
-                group=group,
-                lines=lines,
+                row_group_size=group,
+                ndjson=lines,
                 progress=lambda done, total: report("exporting", done, total),
             )
 
@@ -110,7 +110,7 @@ def prove(
     path to a signed checkpoint. `verify --proof FILE --key KEY` checks it on any machine. An existing file is never
     replaced.
     """
-    from ledger.audit.checkpoints.proof import proof_file
+    from ledger.audit.checkpoints.proof import encode_proof
     from ledger.plan.storage.files import write_durably
 
     settings = settings_of(context)
@@ -123,7 +123,7 @@ def prove(
             next_action="name another one with --to",
         )
     proof = run_async(_prove(settings, run_id_of(run), operation))
-    write_durably(to, proof_file(proof))
+    write_durably(to, encode_proof(proof))
     summary = {"file": str(to), **proof["about"]}
     if output is OutputForm.JSON:
         write_document(summary)

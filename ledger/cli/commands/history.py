@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.audit.history.lookup import identities_of
+from ledger.audit.history.lookup import parse_identity
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, clock, data_console, write_document, write_records, write_rows
 from ledger.core.exit_codes import ExitCode
@@ -57,13 +57,13 @@ def history(
     """
     found = _found(context, kind, identity, url, branch)
     if output is OutputForm.JSON:
-        write_document([entry.document() for entry in found])
+        write_document([entry.to_dict() for entry in found])
     elif output is OutputForm.NDJSON:
-        write_records(_flat(found, "assertions", [entry.document() for entry in found]), stream="history")
+        write_records(_flat(found, "assertions", [entry.to_dict() for entry in found]), stream="history")
     else:
         for entry in found:
             _heading(entry)
-            rows = [_history_row(assertion) for assertion in entry.document()["assertions"]]
+            rows = [_history_row(assertion) for assertion in entry.to_dict()["assertions"]]
             write_rows(rows, form=output, stream="history", columns=HISTORY_COLUMNS, spare=SPARE, folded=FOLDED)
             _tell_other_nodes(entry)
     return ExitCode.DONE
@@ -108,7 +108,7 @@ def _found(
     context: typer.Context, kind: str, identity: Sequence[str], url: str | None, branch: str | None
 ) -> list[ObjectHistory]:
     settings = settings_of(context)
-    identities = identities_of(identity)
+    identities = parse_identity(identity)
     require_ledger(settings)
     return run_async(_histories(settings, kind, identities, url, branch))
 
@@ -128,7 +128,7 @@ def _flat(
     """One record for each assertion or attribute, with the object that it is of."""
     for entry, document in zip(found, documents, strict=True):
         for record in document[part]:
-            yield {**entry.head(), **record}
+            yield {**entry.describe_object(), **record}
 
 
 def _heading(entry: ObjectHistory) -> None:

@@ -12,7 +12,7 @@ import typer
 from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings, one_binding
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
 from ledger.app.lookup import run_id_of
-from ledger.audit.history.lookup import identities_of
+from ledger.audit.history.lookup import parse_identity
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.commands.restore_test import drill
 from ledger.cli.terminal.events import event_words
@@ -30,7 +30,7 @@ from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from ledger.audit.history.window import Place
+    from ledger.audit.history.window import Bound
     from ledger.events.catalog import StoredEvent
     from ledger.settings.installation import Settings
     from ledger.store.ledger import BindingRow, Ledger
@@ -52,8 +52,8 @@ class _Wanted:
     run_id: str | None
     operation_id: str | None
     after: int
-    start: Place | None
-    end: Place | None
+    start: Bound | None
+    end: Bound | None
     kind: str | None
     identities: Sequence[dict[str, Any]]
 
@@ -127,7 +127,7 @@ def replay(
 
     A PLACE is a position, or a date or time in ISO 8601 (UTC unless a zone is given).
     """
-    from ledger.audit.history.window import place_of
+    from ledger.audit.history.window import parse_bound
 
     settings = settings_of(context)
     if onto is not None:
@@ -135,7 +135,7 @@ def replay(
         ranges: dict[str, object] = {"--after": after, "--from": start, "--to": end, "--limit": limit}
         _refuse_beside_onto(filters | ranges | {"--state": state, "--diff": diff})
         require_ledger(settings)
-        until = None if at is None else place_of(at, option="--at", ends=True)
+        until = None if at is None else parse_bound(at, option="--at", upper=True)
         return drill(settings, onto, branch or "main", url, record_branch, until, output)
     _require_one_question(state=state, at=at, diff=diff, kind=kind, identity=identity, record_branch=record_branch)
     wanted = _Wanted(
@@ -144,10 +144,10 @@ def replay(
         run_id=None if run is None else run_id_of(run),
         operation_id=operation,
         after=after,
-        start=None if start is None else place_of(start, option="--from"),
-        end=None if end is None else place_of(end, option="--to", ends=True),
+        start=None if start is None else parse_bound(start, option="--from"),
+        end=None if end is None else parse_bound(end, option="--to", upper=True),
         kind=kind,
-        identities=identities_of(identity) if identity else (),
+        identities=parse_identity(identity) if identity else (),
     )
     require_ledger(settings)
     records, shape = _asked_for(settings, wanted, state=state, at=at, diff=diff)
@@ -159,13 +159,13 @@ def _asked_for(
     settings: Settings, wanted: _Wanted, *, state: bool, at: str | None, diff: tuple[str, str] | None
 ) -> tuple[AsyncGenerator[dict[str, Any], None], _Shape]:
     """The records of the one question that was asked, and how they are written."""
-    from ledger.audit.history.window import place_of
+    from ledger.audit.history.window import parse_bound
 
     if diff is not None:
-        places = (place_of(diff[0], option="--diff", ends=True), place_of(diff[1], option="--diff", ends=True))
+        places = (parse_bound(diff[0], option="--diff", upper=True), parse_bound(diff[1], option="--diff", upper=True))
         return _changes(settings, wanted, places), _Shape("state-diff", DIFF_COLUMNS, STATE_SPARE, ("fields",))
     if state:
-        place = None if at is None else place_of(at, option="--at", ends=True)
+        place = None if at is None else parse_bound(at, option="--at", upper=True)
         return _states(settings, wanted, place), _Shape("state", STATE_COLUMNS, STATE_SPARE, ("fields",))
     known = () if wanted.run_id is None else ("run_id",)
     spare = (*known, "writer_epoch", "attempt", "ordinal", "recorded_at", "says")
@@ -279,18 +279,18 @@ async def _first(records: AsyncIterator[dict[str, Any]], limit: int | None) -> A
 
 
 async def _events(settings: Settings, wanted: _Wanted) -> AsyncGenerator[dict[str, Any], None]:
-    from ledger.audit import replay_record
-    from ledger.audit.history.window import before, last_position
+    from ledger.audit import event_to_dict
+    from ledger.audit.history.window import resolve_lower_bound, resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
         rows = await chosen_bindings(ledger, wanted.url, wanted.branch, wanted.run_id)
         positions = await _positions_of_object(ledger, rows, wanted)
         for row in rows:
-            after = max(wanted.after, await before(ledger, row, wanted.start))
-            until = None if wanted.end is None else await last_position(ledger, row, wanted.end)
+            after = max(wanted.after, await resolve_lower_bound(ledger, row, wanted.start))
+            until = None if wanted.end is None else await resolve_upper_bound(ledger, row, wanted.end)
             async for event in _events_of(ledger, row, wanted.run_id, after, until, positions):
                 if wanted.operation_id in (None, event.operation_id):
-                    yield replay_record(event)
+                    yield event_to_dict(event)
 
 
 async def _positions_of_object(
@@ -330,17 +330,17 @@ async def _events_of(
                     yield event
 
 
-async def _states(settings: Settings, wanted: _Wanted, at: Place | None) -> AsyncGenerator[dict[str, Any], None]:
+async def _states(settings: Settings, wanted: _Wanted, at: Bound | None) -> AsyncGenerator[dict[str, Any], None]:
     from ledger.audit.history.lookup import require_known_kind
-    from ledger.audit.history.state import state_records
-    from ledger.audit.history.window import last_position
+    from ledger.audit.history.state import iter_state_records
+    from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
         rows, found = await chosen_bindings(ledger, wanted.url, wanted.branch), False
         for row in rows:
-            until = await last_position(ledger, row, at)
+            until = await resolve_upper_bound(ledger, row, at)
             with progress("events") as report:
-                async for record in state_records(
+                async for record in iter_state_records(
                     ledger,
                     row,
                     until=until,
@@ -354,19 +354,19 @@ async def _states(settings: Settings, wanted: _Wanted, at: Place | None) -> Asyn
 
 
 async def _changes(
-    settings: Settings, wanted: _Wanted, places: tuple[Place, Place]
+    settings: Settings, wanted: _Wanted, places: tuple[Bound, Bound]
 ) -> AsyncGenerator[dict[str, Any], None]:
     """Two positions mean something in one log only, so there must be one."""
     from ledger.audit.history.lookup import require_known_kind
-    from ledger.audit.history.state import change_records
-    from ledger.audit.history.window import last_position
+    from ledger.audit.history.state import iter_change_records
+    from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
         row = await one_binding(ledger, wanted.url, wanted.branch)
-        first, second = [await last_position(ledger, row, place) for place in places]
+        first, second = [await resolve_upper_bound(ledger, row, place) for place in places]
         found = False
         with progress("events") as report:
-            async for record in change_records(
+            async for record in iter_change_records(
                 ledger,
                 row,
                 first=first,

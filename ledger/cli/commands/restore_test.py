@@ -21,7 +21,7 @@ from ledger.settings.installation import DestinationSettings
 if TYPE_CHECKING:
     from consumers.infrahub.client.settings import InfrahubSettings
     from consumers.simulation.restore_test import AppliedOperation, Drill
-    from ledger.audit.history.window import Place
+    from ledger.audit.history.window import Bound
     from ledger.settings.installation import Settings
     from ledger.store.ledger import BindingRow, Ledger
 
@@ -38,7 +38,7 @@ def drill(
     branch: str,
     url: str | None,
     record_branch: str | None,
-    at: Place | None,
+    at: Bound | None,
     output: OutputForm,
 ) -> int:
     """Rebuild what was applied up to a place, or the head; compare, say what came of it."""
@@ -54,21 +54,21 @@ def drill(
 
 
 async def _drill(
-    settings: Settings, onto: str, branch: str, url: str | None, record_branch: str | None, at: Place | None
+    settings: Settings, onto: str, branch: str, url: str | None, record_branch: str | None, at: Bound | None
 ) -> dict[str, Any]:
     from consumers.infrahub.adapter.connection import InfrahubOpener, declared, open_reader
     from consumers.simulation.drill_comparison import DrillComparison
     from consumers.simulation.restore_test import Drill, DrillGuard, require_empty
     from ledger.audit.history.spill import ObjectSpill
-    from ledger.audit.history.state import asserted_states
-    from ledger.audit.history.window import last_position
+    from ledger.audit.history.state import iter_states
+    from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
         row = await one_binding(ledger, url, record_branch)
         target = _target(settings, onto, branch)
         _require_no_record(await ledger.bindings(), target)
-        until = row.head_position if at is None else await last_position(ledger, row, at)
-        kinds = {state.kind async for state in asserted_states(ledger, row, until=until)}
+        until = row.head_position if at is None else await resolve_upper_bound(ledger, row, at)
+        kinds = {state.kind async for state in iter_states(ledger, row, until=until)}
         if not kinds:
             raise NothingToRebuildError(
                 checked=f"what was applied to {row.binding} up to position {until:,}",
@@ -86,7 +86,7 @@ async def _drill(
             await _assert_all(ledger, row, rebuilt, until)
             with ObjectSpill() as spill:
                 comparison = DrillComparison(rebuilt, opened.schema, spill)
-                async for state in asserted_states(ledger, row, until=until):
+                async for state in iter_states(ledger, row, until=until):
                     await comparison.expect(state)
                 result = await comparison.compare(reader)
     return {
@@ -132,10 +132,10 @@ async def _assert_all(ledger: Ledger, row: BindingRow, rebuilt: Drill, until: in
 async def _applied(ledger: Ledger, row: BindingRow, until: int) -> AsyncIterator[AppliedOperation]:
     """Every operation that was applied up to a position, in the order of the log."""
     from consumers.simulation.restore_test import AppliedOperation
-    from ledger.audit.history.outcome_lines import outcomes_with_lines
+    from ledger.audit.history.outcome_lines import iter_outcomes
     from ledger.plan.format.model import DECODED, PlannedOperation
 
-    async for outcome, line in outcomes_with_lines(ledger, row, until=until):
+    async for outcome, line in iter_outcomes(ledger, row, until=until):
         if outcome.kind == "operation.applied":
             yield AppliedOperation(
                 position=outcome.position,

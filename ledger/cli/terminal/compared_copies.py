@@ -45,7 +45,7 @@ def compare_copies(
         write_records([document], stream="comparison")
     else:
         _print(found, row, record)
-    return ExitCode.DONE if found.same else ExitCode.TAMPERED
+    return ExitCode.DONE if found.is_consistent else ExitCode.TAMPERED
 
 
 async def _compared(
@@ -91,12 +91,12 @@ def _require_named(other: BindingRow, url: str | None, branch: str | None) -> No
 
 def _document(found: Comparison) -> dict[str, Any]:
     return {
-        "same": found.same,
+        "same": found.is_consistent,
         "compared": found.compared,
-        "differences": [difference.document() for difference in found.differences],
+        "differences": [difference.to_dict() for difference in found.differences],
         "differences_total": found.total,
-        "behind_here": found.behind_here,
-        "behind_there": found.behind_there,
+        "behind_here": found.trailing_here,
+        "behind_there": found.trailing_there,
         "unreadable": found.unreadable,
     }
 
@@ -107,7 +107,7 @@ def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> No
     def say(text: str, style: str = "") -> None:
         console.print(visible(text), style=style, soft_wrap=True)
 
-    verdict = "the copies agree" if found.same else "THE COPIES DIFFER"
+    verdict = "the copies agree" if found.is_consistent else "THE COPIES DIFFER"
     say(f"{row.url} [{row.branch}] {verdict}  {found.compared:,} events are in both", "bold")
     if found.differences:
         rows = [_row(difference) for difference in found.differences]
@@ -123,16 +123,16 @@ def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> No
         say(f"and {found.total - len(found.differences):,} more")
     for text in found.unreadable:
         say(f"not readable, and not compared from there on: {text}", "red")
-    if found.behind_here:
-        say(f"this copy goes on behind the other one by {found.behind_here:,} events")
-    if found.behind_there:
-        say(f"this copy ends, and the other one goes on by {found.behind_there:,} events", "red")
+    if found.trailing_here:
+        say(f"this copy goes on behind the other one by {found.trailing_here:,} events")
+    if found.trailing_there:
+        say(f"this copy ends, and the other one goes on by {found.trailing_there:,} events", "red")
     for label, text in record.lines():
         say(f"  {label:<10}{text}")
 
 
 def _row(difference: Difference) -> dict[str, Any]:
-    document = difference.document()
+    document = difference.to_dict()
     differs = [
         f"{name}: {value_text(values['here'])} here, {value_text(values['there'])} there"
         for name, values in document["fields"].items()

@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
 def trusted_of(settings: Settings, keys: Sequence[str] | None) -> list[VerifyingKey]:
     """The public keys that were named, else those of this installation's folder."""
-    from ledger.audit.checkpoints.keys import trusted_keys
+    from ledger.audit.checkpoints.keys import load_trusted_keys
 
-    return trusted_keys(keys or (), key_folder(settings))
+    return load_trusted_keys(keys or (), key_folder(settings))
 
 
 def read_file(path: Path, limit: int) -> bytes:

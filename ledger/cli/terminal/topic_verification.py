@@ -52,7 +52,7 @@ def show_topic_audit(audit: TopicAudit, wanted: DestinationBinding | None, branc
         NothingOnTopicError: there is nothing to show.
     """
     rows: list[dict[str, Any]] = [
-        binding.document()
+        binding.to_dict()
         for (url, name), binding in audit.bindings.items()
         if (wanted is None or wanted.url == url) and branch in (None, name)
     ]
@@ -65,7 +65,7 @@ def show_topic_audit(audit: TopicAudit, wanted: DestinationBinding | None, branc
         write_rows(rows, form=form, stream="verify-topic", columns=_COLUMNS, spare=_SPARE)
     for finding in audit.findings:
         people.print(Text(str(finding), style="red"))
-    if not audit.holds:
+    if not audit.is_intact:
         return ExitCode.TAMPERED
     if not rows:
         raise NothingOnTopicError(

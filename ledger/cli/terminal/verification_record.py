@@ -100,12 +100,12 @@ def ledger_subject(settings: Settings) -> str:
 def export_subject(root: Path) -> str:
     """Which export it is: its manifest names every other file with its sha256."""
     from ledger.audit.export import layout
-    from ledger.audit.export.layout import file_record, regular_file
+    from ledger.audit.export.layout import describe_file, regular_file
 
     manifest, digest = regular_file(root, layout.MANIFEST), "unknown"
     if manifest is not None:
         with suppress(OSError):  # whoever reads the export refuses it
-            digest = file_record(root, manifest).sha256
+            digest = describe_file(root, manifest).sha256
     return f"the export in {root.absolute()}, manifest with sha256 {digest}"
 
 

@@ -33,21 +33,21 @@ def print_report(report: VerifyReport, record: VerificationRecord) -> None:
 
 
 def _print_verdict(report: VerifyReport, console: Console) -> None:
-    verdict = ("holds", "bold green") if report.holds else ("DOES NOT HOLD", "bold red")
+    verdict = ("holds", "bold green") if report.is_intact else ("DOES NOT HOLD", "bold red")
     console.print(Text.assemble((f"{report.url} [{report.branch}] ", "bold"), verdict, f"  {report.events:,} events"))
     if (first := report.first_break) is not None:
-        where = f"  first break: {first.where}, {first.kind} ({first.level})"
+        where = f"  first break: {first.location}, {first.kind} ({first.level})"
         console.print(Text(where, style="bold red"), soft_wrap=True)
 
 
 def _print_levels(report: VerifyReport, console: Console) -> None:
-    from ledger.audit.model.report import COUNTS
+    from ledger.audit.model.report import LEVEL_UNITS
 
     head = f"  {'status':<{_STATUS}}{'level':<{_LEVEL}}{'checked':<{_CHECKED}}findings"
     console.print(Text(head, style="dim"))
     for level in report.levels:
         status = str(level.status)
-        unit = COUNTS[level.level]
+        unit = LEVEL_UNITS[level.level]
         checked = f"{level.checked:,} {unit.removesuffix('s') if level.checked == 1 else unit}"
         total = (f"{level.total:,}", "bold red" if level.total else "")
         row = f"{level.level:<{_LEVEL}}{checked:<{_CHECKED}}"

@@ -14,7 +14,7 @@ from starlette.responses import Response
 from ledger.api.http.dependencies import BindingId, PositionPath
 from ledger.api.http.errors import NotThereError
 from ledger.app.queries.runs import LedgerReader
-from ledger.audit.model.records import is_canonical, parsed
+from ledger.audit.model.records import is_canonical, try_parse_json
 from ledger.core.text import visible_json
 from ledger.dashboard.rendering.pages import Maker, Query
 from ledger.events.catalog import BODIES, StoredEvent
@@ -128,7 +128,7 @@ def _pretty(event: StoredEvent) -> list[str] | None:
     """
     if len(event.body) > PRETTY:
         return None
-    document = parsed(event.body)
+    document = try_parse_json(event.body)
     if document is None:
         return None
     try:

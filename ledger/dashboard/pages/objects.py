@@ -13,7 +13,7 @@ from ledger.api.http.dependencies import BindingId
 from ledger.api.http.problems import problem_of
 from ledger.api.routes.objects import MAX_IDENTITY, ObjectKey
 from ledger.app.queries.object_models import ObjectView
-from ledger.audit.history.lookup import identities_of
+from ledger.audit.history.lookup import parse_identity
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.dashboard.rendering.commands import object_command
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
@@ -51,7 +51,7 @@ async def objects(request: Request, maker: Maker, query: Annotated[ObjectsQuery,
     refused: ApplyLedgerError | None = None
     if query.kind and query.identity:
         try:
-            identities = identities_of(_fields(query.identity))
+            identities = parse_identity(_fields(query.identity))
             found = await maker.service.objects.find(query.kind, identities, query.binding)
         except (UsageError, UnserializablePayloadValueError) as exc:
             refused = exc

@@ -13,7 +13,7 @@ from starlette.responses import Response
 from ledger.api.http.dependencies import BindingId
 from ledger.app.queries.filters import RunFilter
 from ledger.app.queries.models import BindingView
-from ledger.audit.checkpoints.published import events_uncovered, known_checkpoint
+from ledger.audit.checkpoints.published import count_uncovered_events, decode_checkpoint
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
 from ledger.dashboard.rendering.verdicts import activity, newest, verdict
 from ledger.store.queries.records import BindingRow
@@ -47,14 +47,14 @@ async def overview(request: Request, maker: Maker, query: Annotated[Destinations
     rows = await reader.ledger.bindings()
     bindings = await reader.bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
     signed = await reader.ledger.last_checkpoints([binding.id for binding in bindings])
-    bodies = {id_: known_checkpoint(mark).body for id_, mark in signed.items()}
+    bodies = {id_: decode_checkpoint(mark).body for id_, mark in signed.items()}
     return maker.page(
         request,
         "overview.html",
         title="Overview",
         current="/",
         bindings=[(binding, verdict(binding), newest(binding)) for binding in bindings],
-        unsigned={found.id: events_uncovered(found.head_position, signed.get(found.id)) for found in bindings},
+        unsigned={found.id: count_uncovered_events(found.head_position, signed.get(found.id)) for found in bindings},
         signed=signed,
         covered={id_: body and body.position for id_, body in bodies.items()},
         places={row.id: (row.url, row.branch) for row in rows},

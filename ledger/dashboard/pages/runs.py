@@ -16,8 +16,8 @@ from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.models import OperationView, OutcomeName, Page, RunDetail, RunStateName
 from ledger.app.queries.moments import in_utc
-from ledger.audit.history.timeline import policy_words, steps
-from ledger.audit.model.records import parsed_object
+from ledger.audit.history.timeline import build_timeline, format_policy
+from ledger.audit.model.records import try_parse_object
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, may_read_the_record
 from ledger.dashboard.rendering.run_view import (
     MOST_FINDINGS,
@@ -160,13 +160,13 @@ async def _told(maker: PageMaker, run: RunDetail, place: BindingRow, ordered: st
         "resumable": run.state in RESUMABLE,
         "parts": parts(run),
         "refusal": refusal_of(run),
-        "steps": steps(marks),
+        "steps": build_timeline(marks),
         "most_steps": MOST_STEPS,
         "pace": pace_of(run, marks, datetime.now(UTC)) if place.has_live_lease else None,
         "writers": writers_of(await reader.ledger.writer_openings(epochs)),
         "orders": orders,
         "most_orders": MOST_ORDERS,
-        "policy": policy_words(run.commit.policy.model_dump()),
+        "policy": format_policy(run.commit.policy.model_dump()),
         "most_findings": MOST_FINDINGS,
         # A link may say anything at any time: it is told as long as it is so.
         "ordered": ordered if ordered and waits_for_a_writer(run, orders, ordered) else None,
@@ -258,7 +258,7 @@ async def operation(
         operation=found,
         run_id=run_id,
         place=await reader.binding_row(binding_id),
-        changes=changes(asserted_fields(parsed_object(found.line.encode()) or {}), found.observed),
+        changes=changes(asserted_fields(try_parse_object(found.line.encode()) or {}), found.observed),
         key=object_key(found.kind, found.identity).hex() if found.kind and found.identity else None,
         messages=messages,
     )
@@ -266,7 +266,7 @@ async def operation(
 
 def _said(event: StoredEvent) -> dict[str, Any]:
     """What the event of an attempt says for people, and when it was recorded."""
-    body = parsed_object(event.body) or {}
+    body = try_parse_object(event.body) or {}
     message, advice = (
         given if isinstance(given, str) else None for given in (body.get("message"), body.get("next_action"))
     )

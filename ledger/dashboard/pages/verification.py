@@ -10,10 +10,10 @@ from fastapi import Query as Parameters
 from pydantic import BaseModel, Field
 from starlette.responses import Response
 
-from ledger.audit.checkpoints.checkpoint import read_checkpoint
-from ledger.audit.checkpoints.published import events_behind
+from ledger.audit.checkpoints.checkpoint import parse_checkpoint
+from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.model.errors import NoteUnreadableError
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import ApplyLedgerError
 from ledger.dashboard.rendering.commands import command
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
@@ -77,7 +77,7 @@ class Standing(BaseModel):
         """How many events the last checkpoint does not cover."""
         if self.signed is None:
             return self.head_position
-        return events_behind(self.head_position, self.signed.position, self.signed.event_position)
+        return count_events_after_checkpoint(self.head_position, self.signed.position, self.signed.event_position)
 
 
 @router.get("/verification")
@@ -102,7 +102,7 @@ async def _standing(maker: PageMaker, row: BindingRow) -> Standing:
     signed = None
     if mark is not None:
         try:
-            body = CheckpointPublished.model_validate(parsed_object(mark.body))
+            body = CheckpointPublished.model_validate(try_parse_object(mark.body))
         except ValueError:
             pass  # the page says so, and a verification says what is wrong with it
         else:
@@ -139,7 +139,7 @@ async def _confirmation(
     The log is compared first: where it is not what was signed, it does not matter by whom.
     """
     try:
-        read = read_checkpoint(body.note.encode())
+        read = parse_checkpoint(body.note.encode())
     except NoteUnreadableError:
         return "unreadable", ()
     said = read.checkpoint
@@ -148,10 +148,10 @@ async def _confirmation(
     if recorded != (said.url, said.branch, said.position, said.head_hash.hex(), [said.head_hash]):
         return "differs", ()
     try:
-        keys = maker.service.keys.public_keys()
+        keys = maker.service.keys.load_public_keys()
     except ApplyLedgerError:  # a folder of keys that cannot be read has none to check with; `keys list` says why
         keys = []
     if not keys:
         return "no_key", ()
-    signers = tuple(read.signers(keys))
+    signers = tuple(read.find_signers(keys))
     return ("confirmed" if signers else "other_key"), signers

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from ledger.app.queries.models import OperationDetail, OrderView, RunDetail, RunView, UnsettledView
-from ledger.audit.model.records import parsed_object
+from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.store.queries.pages import RunMark
 from ledger.store.queries.timeline import OpeningMark
@@ -69,7 +69,7 @@ class Failure:
 
 def failure_of(unsettled: UnsettledView, operation: OperationDetail | None, event: StoredEvent | None) -> Failure:
     """Put together; the body may be of a program that is newer than this one."""
-    body = {} if event is None else parsed_object(event.body) or {}
+    body = {} if event is None else try_parse_object(event.body) or {}
     status, sent = body.get("http_status"), body.get("sent")
     return Failure(
         unsettled=unsettled,
@@ -114,7 +114,7 @@ def pace_of(run: RunView, marks: Sequence[RunMark], now: datetime) -> Pace | Non
     begin = next((mark for mark in marks if mark.kind in ("run.started", "run.resumed")), None)
     if not run.running or begin is None or run.planned is None or run.not_attempted is None:
         return None
-    first = (parsed_object(begin.body) or {}).get("from_ordinal", 0)
+    first = (try_parse_object(begin.body) or {}).get("from_ordinal", 0)
     done = run.planned - run.not_attempted - (first if type(first) is int else 0)
     seconds = (now - begin.recorded_at).total_seconds()
     if seconds < 1.0 or done <= 0:
@@ -137,7 +137,7 @@ def writers_of(openings: Sequence[OpeningMark]) -> list[WriterOfRun]:
     """The newest first; the bodies may be of a program that is newer than this one."""
     found = []
     for opening in openings:
-        body = parsed_object(opening.body) or {}
+        body = try_parse_object(opening.body) or {}
         host, process_id = _text(body.get("host")) or "?", _text(body.get("process_id")) or "?"
         found.append(
             WriterOfRun(opening.binding_id, opening.epoch, opening.position, opening.recorded_at, host, process_id)

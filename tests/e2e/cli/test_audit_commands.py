@@ -107,7 +107,7 @@ def _verifies_with_notes(cli: CommandLine, here: tuple[str, ...], note: str, key
     report = _documents(cli, "verify", *here, "--checkpoint", note, "--key", key)
     assert [level["status"] for level in report[0]["levels"] if level["level"] == "checkpoints"] == ["held"]
     assert cli.run("verify", *here, "--resume-from", note).returncode == 0
-    stranger = SigningKey("tests", Ed25519PrivateKey.generate()).public.text()
+    stranger = SigningKey("tests", Ed25519PrivateKey.generate()).public.to_text()
     alien = cli.run("verify", *here, "--checkpoint", note, "--key", stranger)
     # trouble with the evidence is no finding about the ledger
     assert (alien.returncode, alien.stdout, "NoteNotTrustedError" in alien.stderr) == (1, "", True), alien.stderr

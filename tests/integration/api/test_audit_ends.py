@@ -216,7 +216,7 @@ async def test_lines_that_break_off_say_so_and_why(
         raise _missing()
 
     monkeypatch.setattr(audit_work, "PIECE", 1)
-    monkeypatch.setattr(audit_work, "state_records", broken)
+    monkeypatch.setattr(audit_work, "iter_state_records", broken)
     async with _watched(told_dsns, temporary) as (opened, url, seen), _client(opened) as client:
         status, data, whole = await _read_all(client, f"{url}{HERE}/state")
         lines = [json.loads(line) for line in data.splitlines()]
@@ -241,7 +241,7 @@ async def test_an_archive_that_breaks_off_is_none(
 
         archive.write_archive(root, name, until_the_plans)
 
-    monkeypatch.setattr(archive, "PIECE", 512)
+    monkeypatch.setattr(archive, "CHUNK_SIZE", 512)
     monkeypatch.setattr(audit_work, "write_archive", broken)
     async with _watched(told_dsns, temporary) as (opened, url, seen), _client(opened) as client:
         status, data, whole = await _read_all(client, f"{url}{HERE}/export")

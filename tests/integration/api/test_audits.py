@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role
-from ledger.audit.checkpoints.checkpoint import Checkpoint, read_checkpoint
+from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.events.catalog import PlanSealed, new_event
@@ -40,7 +40,7 @@ def command(
 ) -> CommandOnLedger:
     """Commands on the told ledger; there is one key, which signs."""
     made = CommandOnLedger(told_dsns, tmp_path, monkeypatch, capsys)
-    KeyFolder(made.keys).new("tests")
+    KeyFolder(made.keys).create("tests")
     return made
 
 
@@ -166,13 +166,13 @@ async def test_g08_an_edited_ledger_is_told_and_so_is_a_head_that_was_rewritten(
 ) -> None:
     done = await _published(command)
     note = (command.folder / done["file"]).read_text()
-    said = read_checkpoint(note.encode()).checkpoint
+    said = parse_checkpoint(note.encode()).checkpoint
     other = Checkpoint(said.url, said.branch, 3, bytes(32), bytes(32), said.signed_at)
-    [ours] = KeyFolder(command.keys).signing()
+    [ours] = KeyFolder(command.keys).load_signing_keys()
     async with told.client(Role.AUDITOR) as client:
-        false = await client.post(f"{HERE}/verify", json={"checkpoints": [other.note([ours])]})
-        unsigned = await client.post(f"{HERE}/verify", json={"checkpoints": [other.note([STRANGER])]})
-        named = {"checkpoints": [note], "keys": [STRANGER.public.text()]}
+        false = await client.post(f"{HERE}/verify", json={"checkpoints": [other.sign([ours])]})
+        unsigned = await client.post(f"{HERE}/verify", json={"checkpoints": [other.sign([STRANGER])]})
+        named = {"checkpoints": [note], "keys": [STRANGER.public.to_text()]}
         by_others = await client.post(f"{HERE}/verify", json=named)
         async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
             await admin.execute("update ledger.event set body = replace(body, 'ada', 'eve') where position = 2")
@@ -196,9 +196,9 @@ async def test_g08_no_evidence_is_passed_over_in_silence(
 ) -> None:
     done = await _published(command)
     note = (command.folder / done["file"]).read_text()
-    said = read_checkpoint(note.encode()).checkpoint
-    [ours] = KeyFolder(command.keys).signing()
-    elsewhere = Checkpoint("http://other.example", "main", 3, bytes(32), bytes(32), said.signed_at).note([ours])
+    said = parse_checkpoint(note.encode()).checkpoint
+    [ours] = KeyFolder(command.keys).load_signing_keys()
+    elsewhere = Checkpoint("http://other.example", "main", 3, bytes(32), bytes(32), said.signed_at).sign([ours])
     async with told.client(Role.AUDITOR) as client:
         for body, refusal in (
             ({"checkpoints": [elsewhere]}, (409, "CheckpointOfNoBindingError")),
@@ -213,7 +213,7 @@ async def test_g08_no_evidence_is_passed_over_in_silence(
     async with served(told_dsns, tokens=told.tokens) as keyless, keyless.client(Role.AUDITOR) as client:
         without = await client.post(f"{HERE}/verify", json={"checkpoints": [note]})
         assert _refused(without) == (409, "NoTrustedKeyError")
-        named = {"checkpoints": [note], "keys": [ours.public.text()]}
+        named = {"checkpoints": [note], "keys": [ours.public.to_text()]}
         assert (await client.post(f"{HERE}/verify", json=named)).json()["holds"]
 
 

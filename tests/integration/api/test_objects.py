@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from ledger.app.tokens import Role
-from ledger.audit.history.objects import ObjectHistory, object_history
+from ledger.audit.history.objects import ObjectHistory, load_history
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, told_database, told_plan
@@ -53,7 +53,7 @@ async def _get(client: httpx.AsyncClient, path: str, **query: Any) -> Any:
 
 async def _whole(dsns: dict[str, str], name: str) -> ObjectHistory:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        found = await object_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
+        found = await load_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
     assert found is not None
     return found
 
@@ -83,7 +83,7 @@ async def test_g11_an_identity_that_is_none_is_refused_by_name(told: Served, ide
 
 @pytest.mark.rules("G3", "H16")
 async def test_history_page_by_page_is_the_whole_history(told: Served, told_dsns: dict[str, str]) -> None:
-    wanted = (await _whole(told_dsns, "red")).document()["assertions"][::-1]
+    wanted = (await _whole(told_dsns, "red")).to_dict()["assertions"][::-1]
     async with told.client(Role.AUDITOR) as client:
         for limit in (1, 3, 4, 50):
             items: list[dict[str, Any]] = []

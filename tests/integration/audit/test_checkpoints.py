@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Break, Level, Status, VerifyReport, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, trusted_checkpoint
-from ledger.audit.checkpoints.publish import Published, publish_checkpoint
+from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint
+from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
 from ledger.audit.model.errors import CheckpointRefusedError, NoTrustedKeyError
 from ledger.events.catalog import CheckpointPublished, new_event
@@ -38,12 +38,12 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
         yield opened
 
 
-async def _publish(ledger: Ledger, *keys: SigningKey) -> Published:
+async def _publish(ledger: Ledger, *keys: SigningKey) -> PublishedCheckpoint:
     return await publish_checkpoint(ledger, (await ledger.bindings())[0], keys or (KEY,))
 
 
-def _trusted(published: Published, *keys: VerifyingKey) -> TrustedCheckpoint:
-    return trusted_checkpoint(published.note.encode(), "kept.note", keys or (KEY.public,))
+def _trusted(published: PublishedCheckpoint, *keys: VerifyingKey) -> TrustedCheckpoint:
+    return load_trusted_checkpoint(published.note.encode(), "kept.note", keys or (KEY.public,))
 
 
 async def _verify(
@@ -67,7 +67,7 @@ async def test_g08_a_ledger_extends_the_checkpoint_that_was_kept(told_dsns: dict
 
     report = await _verify(told_dsns, _trusted(published))
     assert report.findings == ()
-    level = report.level(Level.CHECKPOINTS)
+    level = report.get_level(Level.CHECKPOINTS)
     assert (level.status, level.checked, level.unchecked) == (Status.HELD, 1, [])
     assert f"events 1 to {published.position}: covered by kept.note, signed by tests" in level.notes
 
@@ -76,9 +76,9 @@ async def test_g08_a_ledger_extends_the_checkpoint_that_was_kept(told_dsns: dict
 async def test_g08_what_the_log_says_of_itself_makes_no_level_hold(told_dsns: dict[str, str], ledger: Ledger) -> None:
     published = await _publish(ledger)
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
-        level = (await verify_binding(reader, BINDING, keys=[KEY.public])).level(Level.CHECKPOINTS)
+        level = (await verify_binding(reader, BINDING, keys=[KEY.public])).get_level(Level.CHECKPOINTS)
         stranger = SigningKey("tests", Ed25519PrivateKey.generate()).public
-        unknown = (await verify_binding(reader, BINDING, keys=[stranger])).level(Level.CHECKPOINTS)
+        unknown = (await verify_binding(reader, BINDING, keys=[stranger])).get_level(Level.CHECKPOINTS)
     assert (level.status, level.checked) == (Status.NOT_CHECKED, 0)
     assert f"1 by tests, the last of event {published.position}" in level.notes[0]
     assert "known here: none" in unknown.notes[0]
@@ -88,13 +88,13 @@ async def test_g08_what_the_log_says_of_itself_makes_no_level_hold(told_dsns: di
 async def test_g08_a_kept_checkpoint_says_how_far_it_reaches(told_dsns: dict[str, str], ledger: Ledger) -> None:
     first = _trusted(await _publish(ledger))
     second = await publish_checkpoint_again(ledger)
-    level = (await _verify(told_dsns, first)).level(Level.CHECKPOINTS)
+    level = (await _verify(told_dsns, first)).get_level(Level.CHECKPOINTS)
     assert level.status is Status.HELD
     assert any(note.startswith(f"events 1 to {first.position}: ") for note in level.notes)
     head = second.event_position
     assert [text.split(":")[0] for text in level.unchecked] == [f"events {first.position + 1} to {head}"]
     report = await _verify(told_dsns, first, _trusted(second))
-    both = report.level(Level.CHECKPOINTS)
+    both = report.get_level(Level.CHECKPOINTS)
     # the event that records a head stands right behind it: named, but nothing that needs another signature
     assert (both.checked, both.unchecked, report.covered_to) == (2, [], second.position)
     assert both.notes[-1] == f"event {head}: not covered; it records that kept.note was signed"
@@ -120,7 +120,7 @@ async def test_g08_a_recorded_note_that_names_a_known_key_is_signed_by_it(
     await ledger.append_control(row.id, [event])
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
         report = await verify_binding(reader, BINDING, keys=[KEY.public])
-        assert (await verify_binding(reader, BINDING)).holds
+        assert (await verify_binding(reader, BINDING)).is_intact
     assert [finding.name for finding in report.findings] == ["CheckpointNotSigned"]
     assert report.first_break == Break(row.head_position + 1, "CheckpointNotSigned", Level.CHECKPOINTS)
 
@@ -131,7 +131,7 @@ async def test_g08_a_pass_that_skips_says_so_on_every_level(told_dsns: dict[str,
     async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("update ledger.plan_operation set line = replace(line, 'BuiltinTag', 'BuiltinTug')")
     report = await _verify(told_dsns, resume=start)
-    assert report.holds, "an earlier plan is not looked at"
+    assert report.is_intact, "an earlier plan is not looked at"
     skipped = {level.level: level.status for level in report.levels if level.unchecked}
     assert skipped == {
         Level.POSITIONS: Status.HELD,  # the event of the checkpoint was read
@@ -150,7 +150,7 @@ async def test_g08_a_checkpoint_before_the_place_where_reading_begins_is_compare
 ) -> None:
     first = _trusted(await _publish(ledger))
     start = _trusted(await publish_checkpoint_again(ledger))
-    level = (await _verify(told_dsns, first, resume=start)).level(Level.CHECKPOINTS)
+    level = (await _verify(told_dsns, first, resume=start)).get_level(Level.CHECKPOINTS)
     assert (level.status, level.checked) == (Status.HELD, 2)
     assert any(text.startswith("the tree of kept.note") for text in level.unchecked)
     wrong = replace(first, checkpoint=replace(first.checkpoint, head_hash=b"x" * 32))
@@ -178,7 +178,7 @@ async def test_g08_a_seal_of_which_nothing_is_stored_is_found(
                 await admin.execute(f"delete from ledger.{table} where checksum = $1", bytes.fromhex(plan.checksum))
     report = await _verify(ledger_dsns)
     assert [finding.name for finding in report.findings] == ["SealedPlanMissing"]
-    assert report.level(Level.PLANS).status is Status.FAILED
+    assert report.get_level(Level.PLANS).status is Status.FAILED
 
 
 @pytest.mark.rules("G8")
@@ -198,10 +198,10 @@ async def test_g08_what_only_a_checkpoint_finds_is_found_with_one(
     without = await _verify(told_dsns)
     assert Level.CHECKPOINTS not in _failed(without)
     if how == "re-chained":
-        assert without.holds, "nothing inside the database can tell"
+        assert without.is_intact, "nothing inside the database can tell"
     report = await _verify(told_dsns, kept)
     assert Level.CHECKPOINTS in _failed(report)
-    assert report.level(Level.CHECKPOINTS).findings[0].name == "CheckpointBeyondHead"
+    assert report.get_level(Level.CHECKPOINTS).findings[0].name == "CheckpointBeyondHead"
 
 
 @pytest.mark.rules("G8")
@@ -235,7 +235,7 @@ async def test_g08_a_checkpoint_that_differs_is_told_as_a_range_not_as_the_place
     both = await _verify(told_dsns, second, first)
     assert both.first_break is not None
     assert (both.first_break.after, both.first_break.position) == (first.position, second.position)
-    assert f"behind event {first.position:,}" in both.first_break.where
+    assert f"behind event {first.position:,}" in both.first_break.location
     assert f"events {first.position + 1:,} to {second.position:,}" in both.findings[-1].found
     assert both.covered_to == first.position
     assert "--against" in both.findings[-1].next_action
@@ -253,7 +253,7 @@ async def test_g08_a_note_that_was_changed_or_is_of_another_key_proves_nothing(
     report = await _verify(told_dsns, _trusted(forged))
     assert "CheckpointNotSigned" in {finding.name for finding in report.findings}
     with pytest.raises(NoTrustedKeyError):
-        trusted_checkpoint(published.note.encode(), "kept.note", [])
+        load_trusted_checkpoint(published.note.encode(), "kept.note", [])
 
 
 @pytest.mark.rules("G8")
@@ -267,7 +267,7 @@ async def test_g08_verification_goes_on_from_a_trusted_checkpoint(told_dsns: dic
     assert report.findings == ()
     assert report.events == second.event_position - first.position
     assert event < second.position
-    told = report.level(Level.CHECKPOINTS)
+    told = report.get_level(Level.CHECKPOINTS)
     assert any("were not read again" in text for text in told.unchecked)
     assert told.checked == 2
 
@@ -276,12 +276,12 @@ async def test_g08_verification_goes_on_from_a_trusted_checkpoint(told_dsns: dic
     assert names >= {"CheckpointMismatch", "ChainLink"}
 
 
-async def publish_checkpoint_again(ledger: Ledger) -> Published:
+async def publish_checkpoint_again(ledger: Ledger) -> PublishedCheckpoint:
     """After something has happened: the seal of one plan is recorded again under another id."""
-    from ledger.audit.checkpoints.publish import seal_of
+    from ledger.audit.checkpoints.publish import compute_seal
 
     row = (await ledger.bindings())[0]
-    seal = await seal_of(ledger, CREATED.checksum)
+    seal = await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="again")])
     return await _publish(ledger)
 
@@ -299,18 +299,18 @@ async def test_g08_a_signer_does_not_sign_what_does_not_chain(told_dsns: dict[st
 async def test_g08_a_seal_that_is_not_of_the_plan_and_a_forged_note_are_found(
     told_dsns: dict[str, str], ledger: Ledger
 ) -> None:
-    from ledger.audit.checkpoints.publish import seal_of
+    from ledger.audit.checkpoints.publish import compute_seal
     from ledger.events.catalog import PlanSealed
 
     row = (await ledger.bindings())[0]
     seal = PlanSealed(plan_checksum=CREATED.checksum, operations_count=3, lines_root="0" * 64)
     note = Checkpoint(row.url, row.branch, 2, b"r" * 32, b"h" * 32, datetime(2026, 11, 30, tzinfo=UTC))
     body = CheckpointPublished(
-        position=3, head_hash="00" * 32, tree_root="00" * 32, frontier=[], signed_at="", keys=[], note=note.note([KEY])
+        position=3, head_hash="00" * 32, tree_root="00" * 32, frontier=[], signed_at="", keys=[], note=note.sign([KEY])
     )
     # a true seal behind the false one does not cover it up: a proof would use the first
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="first")])
-    true = await seal_of(ledger, CREATED.checksum)
+    true = await compute_seal(ledger, CREATED.checksum)
     told = {"plan.sealed": true, "checkpoint.published": body}
     events = [new_event(kind, said, url=row.url, branch=row.branch, n="x") for kind, said in told.items()]
     await ledger.append_control(row.id, events)

@@ -40,7 +40,7 @@ async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
 
 
 def _checked(folder: Path, key: SigningKey = KEY) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-I", "check_log.py", "export/events.ndjson", "mailed.note", key.public.text()]
+    command = [sys.executable, "-I", "check_log.py", "export/events.ndjson", "mailed.note", key.public.to_text()]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
 
 

@@ -153,7 +153,7 @@ async def test_g08_every_column_is_compared_or_said_to_be_bound_by_nothing(told_
 
 async def _finds_nothing(ledger: Ledger) -> bool:
     try:
-        return (await verify_binding(ledger, BINDING)).holds
+        return (await verify_binding(ledger, BINDING)).is_intact
     except ApplyLedgerError:
         return False  # of a binding under another name nothing is known
 

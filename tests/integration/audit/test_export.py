@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit import Level, Status, VerifyReport, replay_record
+from ledger.audit import Level, Status, VerifyReport, event_to_dict
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import ExportManifest, read_manifest
@@ -46,7 +46,7 @@ async def exported(ledger: Ledger, tmp_path: Path) -> Path:
     row = (await ledger.bindings())[0]
     await publish_checkpoint(ledger, row, [KEY])
     row = (await ledger.bindings())[0]
-    await export_binding(ledger, row, tmp_path / "export", program="tests", group=10)
+    await export_binding(ledger, row, tmp_path / "export", program="tests", row_group_size=10)
     return tmp_path / "export"
 
 
@@ -59,15 +59,15 @@ async def test_g08_an_export_is_whole_and_proves_itself_with_a_key(exported: Pat
     report = await verify_export(exported, [KEY.public])
     assert report.findings == ()
     assert {level.level for level in report.levels if level.status is Status.NOT_CHECKED} == {
-        Level.ORDERS,
+        Level.COMMANDS,
         Level.GUARDS,
         Level.PROJECTIONS,
     }
-    assert report.level(Level.CHECKPOINTS).unchecked == []
-    assert report.level(Level.PLANS).checked == 4
+    assert report.get_level(Level.CHECKPOINTS).unchecked == []
+    assert report.get_level(Level.PLANS).checked == 4
     without = await verify_export(exported, [])
-    assert without.holds
-    assert any("no public key" in note for note in without.level(Level.CHECKPOINTS).unchecked)
+    assert without.is_intact
+    assert any("no public key" in note for note in without.get_level(Level.CHECKPOINTS).unchecked)
     groups = pq.ParquetFile(exported / "events.parquet")
     assert groups.num_row_groups == -(-report.events // 10)
 
@@ -81,7 +81,7 @@ async def test_findings_about_files_tell_nobody_to_stop_writers(exported: Path) 
 
 async def test_the_lines_of_an_export_are_those_of_replay(exported: Path, ledger: Ledger) -> None:
     row = (await ledger.bindings())[0]
-    told = [replay_record(event) async for event in ledger.events(row.id)]
+    told = [event_to_dict(event) async for event in ledger.events(row.id)]
     lines = (exported / "events.ndjson").read_bytes().split(b"\n")
     assert [json.loads(line) for line in lines[:-1]] == told
 

@@ -33,7 +33,7 @@ async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
     """The story, with a checkpoint, in row groups of ten events."""
     async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         await publish_checkpoint(ledger, (await ledger.bindings())[0], [KEY])
-        await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", group=10)
+        await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", row_group_size=10)
     return tmp_path / "export"
 
 
@@ -45,7 +45,7 @@ def _failed(report: VerifyReport) -> set[Level]:
 async def test_g08_what_was_made_up_in_an_export_is_found_although_its_manifest_agrees(
     exported: Path, tmp_path: Path
 ) -> None:
-    assert (await verify_export(exported, [KEY.public])).holds
+    assert (await verify_export(exported, [KEY.public])).is_intact
     missed = []
     for number, forgery in enumerate(FORGERIES):
         copy = tmp_path / str(number)

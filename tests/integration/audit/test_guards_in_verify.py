@@ -17,7 +17,7 @@ async def _guards(dsns: dict[str, str]) -> LevelReport:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
         report = await verify_binding(ledger, BINDING)
     assert {level.level for level in report.levels if level.total} <= {Level.GUARDS}
-    return report.level(Level.GUARDS)
+    return report.get_level(Level.GUARDS)
 
 
 async def _after(dsns: dict[str, str], *statements: str) -> LevelReport:
@@ -75,7 +75,7 @@ async def test_g08_what_changes_or_hides_rows_is_found(told_dsns: dict[str, str]
         for statement in statements:
             await admin.execute(statement)
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        guards = (await verify_binding(ledger, BINDING)).level(Level.GUARDS)
+        guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
     assert [finding.checked for finding in guards.findings] == ["what guards ledger.inbox"]
 
 

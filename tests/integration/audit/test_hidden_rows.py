@@ -75,7 +75,7 @@ _PLACES = {
 async def test_g08_an_event_that_no_page_shows_is_found(
     recorded_dsns: dict[str, str], statements: tuple[str, ...]
 ) -> None:
-    assert (await _report(recorded_dsns)).holds
+    assert (await _report(recorded_dsns)).is_intact
     assert Level.POSITIONS in await _edited(recorded_dsns, *statements)
 
 
@@ -122,7 +122,7 @@ async def test_g08_every_key_that_is_gone_is_named(recorded_dsns: dict[str, str]
     async with await Ledger.open(recorded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         missing = await ledger.missing_keys()
         unkept = await ledger.unguarded_tables()
-        guards = (await verify_binding(ledger, BINDING)).level(Level.GUARDS)
+        guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
     assert sorted(missing) == sorted((table, key) for table, _, _, key in keys)
     assert len(keys) > 25
     assert unkept, "foreign keys went with the keys to which they refer"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history.objects import ObjectHistory, object_history, require_histories
+from ledger.audit.history.objects import ObjectHistory, load_history, require_histories
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.integration
 async def _history(dsns: dict[str, str], name: str) -> ObjectHistory:
     """With the reader's rights alone."""
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        found = await object_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
+        found = await load_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
     assert found is not None
     return found
 
@@ -34,7 +34,7 @@ def _named(document: dict[str, Any], name: str) -> dict[str, Any]:
 
 @pytest.mark.rules("G3", "H16")
 async def test_history_tells_every_outcome_of_an_object_in_order(told_dsns: dict[str, str]) -> None:
-    document = (await _history(told_dsns, "red")).document()
+    document = (await _history(told_dsns, "red")).to_dict()
     told = [
         (entry["run_id"], entry["outcome"], entry["attempt"], entry["source"], entry["actor"], entry["reason"])
         for entry in document["assertions"]
@@ -63,15 +63,15 @@ async def test_who_had_a_refused_run_begin_is_told_of_each_value_that_it_wrote(o
     (operation,) = REFUSED.operations
     async with await Ledger.open(ordered_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         (row,) = await ledger.bindings()
-        found = await object_history(ledger, row, operation.kind, operation.identity)
+        found = await load_history(ledger, row, operation.kind, operation.identity)
     assert found is not None
-    (told,) = (entry for entry in found.document()["assertions"] if entry["run_id"] == REFUSED.run_id)
+    (told,) = (entry for entry in found.to_dict()["assertions"] if entry["run_id"] == REFUSED.run_id)
     assert (told["resumed"]["by"], told["resumed"]["reason"]) == ("eve", "it is safe")
 
 
 @pytest.mark.rules("H16")
 async def test_history_has_the_values_that_were_there_before(told_dsns: dict[str, str]) -> None:
-    created, _, changed, _ = (await _history(told_dsns, "red")).document()["assertions"]
+    created, _, changed, _ = (await _history(told_dsns, "red")).to_dict()["assertions"]
     # before a create there was nothing; an update observed what differed, and what is not named was as it is sent
     assert created["fields"] == {
         "description": {"value": "a"},
@@ -130,7 +130,7 @@ async def test_an_object_that_came_back_under_another_id_was_removed_by_somebody
     assert (last["run_id"], last["action"], last["node_id"]) == (f"run-{second}", "create", "node-0")
     assert last["before"] != "node-0"
     applied = [entry for entry in (await _history(ledger_dsns, first)).assertions if entry.result == "applied"]
-    same = {entry.facts["node_id"] for entry in applied} == {"node-0"}
+    same = {entry.provenance["node_id"] for entry in applied} == {"node-0"}
     assert ((await _history(ledger_dsns, first)).node_changes() == []) is same
 
 

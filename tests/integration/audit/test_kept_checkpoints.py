@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import verify_binding
-from ledger.audit.checkpoints.heads import trusted_checkpoint
+from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.model.errors import NoSigningKeyError
 from ledger.store.ledger import Ledger
@@ -58,7 +58,7 @@ async def test_g08_the_service_signs_the_head_of_what_it_writes(
     told_dsns: dict[str, str], ledger: Ledger, tmp_path: Path
 ) -> None:
     (note,) = await _kept(_keeper(tmp_path, events=1), ledger, tmp_path, 1)
-    kept = trusted_checkpoint(note.read_bytes(), note.name, [KEY.public])
+    kept = load_trusted_checkpoint(note.read_bytes(), note.name, [KEY.public])
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
         report = await verify_binding(reader, BINDING, checkpoints=[kept])
     report.require_intact()

@@ -26,7 +26,7 @@ async def _without(dsns: dict[str, str], *statements: str) -> list[str]:
         await rechain(admin)
     report = await audited(dsns)
     assert failed(report).isdisjoint({Level.POSITIONS, Level.CHAIN}), "the chain is whole"
-    found = [finding for finding in report.level(Level.CATALOGUE).findings if finding.name == "EventOutOfPlace"]
+    found = [finding for finding in report.get_level(Level.CATALOGUE).findings if finding.name == "EventOutOfPlace"]
     return [f"{finding.checked}: expected {finding.expected}, found {finding.found}" for finding in found]
 
 
@@ -73,7 +73,7 @@ async def test_g08_a_plan_cannot_have_been_made_where_the_log_had_not_come_to(
     head = (await recording.ledger.bindings())[0].head_position
     commit = make_commit(make_plan("run-later", creates=1)).model_copy(update={"ledger_position": head})
     await recording.ledger.submit_commit(recording.binding_id, commit)
-    assert (await audited(ledger_dsns)).holds
+    assert (await audited(ledger_dsns)).is_intact
     found = await _without(ledger_dsns, "delete from ledger.event where position = 5")
     assert f"event {head}, plan.committed: the end of the log when the plan was made: " in found[-1]
     assert found[-1].endswith(f"expected a position before {head}, found {head}")
@@ -94,6 +94,6 @@ async def test_g08_claims_without_a_gap_and_bodies_that_say_the_same(told_dsns: 
 async def test_g08_a_head_is_signed_before_it_is_recorded(ledger_dsns: dict[str, str], recording: Recorder) -> None:
     row = (await recording.ledger.bindings())[0]
     await publish_checkpoint(recording.ledger, row, (KEY,))
-    assert (await audited(ledger_dsns)).holds
+    assert (await audited(ledger_dsns)).is_intact
     found = await _without(ledger_dsns, "delete from ledger.event where position = 3")
     assert any("checkpoint.published: the event that was signed" in text for text in found)

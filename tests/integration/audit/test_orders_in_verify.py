@@ -25,7 +25,7 @@ NEW = make_plan("ordered-later", creates=1, deletes=0)
 async def test_g08_orders_that_came_to_every_end_hold(ordered_dsns: dict[str, str]) -> None:
     report = await audited(ordered_dsns)
     assert report.findings == ()
-    assert report.level(Level.ORDERS).checked == 7
+    assert report.get_level(Level.COMMANDS).checked == 7
 
 
 _STATE = "update ledger.inbox set state = '{state}', closed_at = {closed} where run_id = '{run}' and kind = '{kind}'"
@@ -56,7 +56,7 @@ async def test_g08_an_order_in_another_state_than_its_runs_end_says_is_found(
     ordered_dsns: dict[str, str], statement: str
 ) -> None:
     await edit(ordered_dsns, statement)
-    assert failed(await audited(ordered_dsns)) == {Level.ORDERS}
+    assert failed(await audited(ordered_dsns)) == {Level.COMMANDS}
 
 
 _RESUME = "where run_id = 'ordered-stopped' and kind = 'resume'"
@@ -89,13 +89,13 @@ _OTHERS = {
 @pytest.mark.parametrize("statement", _OTHERS.values(), ids=_OTHERS)
 async def test_g08_an_order_that_the_log_does_not_know_is_found(ordered_dsns: dict[str, str], statement: str) -> None:
     await edit(ordered_dsns, statement)
-    assert failed(await audited(ordered_dsns)) == {Level.ORDERS}
+    assert failed(await audited(ordered_dsns)) == {Level.COMMANDS}
 
 
 @pytest.mark.rules("G8")
 async def test_g08_a_commit_that_waits_and_is_taken_out_of_the_inbox_is_found(ordered_dsns: dict[str, str]) -> None:
     await edit(ordered_dsns, f"delete from ledger.inbox where run_id = '{WAITS.run_id}'")
-    orders = (await audited(ordered_dsns)).level(Level.ORDERS)
+    orders = (await audited(ordered_dsns)).get_level(Level.COMMANDS)
     assert [finding.name for finding in orders.findings] == ["OrderMissing"]
 
 
@@ -128,4 +128,4 @@ async def test_what_is_ordered_and_ended_during_an_audit_looks_like_no_edit(
         monkeypatch.setattr("ledger.audit.verification.verify.check_orders", writer_goes_on)
         report = await verify_binding(ledger, BINDING)
     assert report.findings == ()
-    assert (report.head_position, report.level(Level.ORDERS).checked) == (row.head_position, 8)
+    assert (report.head_position, report.get_level(Level.COMMANDS).checked) == (row.head_position, 8)

@@ -121,8 +121,8 @@ async def test_a_run_that_was_never_verified_is_told_as_not_checked(
     await recording.commit(make_plan("run-5"), store=False)
 
     report = await audited(ledger_dsns)
-    assert report.holds
-    assert report.level(Level.PLANS).unchecked == ["run run-5: never verified, so no plan was stored"]
+    assert report.is_intact
+    assert report.get_level(Level.PLANS).unchecked == ["run run-5: never verified, so no plan was stored"]
 
 
 @pytest.mark.rules("G8")

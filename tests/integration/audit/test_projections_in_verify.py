@@ -23,7 +23,7 @@ async def folded_dsns(told_dsns: dict[str, str]) -> dict[str, str]:
 
 async def _level(dsns: dict[str, str]) -> LevelReport:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        return (await verify_binding(ledger, BINDING)).level(Level.PROJECTIONS)
+        return (await verify_binding(ledger, BINDING)).get_level(Level.PROJECTIONS)
 
 
 @pytest.mark.rules("G9")

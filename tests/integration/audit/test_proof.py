@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.audit.checkpoints.proof import prove_operation
-from ledger.audit.checkpoints.proof_check import CheckedProof, ProvenEvent, check_proof
+from ledger.audit.checkpoints.proof_check import ProofReport, ProvenEvent, check_proof
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.model.errors import (
@@ -46,7 +46,7 @@ async def _proof(ledger: Ledger, run_id: str = "run-update", operation_id: str =
     return await prove_operation(ledger, (await ledger.bindings())[0], run_id, operation_id)
 
 
-def _check(proof: dict[str, Any], *keys: SigningKey) -> CheckedProof:
+def _check(proof: dict[str, Any], *keys: SigningKey) -> ProofReport:
     return check_proof(json.dumps(proof).encode(), [key.public for key in keys or (KEY,)])
 
 

@@ -14,11 +14,11 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import Level, Status, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
-from ledger.audit.checkpoints.heads import trusted_checkpoint
+from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.merkle import EMPTY_ROOT
-from ledger.audit.checkpoints.note_files import publish_and_keep, write_note
-from ledger.audit.checkpoints.publish import Published, publish_checkpoint, seal_of
-from ledger.audit.checkpoints.published import events_uncovered
+from ledger.audit.checkpoints.note_files import publish_and_save, write_note
+from ledger.audit.checkpoints.publish import PublishedCheckpoint, compute_seal, publish_checkpoint
+from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NothingToSignError
 from ledger.core.binding import DestinationBinding
@@ -52,7 +52,7 @@ async def _row(ledger: Ledger) -> BindingRow:
 
 async def _append(ledger: Ledger, n: str) -> None:
     """Something happens: the seal of one plan is recorded again."""
-    row, seal = await _row(ledger), await seal_of(ledger, CREATED.checksum)
+    row, seal = await _row(ledger), await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n=n)])
 
 
@@ -73,7 +73,7 @@ class _WhileSigning:
 
 async def _uncovered(ledger: Ledger) -> int:
     row = await _row(ledger)
-    return events_uncovered(row.head_position, await ledger.last_checkpoint(row.id))
+    return count_uncovered_events(row.head_position, await ledger.last_checkpoint(row.id))
 
 
 @pytest.mark.rules("G8")
@@ -105,18 +105,18 @@ async def _rewritten(dsns: dict[str, str]) -> None:
 async def test_g08_a_rewritten_log_is_not_signed_by_whoever_signed_another(
     told_dsns: dict[str, str], ledger: Ledger, tmp_path: Path
 ) -> None:
-    done, path = await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     kept = path.read_bytes()
     await _rewritten(told_dsns)
     with pytest.raises(CheckpointRefusedError, match=r"which .*\.note was signed for") as refused:
-        await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     assert refused.value.exit_code is ExitCode.TAMPERED
     # also when the rewritten log has grown to the same position and beyond
     for number in range(8):
         await _append(ledger, f"grown-{number}")
     assert (await _row(ledger)).head_position > done.position
     with pytest.raises(CheckpointRefusedError):
-        await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [kept]
     assert await ledger.last_checkpoint((await _row(ledger)).id) is None
 
@@ -172,10 +172,10 @@ async def test_g08_nothing_is_built_on_a_checkpoint_of_a_key_that_nobody_here_kn
 
 @pytest.mark.rules("G8")
 async def test_g08_a_note_that_contradicts_a_kept_one_does_not_take_its_place(ledger: Ledger, tmp_path: Path) -> None:
-    done, path = await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     kept = path.read_bytes()
     row = await _row(ledger)
-    forged = Checkpoint(row.url, row.branch, done.position, b"r" * 32, b"h" * 32, datetime.now(UTC)).note([KEY])
+    forged = Checkpoint(row.url, row.branch, done.position, b"r" * 32, b"h" * 32, datetime.now(UTC)).sign([KEY])
     with pytest.raises(NoteContradictsError, match="two histories were signed") as refused:
         write_note(tmp_path, replace(done, note=forged))
     assert refused.value.exit_code is ExitCode.TAMPERED
@@ -183,15 +183,15 @@ async def test_g08_a_note_that_contradicts_a_kept_one_does_not_take_its_place(le
 
 
 async def test_two_notes_of_one_head_both_stay(ledger: Ledger, tmp_path: Path) -> None:
-    done, path = await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
-    read = trusted_checkpoint(done.note.encode(), "kept", [KEY.public]).checkpoint
-    later = replace(done, note=replace(read, signed_at=datetime.now(UTC)).note([KEY, OTHER]))
+    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
+    read = load_trusted_checkpoint(done.note.encode(), "kept", [KEY.public]).checkpoint
+    later = replace(done, note=replace(read, signed_at=datetime.now(UTC)).sign([KEY, OTHER]))
     other = write_note(tmp_path, later)
     assert other != path
     assert write_note(tmp_path, done) == path
     assert write_note(tmp_path, later) == other
     assert sorted(tmp_path.glob("*/*")) == sorted([path, other])
-    assert not (await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path))[0].new
+    assert not (await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path))[0].new
 
 
 @pytest.mark.rules("G8")
@@ -199,11 +199,11 @@ async def test_two_notes_of_one_head_both_stay(ledger: Ledger, tmp_path: Path) -
 async def test_g08_a_kept_note_that_was_changed_keeps_the_next_one_from_being_signed(
     ledger: Ledger, tmp_path: Path, text: str | None
 ) -> None:
-    done, path = await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     path.write_text(done.note.replace(f"\n{done.position}\n", "\n3\n") if text is None else text, encoding="utf-8")
     await _append(ledger, "later")
     with pytest.raises(CheckpointRefusedError, match="put a copy of it back"):
-        await publish_and_keep(ledger, await _row(ledger), [KEY], tmp_path)
+        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
 
 
 async def _empty(ledger: Ledger) -> BindingRow:
@@ -221,26 +221,26 @@ async def test_g08_a_log_without_an_event_is_not_signed_and_agrees_with_what_was
 ) -> None:
     row = await _empty(ledger)
     with pytest.raises(NothingToSignError):
-        await publish_and_keep(ledger, row, [KEY], tmp_path)
+        await publish_and_save(ledger, row, [KEY], tmp_path)
     empty = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC))
-    kept = trusted_checkpoint(empty.note([KEY]).encode(), "empty.note", [KEY.public])
+    kept = load_trusted_checkpoint(empty.sign([KEY]).encode(), "empty.note", [KEY.public])
     for start in (None, kept):
         report = await verify_binding(ledger, row.binding, checkpoints=[kept], resume_from=start)
         assert report.findings == ()
-        assert report.level(Level.CHECKPOINTS).status is Status.HELD
-    false = replace(empty, head_hash=b"h" * 32).note([KEY])
+        assert report.get_level(Level.CHECKPOINTS).status is Status.HELD
+    false = replace(empty, head_hash=b"h" * 32).sign([KEY])
     report = await verify_binding(
-        ledger, row.binding, checkpoints=[trusted_checkpoint(false.encode(), "false.note", [KEY.public])]
+        ledger, row.binding, checkpoints=[load_trusted_checkpoint(false.encode(), "false.note", [KEY.public])]
     )
     assert [finding.name for finding in report.findings] == ["CheckpointMismatch"]
 
 
-def _published(row: BindingRow, note: str, position: int) -> Published:
-    return Published(row.url, row.branch, position, position + 1, note, ("tests",), 0, new=True)
+def _published(row: BindingRow, note: str, position: int) -> PublishedCheckpoint:
+    return PublishedCheckpoint(row.url, row.branch, position, position + 1, note, ("tests",), 0, new=True)
 
 
 async def test_signing_goes_on_behind_a_note_of_an_empty_log(ledger: Ledger, tmp_path: Path) -> None:
     row = await _row(ledger)
-    note = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC)).note([KEY])
+    note = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC)).sign([KEY])
     write_note(tmp_path, _published(row, note, 0))
-    assert (await publish_and_keep(ledger, row, [KEY], tmp_path))[0].new
+    assert (await publish_and_save(ledger, row, [KEY], tmp_path))[0].new

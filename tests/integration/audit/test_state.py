@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history.state import asserted_states, state_changes
-from ledger.audit.history.window import before, last_position, place_of
+from ledger.audit.history.state import iter_state_changes, iter_states
+from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.model.errors import PlanOfRunMissingError
 from ledger.core.errors import UsageError
 from ledger.store.ledger import BindingRow, Ledger
@@ -30,7 +30,7 @@ async def row(ledger: Ledger) -> BindingRow:
 
 
 async def _states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -> dict[str, dict[str, Any]]:
-    found = [state.document() async for state in asserted_states(ledger, row, until=until, **options)]
+    found = [state.to_dict() async for state in iter_states(ledger, row, until=until, **options)]
     assert [state["object_key"] for state in found] == sorted(state["object_key"] for state in found)
     return {state["identity"]["name"]: state for state in found}
 
@@ -77,9 +77,9 @@ async def test_a_diff_leads_from_one_place_to_the_other_and_back(ledger: Ledger,
     updated = await _end_of(ledger, row, "run-update")
 
     async def changes(first: int, second: int) -> list[tuple[str, str, dict[str, Any]]]:
-        found = [change async for change in state_changes(ledger, row, first=first, second=second)]
+        found = [change async for change in iter_state_changes(ledger, row, first=first, second=second)]
         return [
-            (change.document()["change"], change.document()["identity"]["name"], change.document()["fields"])
+            (change.to_dict()["change"], change.to_dict()["identity"]["name"], change.to_dict()["fields"])
             for change in found
         ]
 
@@ -101,24 +101,24 @@ async def test_a_diff_leads_from_one_place_to_the_other_and_back(ledger: Ledger,
 async def test_a_place_is_a_position_or_a_time(ledger: Ledger, row: BindingRow) -> None:
     events = [event async for event in ledger.events(row.id)]
     for event in (events[0], events[7], events[-1]):
-        assert await last_position(ledger, row, event.recorded_at) == event.position
-        assert await before(ledger, row, event.recorded_at) == event.position - 1
+        assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
+        assert await resolve_lower_bound(ledger, row, event.recorded_at) == event.position - 1
         just_before = event.recorded_at - timedelta(microseconds=1)
-        assert await last_position(ledger, row, just_before) == event.position - 1
-    assert await last_position(ledger, row, datetime(1999, 1, 1, tzinfo=UTC)) == 0
-    assert await last_position(ledger, row, 10**9) == row.head_position
-    assert await last_position(ledger, row, None) == row.head_position
-    assert (await before(ledger, row, None), await before(ledger, row, 5)) == (0, 4)
+        assert await resolve_upper_bound(ledger, row, just_before) == event.position - 1
+    assert await resolve_upper_bound(ledger, row, datetime(1999, 1, 1, tzinfo=UTC)) == 0
+    assert await resolve_upper_bound(ledger, row, 10**9) == row.head_position
+    assert await resolve_upper_bound(ledger, row, None) == row.head_position
+    assert (await resolve_lower_bound(ledger, row, None), await resolve_lower_bound(ledger, row, 5)) == (0, 4)
 
 
 def test_what_is_no_place_is_a_usage_error() -> None:
-    assert place_of("17", option="--at") == 17
-    assert place_of("2026-11-29", option="--at") == datetime(2026, 11, 29, tzinfo=UTC)
-    assert place_of("2026-11-29T18:05:00+01:00", option="--at") == datetime(2026, 11, 29, 17, 5, tzinfo=UTC)
+    assert parse_bound("17", option="--at") == 17
+    assert parse_bound("2026-11-29", option="--at") == datetime(2026, 11, 29, tzinfo=UTC)
+    assert parse_bound("2026-11-29T18:05:00+01:00", option="--at") == datetime(2026, 11, 29, 17, 5, tzinfo=UTC)
     beyond = ("0001-01-01T00:00:00+14:00", "9999-12-31T23:59:59-14:00")
     for text in ("", "yesterday", "-1", "²", "2026-13-01", "9" * 30, *beyond):
         with pytest.raises(UsageError, match="--at"):
-            place_of(text, option="--at")
+            parse_bound(text, option="--at")
 
 
 @pytest.mark.rules("G8")

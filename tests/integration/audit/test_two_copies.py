@@ -31,7 +31,7 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 @pytest.fixture
 async def exported(ledger: Ledger, tmp_path: Path) -> Path:
-    await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", program="tests", group=10)
+    await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", program="tests", row_group_size=10)
     return tmp_path / "export"
 
 
@@ -52,14 +52,14 @@ async def _edited(dsns: dict[str, str], *statements: str) -> None:
 async def test_g08_copies_agree_and_a_newer_one_goes_on(ledger: Ledger, exported: Path) -> None:
     head = (await ledger.bindings())[0].head_position
     found = await _compared(ledger, exported)
-    assert (found.same, found.compared, found.behind_here) == (True, head, 0)
-    from ledger.audit.checkpoints.publish import seal_of
+    assert (found.is_consistent, found.compared, found.trailing_here) == (True, head, 0)
+    from ledger.audit.checkpoints.publish import compute_seal
 
     row = (await ledger.bindings())[0]
-    seal = await seal_of(ledger, CREATED.checksum)
+    seal = await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="later")])
     found = await _compared(ledger, exported)
-    assert (found.same, found.compared, found.behind_here) == (True, head, 1)
+    assert (found.is_consistent, found.compared, found.trailing_here) == (True, head, 1)
 
 
 @pytest.mark.rules("G8")
@@ -73,11 +73,11 @@ async def test_g08_the_first_event_that_was_changed_is_named_with_what_was_chang
     )
     found = await _compared(ledger, exported)
     (difference,) = found.differences
-    told = difference.document()
+    told = difference.to_dict()
     assert (told["change"], told["kind"], told["run_id"]) == ("changed", "plan.committed", "run-update")
     assert told["fields"] == {"body.commit.actor": {"here": "eve", "there": "bob"}}
     assert told["position"] == told["position_there"]
-    assert (found.same, found.total) == (False, 1), "only what was changed, not every hash behind it"
+    assert (found.is_consistent, found.total) == (False, 1), "only what was changed, not every hash behind it"
 
 
 @pytest.mark.rules("G8")
@@ -88,7 +88,7 @@ async def test_g08_events_that_were_taken_out_are_named_and_the_rest_is_found_ag
     monkeypatch.setattr(two_copies, "_AHEAD", ahead)
     await _edited(told_dsns, "delete from ledger.event where kind = 'operation.failed'")
     found = await _compared(ledger, exported)
-    assert not found.same
+    assert not found.is_consistent
     first = found.differences[0] if ahead > 1 else found.differences[1]
     assert (first.change, first.there and first.there.kind) == ("only there", "operation.failed")
     if ahead > 1:
@@ -104,9 +104,9 @@ async def test_g08_an_end_that_was_cut_off_and_hashes_alone_are_told(
         await admin.execute("delete from ledger.event where position > $1", head - 2)
         await admin.execute("update ledger.event set hash = prev_hash where position = 3")
     found = await _compared(ledger, exported)
-    assert (found.same, found.behind_there) == (False, 2)
+    assert (found.is_consistent, found.trailing_there) == (False, 2)
     (difference,) = found.differences
-    assert (difference.document()["position"], list(difference.fields())) == (3, ["hash"])
+    assert (difference.to_dict()["position"], list(difference.diff_fields())) == (3, ["hash"])
 
 
 async def test_what_no_program_can_read_ends_the_comparison(
@@ -115,6 +115,6 @@ async def test_what_no_program_can_read_ends_the_comparison(
     async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("update ledger.event set recorded_at = '50000-01-01' where position = 5")
     found = await _compared(ledger, exported)
-    assert not found.same
+    assert not found.is_consistent
     assert found.unreadable
-    assert not (await verify_binding(ledger, BINDING)).holds
+    assert not (await verify_binding(ledger, BINDING)).is_intact

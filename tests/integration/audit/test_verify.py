@@ -8,7 +8,7 @@ import asyncpg
 import pytest
 
 from ledger.audit import LedgerTamperedError, Level, Status, UnknownBindingToVerifyError, verify_binding
-from ledger.audit.model.records import replay_record
+from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
@@ -30,7 +30,7 @@ async def test_g08_an_untouched_ledger_holds_and_says_what_was_not_checked(recor
         head = (await ledger.bindings())[0]
 
     assert report.findings == ()
-    assert report.holds
+    assert report.is_intact
     report.require_intact()
     assert (report.events, report.head_position, report.head_hash) == (
         head.head_position,
@@ -45,15 +45,15 @@ async def test_g08_an_untouched_ledger_holds_and_says_what_was_not_checked(recor
         Level.CATALOGUE: Status.HELD,
         Level.PLANS: Status.HELD,
         Level.OUTCOMES: Status.HELD,
-        Level.ORDERS: Status.HELD,
+        Level.COMMANDS: Status.HELD,
         Level.GUARDS: Status.HELD,
         Level.CHECKPOINTS: Status.NOT_CHECKED,
         Level.PROJECTIONS: Status.NOT_CHECKED,
     }
-    assert report.level(Level.PLANS).checked == 2
-    assert report.level(Level.OUTCOMES).checked == 7
-    assert "without a trace" in report.level(Level.CHECKPOINTS).unchecked[0]
-    assert json.loads(json.dumps(report.document()))["holds"] is True
+    assert report.get_level(Level.PLANS).checked == 2
+    assert report.get_level(Level.OUTCOMES).checked == 7
+    assert "without a trace" in report.get_level(Level.CHECKPOINTS).unchecked[0]
+    assert json.loads(json.dumps(report.to_dict()))["holds"] is True
 
 
 _EVENT_EDITS = {
@@ -135,8 +135,8 @@ async def test_g08_recomputed_head_and_all_is_beyond_this_database_and_said_so(r
     )
 
     report = await audited(recorded_dsns)
-    assert report.holds
-    assert report.level(Level.CHECKPOINTS).status is Status.NOT_CHECKED
+    assert report.is_intact
+    assert report.get_level(Level.CHECKPOINTS).status is Status.NOT_CHECKED
 
 
 _RECHAIN = """
@@ -179,7 +179,7 @@ async def test_g08_an_unknown_kind_fails_an_audit(recorded_dsns: dict[str, str])
     )
 
     report = await audited(recorded_dsns)
-    assert failed(report) == {Level.CATALOGUE, Level.ORDERS}, "the order to resume has no end before it"
+    assert failed(report) == {Level.CATALOGUE, Level.COMMANDS}, "the order to resume has no end before it"
     assert "run.reconciled" in report.findings[0].found
 
 
@@ -251,7 +251,7 @@ async def test_g08_a_long_list_that_stands_apart_is_hashed_too(
         recording.binding_id, run_id="run-2", by="somebody", reason="again", policy=Policy()
     )
     await recording.event("plan.refused", body, "run-2", n="refusal")
-    assert (await audited(ledger_dsns)).holds
+    assert (await audited(ledger_dsns)).is_intact
 
     await edit(ledger_dsns, "alter table ledger.detail drop constraint detail_check", "delete from ledger.detail")
 
@@ -275,10 +275,10 @@ async def test_g08_times_are_moments_in_any_zone_and_bodies_come_back_byte_for_b
     finally:
         await connection.close()
 
-    assert (await audited(ledger_dsns)).holds
+    assert (await audited(ledger_dsns)).is_intact
     events = [event async for event in recording.ledger.events(recording.binding_id)]
     for event in events:
-        record = json.loads(json.dumps(replay_record(event)))
+        record = json.loads(json.dumps(event_to_dict(event)))
         assert event.recorded_at.utcoffset() is not None
         assert record["recorded_at"].endswith("+00:00")
         assert canonical_json_bytes(record["body"]) == event.body
@@ -298,6 +298,6 @@ async def test_g08_a_fault_of_the_audit_itself_is_no_page_that_cannot_be_read(
         if len(looked_at) == 3:
             raise ValueError("a fault of this program")
 
-    monkeypatch.setattr("ledger.audit.checkpoints.heads.Heads.feed", fails_once)
+    monkeypatch.setattr("ledger.audit.checkpoints.heads.CheckpointVerifier.feed", fails_once)
     with pytest.raises(ValueError, match="a fault of this program"):
         await audited(ledger_dsns)

@@ -210,7 +210,7 @@ def _downloads(page: str) -> tuple[str, str]:
 @pytest.mark.rules("G8")
 async def test_g08_how_far_a_log_is_signed(told_dsns: dict[str, str], tmp_path: Path) -> None:
     key = SigningKey("auditors", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-    (tmp_path / "auditors.pub").write_text(f"{key.public.text()}\n")
+    (tmp_path / "auditors.pub").write_text(f"{key.public.to_text()}\n")
     async with _auditor(told_dsns, keys=tmp_path) as auditor:
         assert "no checkpoint" in _words(await _page(auditor, "/verification"))
         async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
@@ -272,7 +272,7 @@ async def test_g08_a_checkpoint_of_a_stranger_and_one_that_was_changed_are_told_
     told_dsns: dict[str, str], tmp_path: Path, change: str, told: str
 ) -> None:
     ours, theirs = (Ed25519PrivateKey.from_private_bytes(bytes([number]) * 32) for number in (1, 2))
-    (tmp_path / "auditors.pub").write_text(f"{SigningKey('auditors', ours).public.text()}\n")
+    (tmp_path / "auditors.pub").write_text(f"{SigningKey('auditors', ours).public.to_text()}\n")
     async with (
         _auditor(told_dsns, keys=tmp_path) as auditor,
         await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger,

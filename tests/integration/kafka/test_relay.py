@@ -94,10 +94,10 @@ async def test_g08_the_topic_alone_proves_each_binding_and_its_end_is_the_ledger
     await relay_everything(settings, inbox)
 
     audit = await audit_of(settings)
-    assert audit.holds
+    assert audit.is_intact
     assert audit.messages == 29
     for binding_id, binding in ((one, BINDING), (two, OTHER)):
-        found = audit.bindings[binding.url, binding.branch].document()
+        found = audit.bindings[binding.url, binding.branch].to_dict()
         head = (await stored(inbox, binding_id))[-1]
         assert (found["events"], found["repeats"]) == (head.position, 0)
         assert (found["head_position"], found["head_hash"]) == (head.position, head.hash.hex())
@@ -151,8 +151,8 @@ async def test_g10_a_batch_whose_acknowledgement_was_lost_comes_again_and_nothin
     await relay_everything(settings, inbox)
 
     audit = await audit_of(settings)
-    found = audit.bindings[BINDING.url, BINDING.branch].document()
-    assert (audit.holds, found["events"], found["repeats"], audit.messages) == (True, 20, 7, 27)
+    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
+    assert (audit.is_intact, found["events"], found["repeats"], audit.messages) == (True, 20, 7, 27)
 
 
 class Frozen:
@@ -189,8 +189,8 @@ async def test_g08_a_relay_that_was_frozen_sends_again_but_cannot_move_the_curso
         assert await cursor(inbox, settings.topic, binding_id) == 10
     await sender.close()
     audit = await audit_of(settings)
-    found = audit.bindings[BINDING.url, BINDING.branch].document()
-    assert (audit.holds, found["events"], found["repeats"]) == (True, 10, 7)
+    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
+    assert (audit.is_intact, found["events"], found["repeats"]) == (True, 10, 7)
 
 
 async def test_g08_one_relay_at_a_time_and_its_cursor_goes_forward_only(inbox: Ledger) -> None:

@@ -90,7 +90,7 @@ async def test_g12_with_the_right_password_commits_come_in_and_events_go_out(
     await relay_everything(relay, inbox)
     audit = TopicAudit()
     await read_topic(relay, audit.feed)
-    assert (audit.holds, audit.messages) == (True, 1)
+    assert (audit.is_intact, audit.messages) == (True, 1)
 
 
 @pytest.mark.rules("G11")

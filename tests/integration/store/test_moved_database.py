@@ -55,12 +55,12 @@ async def test_g08_a_restored_dump_verifies_and_takes_events_again(
         assert new is not None
         assert (new.head_position, new.head_hash) == (old.head_position, old.head_hash)
         report = await verify_binding(after, BINDING)
-        assert report.holds, report.findings
+        assert report.is_intact, report.findings
         assert await after.unguarded_tables() == []
         assert await after.missing_keys() == []
     async with connection_to(admin) as connection:
         await connection.execute("update ledger.binding set lease_expires_at = clock_timestamp()")
     async with recorder(restored) as recording:
         await recording.whole_run(make_plan("run-after-the-restore"))
-        assert (await verify_binding(recording.ledger, BINDING)).holds
+        assert (await verify_binding(recording.ledger, BINDING)).is_intact
     postgres18_server.drop_database(name)

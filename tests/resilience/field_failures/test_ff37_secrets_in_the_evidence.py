@@ -16,7 +16,7 @@ import pytest
 from pydantic import SecretStr, ValidationError
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared, open_reader
-from ledger.audit.model.records import replay_record
+from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -80,7 +80,7 @@ async def everything_kept(real: RealWriter, admin_dsn: str) -> str:
             for row in await admin.fetch(f'select t::text as found from ledger."{table["tablename"]}" t')
         ]
         assert rows
-    return "\n".join(rows) + "\n".join(json.dumps(replay_record(event)) for event in await real.events())
+    return "\n".join(rows) + "\n".join(json.dumps(event_to_dict(event)) for event in await real.events())
 
 
 def echoes(secret: str) -> dict[str, httpx.Response]:

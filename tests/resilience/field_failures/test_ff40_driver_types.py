@@ -12,7 +12,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from ledger.audit.model.records import replay_record
+from ledger.audit.model.records import event_to_dict
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -135,7 +135,7 @@ async def test_ff40_numbers_and_texts_come_back_as_the_bytes_that_went_in(
 
     for found in await asyncio.gather(*(read() for _ in range(12))):
         assert found == [body.encode() for body in bodies]
-    records = [replay_record(stored) for stored in await real.events(RUN)]
+    records = [event_to_dict(stored) for stored in await real.events(RUN)]
     assert records[0]["body"]["x"] == 1.1
     assert str(records[0]["body"]["x"]) == "1.1"
     assert records[3]["body"]["x"] == 9007199254740993
@@ -210,10 +210,10 @@ async def test_ff40_times_are_those_of_the_moment_in_utc_wherever_the_server_sta
         for stored in events:
             assert stored.recorded_at.utcoffset() == timedelta(0)
             assert before - timedelta(minutes=1) <= stored.recorded_at <= datetime.now(UTC) + timedelta(minutes=1)
-            assert replay_record(stored)["recorded_at"].endswith("+00:00")
+            assert event_to_dict(stored)["recorded_at"].endswith("+00:00")
         order = [stored.recorded_at for stored in events]
         assert order == sorted(order)
-        assert (await verify_binding(ledger, real.binding)).holds
+        assert (await verify_binding(ledger, real.binding)).is_intact
         row = await ledger.binding(real.binding)
         assert row is not None
 

@@ -97,7 +97,7 @@ async def test_g04_a_full_disk_under_the_database_bounds_the_doubt_and_passes(
         await serving
     assert sent < COUNT
     await _everything_once(small, COUNT)
-    assert (await verify_binding(small.ledger, small.binding)).holds
+    assert (await verify_binding(small.ledger, small.binding)).is_intact
 
 
 @pytest.mark.rules("G3", "G4", "G11")

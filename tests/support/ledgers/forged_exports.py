@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ledger.audit import Level
-from ledger.audit.export.layout import file_record, files_below, read_manifest, write_manifest
+from ledger.audit.export.layout import describe_file, list_files, read_manifest, write_manifest
 
 Row = dict[str, Any]
 Forgery = Callable[[Path, Random], None]
@@ -23,7 +23,7 @@ Forgery = Callable[[Path, Random], None]
 def cover_up(root: Path, **changes: Any) -> None:
     """Write the manifest for the files as they are now."""
     manifest = read_manifest(root)
-    files = [file_record(root, path) for path in files_below(root)]
+    files = [describe_file(root, path) for path in list_files(root)]
     write_manifest(root, manifest.model_copy(update={"files": files, **changes}))
 
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.history.before_images import coverage_of
+from ledger.audit.history.before_images import find_coverage
 from ledger.plan.format.asserted import coverage_order
 from ledger.plan.format.canonical import operation_id
 from ledger.store.ledger import Ledger
@@ -56,7 +56,7 @@ async def test_each_operation_finds_its_own_line(written: list[bool], wrong: int
     for ordinal, operation in enumerate(operations):
         for place in (ordinal, 0, wrong):
             account = _Account(len(operations), lines)
-            assert await coverage_of(cast("Ledger", account), "c", operation, ordinal=place) == operation
+            assert await find_coverage(cast("Ledger", account), "c", operation, ordinal=place) == operation
             assert account.asked <= 2 * math.ceil(math.log2(len(lines) + 1)) + 2
             if place == ordinal and len(lines) == len(operations):
                 assert account.asked == 1
@@ -71,5 +71,5 @@ async def test_a_line_that_is_not_there_is_none_after_few_look_ups(kept: int, or
     )
     account = _Account(40, lines)
     missing = _record(99, written=True)
-    assert await coverage_of(cast("Ledger", account), "c", missing, ordinal=ordinal) is None
+    assert await find_coverage(cast("Ledger", account), "c", missing, ordinal=ordinal) is None
     assert account.asked <= 2 * math.ceil(math.log2(len(lines) + 1)) + 2

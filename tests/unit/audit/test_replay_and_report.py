@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from ledger.audit import Break, LedgerTamperedError, Level, LevelReport, Status, VerifyReport, replay_record
-from ledger.audit.model.report import COUNTS, MAX_FINDINGS, SAYS
+from ledger.audit import Break, LedgerTamperedError, Level, LevelReport, Status, VerifyReport, event_to_dict
+from ledger.audit.model.report import LEVEL_DESCRIPTIONS, LEVEL_UNITS, MAX_FINDINGS
 from ledger.cli.terminal.verification_record import recorded
 from ledger.cli.terminal.verify_report import print_report
 from ledger.core.exit_codes import ExitCode
@@ -18,7 +18,7 @@ from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog
 def test_g08_a_record_holds_every_field_that_is_hashed() -> None:
     log = EventLog()
     event = log.applied(0)
-    record = replay_record(event)
+    record = event_to_dict(event)
 
     assert record == {
         "url": URL,
@@ -55,7 +55,7 @@ def test_g08_a_record_holds_every_field_that_is_hashed() -> None:
     ids=["blank", "order", "twice", "nan", "text", "bytes", "deep"],
 )
 def test_g08_bytes_that_parsing_would_lose_are_kept_beside(body: bytes, parsed: object) -> None:
-    record = replay_record(EventLog().applied(0)._replace(body=body))
+    record = event_to_dict(EventLog().applied(0)._replace(body=body))
 
     assert record["body_text"] == body.decode("utf-8", errors="backslashreplace")
     if parsed is not None:
@@ -66,11 +66,11 @@ def test_g08_bytes_that_parsing_would_lose_are_kept_beside(body: bytes, parsed: 
 @pytest.mark.rules("G8", "G11")
 def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
     levels = {level: LevelReport(level) for level in Level}
-    assert set(SAYS) == set(Level)
-    assert set(COUNTS) == set(Level)
+    assert set(LEVEL_DESCRIPTIONS) == set(Level)
+    assert set(LEVEL_UNITS) == set(Level)
     report = VerifyReport(URL, BRANCH, 1, bytes(32), 1, tuple(levels.values()))
     report.require_intact()
-    assert report.document()["first_break"] is None
+    assert report.to_dict()["first_break"] is None
 
     for number in range(MAX_FINDINGS + 5):
         levels[Level.CHAIN].add("ChainHash", checked=f"event {number}", expected="a", found="b", position=900 - number)
@@ -83,7 +83,7 @@ def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
     assert len(refused.value.findings) == MAX_FINDINGS + 2
     assert report.findings_total == MAX_FINDINGS + 7
     assert report.first_break == Break(900 - MAX_FINDINGS - 4, "ChainHash", Level.CHAIN)
-    document = json.loads(json.dumps(report.document()))
+    document = json.loads(json.dumps(report.to_dict()))
     assert [level["status"] for level in document["levels"] if level["level"] == "chain"] == ["failed"]
     assert document["first_break"] == {"position": 696, "kind": "ChainHash", "level": "chain", "after": None}
 
@@ -94,7 +94,7 @@ def test_g08_a_level_holds_only_where_it_came_to_its_end_and_looked_at_something
     seen = [level.status]
     level.checked = 1
     seen.append(level.status)
-    level.ended()
+    level.finish()
     seen.append(level.status)
     level.skip("the rest")
     seen.append(level.status)
@@ -102,7 +102,7 @@ def test_g08_a_level_holds_only_where_it_came_to_its_end_and_looked_at_something
     seen.append(level.status)
     assert seen == [Status.NOT_CHECKED, Status.NOT_CHECKED, Status.HELD, Status.HELD, Status.NOT_CHECKED]
     nothing = LevelReport(Level.PLANS)
-    nothing.ended()
+    nothing.finish()
     seen = [nothing.status]
     nothing.add("PlanMismatch", checked="a", expected="b", found="c")
     assert [*seen, nothing.status] == [Status.NOTHING_THERE, Status.FAILED]
@@ -112,7 +112,7 @@ def test_what_is_skipped_very_often_is_counted() -> None:
     level = LevelReport(Level.PLANS)
     for number in range(MAX_FINDINGS + 3):
         level.skip(f"run {number}")
-    level.ended()
+    level.finish()
     assert len(level.unchecked) == MAX_FINDINGS + 1
     assert level.unchecked[-1] == "and 3 more"
 
@@ -121,7 +121,7 @@ def test_the_report_for_people_names_the_first_break_the_units_and_what_is_only_
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     level = LevelReport(Level.CHAIN, checked=1_234)
-    level.ended()
+    level.finish()
     for number in range(MAX_FINDINGS + 5):
         level.add("ChainHash", checked="event", expected="a", found="b", position=7 + number)
     report = VerifyReport(URL, BRANCH, 9, bytes(32), 9, (level, LevelReport(Level.PLANS)))

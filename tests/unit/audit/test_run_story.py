@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history.timeline import policy_words, steps
+from ledger.audit.history.timeline import build_timeline, format_policy
 from ledger.store.queries.pages import RunMark
 
 AT = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
@@ -35,13 +35,13 @@ def _mark(kind: str, body: Any) -> RunMark:
     ],
 )
 def test_a_step_says_what_its_event_says(kind: str, body: Any, word: str, by: str, reason: str, detail: str) -> None:
-    (step,) = steps([_mark(kind, body)])
+    (step,) = build_timeline([_mark(kind, body)])
     assert (step.position, step.at) == (7, AT)
-    assert (step.word, step.by, step.reason, step.detail) == (word, by, reason, detail)
+    assert (step.label, step.by, step.reason, step.detail) == (word, by, reason, detail)
 
 
 def test_a_policy_is_told_in_a_line() -> None:
-    assert policy_words({"on_unknown": "stop", "allow_stale": True, "allow_other": False}) == (
+    assert format_policy({"on_unknown": "stop", "allow_stale": True, "allow_other": False}) == (
         "on unknown stop, allow stale"
     )
-    assert policy_words("stop") == ""
+    assert format_policy("stop") == ""

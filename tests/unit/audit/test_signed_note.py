@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.audit.checkpoints.checkpoint import Checkpoint, read_checkpoint
-from ledger.audit.checkpoints.keys import KeyFolder, trusted_keys
+from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
+from ledger.audit.checkpoints.keys import KeyFolder, load_trusted_keys
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_note, parse_verifying_key, sign_note
 from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError, NoteUnreadableError
 
@@ -27,9 +27,9 @@ CHECKPOINT = Checkpoint(
 
 def test_a_note_of_another_program_is_read_and_its_signature_holds() -> None:
     note, key = parse_note(_SAYING.encode()), parse_verifying_key(_NEUMANN)
-    assert key.text() == _NEUMANN
-    assert note.signed_by([key]) == [key]
-    assert parse_note(_SAYING.replace("answer", "Answer").encode()).signed_by([key]) == []
+    assert key.to_text() == _NEUMANN
+    assert note.find_signers([key]) == [key]
+    assert parse_note(_SAYING.replace("answer", "Answer").encode()).find_signers([key]) == []
 
 
 def test_a_note_that_came_by_mail_says_what_mail_did_to_it() -> None:
@@ -42,11 +42,11 @@ def test_a_note_that_came_by_mail_says_what_mail_did_to_it() -> None:
 def test_a_note_may_have_signatures_of_keys_that_nobody_knows() -> None:
     other = SigningKey("other", Ed25519PrivateKey.generate())
     note = parse_note((sign_note("text\n", [KEY, other]) + "— witness AAAA\n").encode())
-    assert note.names() == ["tests", "other", "witness"]
-    assert note.signed_by([other.public]) == [other.public]
+    assert note.list_key_names() == ["tests", "other", "witness"]
+    assert note.find_signers([other.public]) == [other.public]
     # the same key under another name, and the same name under another key, is another key
-    assert note.signed_by([VerifyingKey("renamed", other.public.public)]) == []
-    assert note.signed_by([SigningKey("tests", Ed25519PrivateKey.generate()).public]) == []
+    assert note.find_signers([VerifyingKey("renamed", other.public.public)]) == []
+    assert note.find_signers([SigningKey("tests", Ed25519PrivateKey.generate()).public]) == []
 
 
 @pytest.mark.parametrize(
@@ -79,11 +79,11 @@ def test_what_is_no_public_key_is_a_named_refusal(text: str) -> None:
 
 
 def test_a_checkpoint_reads_as_it_was_written() -> None:
-    note = CHECKPOINT.note([KEY])
+    note = CHECKPOINT.sign([KEY])
     assert note.split("\n")[:2] == ['apply-ledger/chain/v1 ["http://infrahub.example:8000","main"]', "17"]
-    read = read_checkpoint(note.encode())
+    read = parse_checkpoint(note.encode())
     assert read.checkpoint == CHECKPOINT
-    assert read.signers([KEY.public]) == ["tests"]
+    assert read.find_signers([KEY.public]) == ["tests"]
 
 
 @pytest.mark.parametrize(
@@ -98,59 +98,59 @@ def test_a_checkpoint_reads_as_it_was_written() -> None:
     ],
 )
 def test_another_spelling_is_no_checkpoint(old: str, new: str) -> None:
-    assert old in CHECKPOINT.text()
+    assert old in CHECKPOINT.to_text()
     with pytest.raises(NoteUnreadableError):
-        read_checkpoint(sign_note(CHECKPOINT.text().replace(old, new, 1), [KEY]).encode())
+        parse_checkpoint(sign_note(CHECKPOINT.to_text().replace(old, new, 1), [KEY]).encode())
 
 
 def test_keys_are_made_listed_and_retired(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path / "keys")
-    assert folder.known() == []
+    assert folder.list_keys() == []
     with pytest.raises(NoSigningKeyError):
-        folder.signing()
-    first, second = folder.new("2026"), folder.new("2027")
+        folder.load_signing_keys()
+    first, second = folder.create("2026"), folder.create("2027")
     assert (tmp_path / "keys" / "2026.key").stat().st_mode & 0o777 == 0o600
-    assert [key.public for key in folder.signing()] == [first, second]
+    assert [key.public for key in folder.load_signing_keys()] == [first, second]
     with pytest.raises(KeyExistsError):
-        folder.new("2026")
+        folder.create("2026")
     assert folder.retire("2026") == first
-    assert [key.public for key in folder.signing()] == [second]
-    assert [(known.key, known.signs) for known in folder.known()] == [(first, False), (second, True)]
+    assert [key.public for key in folder.load_signing_keys()] == [second]
+    assert [(known.key, known.signs) for known in folder.list_keys()] == [(first, False), (second, True)]
     with pytest.raises(KeyExistsError):
-        folder.new("2026")  # a name stands for one key for good
+        folder.create("2026")  # a name stands for one key for good
     with pytest.raises(KeyUnreadableError):
         folder.retire("2026")
 
 
 def test_a_key_file_that_others_may_read_or_that_was_exchanged_signs_nothing(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path)
-    folder.new("one")
+    folder.create("one")
     private = tmp_path / "one.key"
     private.chmod(0o644)
     with pytest.raises(KeyUnreadableError, match="chmod 600"):
-        folder.signing()
-    folder.new("two")
+        folder.load_signing_keys()
+    folder.create("two")
     private.chmod(0o600)
     private.write_bytes((tmp_path / "two.key").read_bytes())
     with pytest.raises(KeyUnreadableError, match="another key"):
-        folder.signing()
+        folder.load_signing_keys()
     private.write_text("no key")
     with pytest.raises(KeyUnreadableError, match="PEM"):
-        folder.signing()
+        folder.load_signing_keys()
 
 
 @pytest.mark.parametrize("name", ["", "../up", "a/b", "a b", "a+b", ".hidden", "x" * 65])
 def test_a_name_that_no_key_can_have(tmp_path: Path, name: str) -> None:
     with pytest.raises(KeyUnreadableError):
-        KeyFolder(tmp_path).new(name)
+        KeyFolder(tmp_path).create(name)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_trusted_keys_are_those_that_were_given_else_those_of_the_folder(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path)
-    known = folder.new("known")
-    (tmp_path / "given").write_text(f"{KEY.public.text()}\n")
-    assert trusted_keys([], folder) == [known]
-    assert trusted_keys([str(tmp_path / "given"), _NEUMANN], folder) == [KEY.public, parse_verifying_key(_NEUMANN)]
+    known = folder.create("known")
+    (tmp_path / "given").write_text(f"{KEY.public.to_text()}\n")
+    assert load_trusted_keys([], folder) == [known]
+    assert load_trusted_keys([str(tmp_path / "given"), _NEUMANN], folder) == [KEY.public, parse_verifying_key(_NEUMANN)]
     with pytest.raises(KeyUnreadableError):
-        trusted_keys([str(tmp_path / "nowhere")], folder)
+        load_trusted_keys([str(tmp_path / "nowhere")], folder)

@@ -23,7 +23,7 @@ def test_every_record_comes_out_once_by_object_and_in_order(records: list[tuple[
         patch.setattr(spill, "_IN_MEMORY", in_memory)
         for position, (key, record) in enumerate(records):
             held.put(key, position, record)
-        found = [(key, list(group)) for key, group in held.objects()]
+        found = [(key, list(group)) for key, group in held.iter_objects()]
     assert [key for key, _ in found] == sorted({key for key, _ in records})
     for key, group in found:
         assert group == [(place, record) for place, (other, record) in enumerate(records) if other == key]
@@ -40,5 +40,5 @@ def test_its_files_have_no_names_that_a_killed_process_could_leave(
         assert [os.fstat(file.fileno()).st_size for file in files] == [144] + [0] * 255
         assert os.fstat(files[0].fileno()).st_dev == tmp_path.stat().st_dev
         assert list(tmp_path.iterdir()) == []
-        assert [(key, list(group)) for key, group in held.objects()] == [(bytes(32), [(1, b"x" * 100)])]
+        assert [(key, list(group)) for key, group in held.iter_objects()] == [(bytes(32), [(1, b"x" * 100)])]
     assert all(file.closed for file in files)

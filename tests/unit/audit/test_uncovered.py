@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.audit.checkpoints.published import events_behind, events_uncovered
+from ledger.audit.checkpoints.published import count_events_after_checkpoint, count_uncovered_events
 from ledger.events.catalog import CheckpointPublished
 from ledger.store.queries.checkpoints import CheckpointMark
 
@@ -27,7 +27,7 @@ from ledger.store.queries.checkpoints import CheckpointMark
 def test_g08_an_event_is_covered_by_what_was_signed_behind_it_alone(
     head: int, signed: int, event: int | None, behind: int
 ) -> None:
-    assert events_behind(head, signed, event) == behind
+    assert count_events_after_checkpoint(head, signed, event) == behind
 
 
 @pytest.mark.rules("G8")
@@ -36,6 +36,6 @@ def test_g08_a_checkpoint_that_is_none_covers_nothing() -> None:
         position=10, head_hash="", tree_root="", frontier=[], signed_at="", keys=[], note=""
     ).canonical_bytes()
     mark = CheckpointMark(11, uuid.UUID(int=0), "checkpoint.published", datetime.now(UTC), body)
-    assert events_uncovered(12, None) == 12
-    assert events_uncovered(12, mark) == 1
-    assert events_uncovered(12, CheckpointMark(11, mark.event_id, mark.kind, mark.recorded_at, b"{}")) == 12
+    assert count_uncovered_events(12, None) == 12
+    assert count_uncovered_events(12, mark) == 1
+    assert count_uncovered_events(12, CheckpointMark(11, mark.event_id, mark.kind, mark.recorded_at, b"{}")) == 12

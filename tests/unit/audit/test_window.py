@@ -6,15 +6,15 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ledger.audit.history.window import place_of
+from ledger.audit.history.window import parse_bound
 
 SECOND = datetime(2026, 11, 30, 15, 16, 33, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("text", ["2026-11-30T15:16:33", "2026-11-30T15:16:33Z", "2026-11-30T16:16:33+01:00"])
 def test_a_time_to_the_second_ends_behind_that_second_and_begins_with_it(text: str) -> None:
-    assert place_of(text, option="--from") == SECOND
-    assert place_of(text, option="--to", ends=True) == SECOND + timedelta(microseconds=999_999)
+    assert parse_bound(text, option="--from") == SECOND
+    assert parse_bound(text, option="--to", upper=True) == SECOND + timedelta(microseconds=999_999)
 
 
 @pytest.mark.parametrize(
@@ -27,4 +27,4 @@ def test_a_time_to_the_second_ends_behind_that_second_and_begins_with_it(text: s
     ],
 )
 def test_what_is_finer_or_coarser_than_a_second_is_that_moment(text: str, moment: datetime | int) -> None:
-    assert place_of(text, option="--to", ends=True) == moment
+    assert parse_bound(text, option="--to", upper=True) == moment

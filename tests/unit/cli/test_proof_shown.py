@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.checkpoints.proof_check import CheckedProof
+from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.cli.terminal import offline_verification
 from ledger.cli.terminal.output import OutputForm
 from ledger.core.errors import Finding
@@ -32,7 +32,7 @@ def _outcome(kind: str, **body: Any) -> dict[str, Any]:
     return {"position": 5, "kind": f"operation.{kind}", "attempt": 1, "recorded_at": "2026-11-30", **body}
 
 
-def _shown(monkeypatch: pytest.MonkeyPatch, path: Path, checked: CheckedProof) -> int:
+def _shown(monkeypatch: pytest.MonkeyPatch, path: Path, checked: ProofReport) -> int:
     path.write_text(json.dumps({}))
     monkeypatch.setattr("ledger.audit.checkpoints.proof_check.check_proof", lambda _data, _keys: checked)
     return offline_verification.show_proof(path, [], OutputForm.TABLE)
@@ -56,7 +56,7 @@ def test_g05_a_proof_says_what_came_of_the_operation(
     outcomes: list[dict[str, Any]],
     told: str,
 ) -> None:
-    code = _shown(monkeypatch, tmp_path / "proof.json", CheckedProof(facts=FACTS | {"outcomes": outcomes}))
+    code = _shown(monkeypatch, tmp_path / "proof.json", ProofReport(facts=FACTS | {"outcomes": outcomes}))
     shown = capsys.readouterr().out
     assert code == ExitCode.DONE
     assert told in shown.splitlines()[0]
@@ -69,5 +69,5 @@ def test_a_proof_that_does_not_hold_has_its_reasons_with_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     finding = Finding(name="ProofEventChanged", checked="c", expected="e", found="f", next_action="n")
-    assert _shown(monkeypatch, tmp_path / "proof.json", CheckedProof(findings=[finding])) == ExitCode.TAMPERED
+    assert _shown(monkeypatch, tmp_path / "proof.json", ProofReport(findings=[finding])) == ExitCode.TAMPERED
     assert "ProofEventChanged" in capsys.readouterr().out

@@ -62,8 +62,8 @@ def test_g08_the_hash_of_an_event_can_be_computed_from_its_message_alone() -> No
 
 def test_g08_repeats_and_a_late_relay_change_nothing() -> None:
     audit = audited([*EVENTS[:4], *EVENTS[1:], *EVENTS[:2]])
-    assert audit.holds
-    (found,) = [binding.document() for binding in audit.bindings.values()]
+    assert audit.is_intact
+    (found,) = [binding.to_dict() for binding in audit.bindings.values()]
     assert (found["events"], found["repeats"], found["head_position"], found["head_hash"]) == (
         6,
         5,
@@ -88,7 +88,7 @@ def test_g08_repeats_and_a_late_relay_change_nothing() -> None:
 )
 def test_g08_a_break_is_told_with_its_position_and_kind(events: list[StoredEvent], position: int, kind: str) -> None:
     audit = audited(events)
-    (found,) = [binding.document() for binding in audit.bindings.values()]
+    (found,) = [binding.to_dict() for binding in audit.bindings.values()]
     assert (found["holds"], found["first_break_position"], found["first_break_kind"]) == (False, position, kind)
     with pytest.raises(LedgerTamperedError) as refused:
         audit.require_intact()
@@ -128,7 +128,7 @@ def test_g10_a_message_that_is_no_event_is_a_finding_and_the_next_one_is_read(
     with pytest.raises(UnreadableEventMessageError):
         decoded(change(encode_event(EVENTS[0])))
     audit = audited(EVENTS[:1], change=change)
-    assert (audit.holds, audit.messages, len(audit.findings)) == (False, 1, 1)
+    assert (audit.is_intact, audit.messages, len(audit.findings)) == (False, 1, 1)
     message = encode_event(EVENTS[0])
     audit.feed(MessagePlace("ledger-events", 0, 1), message.key, message.value, message.headers)
     assert len(audit.bindings) == 1
@@ -140,4 +140,4 @@ def test_g10_no_bytes_at_all_bring_the_reader_down(
 ) -> None:
     audit = TopicAudit()
     audit.feed(MessagePlace("ledger-events", 0, 0), key, value, headers)
-    assert not audit.holds
+    assert not audit.is_intact

@@ -250,7 +250,7 @@ async def test_g08_a_broker_killed_and_restarted_under_the_relay_leaves_a_topic_
 
     audit = TopicAudit()
     await read_topic(settings, audit.feed)
-    found = audit.bindings[BINDING.url, BINDING.branch].document()
+    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
     row = await accounts.ledger.binding(BINDING)
     assert row is not None
-    assert (audit.holds, found["events"], found["head_hash"]) == (True, 200, row.head_hash.hex())
+    assert (audit.is_intact, found["events"], found["head_hash"]) == (True, 200, row.head_hash.hex())

@@ -134,7 +134,7 @@ async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run
     ]
     assert (await inbox.run_state(binding_id, taken.run_id)).is_open
     assert await chain_is_whole(inbox, binding_id) == 3
-    assert (await verify_binding(inbox, BINDING)).holds
+    assert (await verify_binding(inbox, BINDING)).is_intact
 
 
 @pytest.mark.rules("G7", "G10")
