@@ -1,7 +1,7 @@
-"""What the service asks of a destination. Nothing here knows Infrahub.
+"""The interface between the service and a destination. Nothing here is specific to Infrahub.
 
-``PlannedWriteDestination`` has exactly two members (P5). It is an abstract base class, so that a destination opts in
-by subclassing; an object that merely has members of these names does not pass the gate (P13, P14 and ADR 0002).
+``PlannedWriteDestination`` has exactly two members (P5). It is an abstract base class, so a destination must opt in by
+subclassing it. Admission rejects an object that only has methods with the same names (P13, P14, ADR 0002).
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from ledger.plan.format.model import PlannedOperation
 
 
 class PeerResolver(Protocol):
-    """Maps a peer's identity to its id at the destination; lives for one apply (P67 to P84)."""
+    """Maps peer identities to node ids at the destination for the duration of one apply (P67 to P84)."""
 
     async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
-        """The id of exactly one object; a miss or several hits raise, never a silent skip (P79 to P83)."""
+        """Return the id of the matching object. Raise if there is no match or more than one (P79 to P83)."""
         ...
 
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
-        """Keep the id of an object that this apply wrote (P71)."""
+        """Cache the id of an object written by this apply (P71)."""
         ...
 
 
@@ -36,35 +36,44 @@ class PlannedWriteDestination(ABC):
 
     @abstractmethod
     def new_peer_resolver(self) -> PeerResolver:
-        """A resolver for one apply."""
+        """Create a resolver for one apply."""
 
     @abstractmethod
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
-        """Write one operation and return the node id that the destination answered with.
+        """Write one operation and return the node id from the destination's response.
 
         Raises:
-            ProvenUnwrittenError: nothing was written, proven (P132, P133).
-            OutcomeUnknownError: anything else that is no success.
+            ProvenUnwrittenError: The operation failed and provably wrote nothing (P132, P133).
+            OutcomeUnknownError: The operation failed in any other way.
         """
 
 
 class ProvenUnwrittenError(ApplyLedgerError):
-    """An operation failed and is proven to have written nothing (``wrote: false``)."""
+    """An operation failed without writing anything.
+
+    The ledger records it with ``wrote: false``.
+    """
 
     exit_code: ClassVar[ExitCode] = ExitCode.STOPPED_UNWRITTEN
 
 
 class OutcomeUnknownError(ApplyLedgerError):
-    """An operation failed and may have written (``wrote: null``).
+    """An operation failed and may have been written.
 
-    ``sent`` is False where the request provably never left (G5: still unknown, but nothing has to settle).
-    ``final`` says that another plan is the way on: the same operation is not sent again under its run by itself.
+    The ledger records it with ``wrote: null``.
+
+    Attributes:
+        sent: False if the request provably never left. The outcome is still unknown, but needs no settle period (G5).
+        final: True if the operation must not be retried automatically, so that a new plan is needed.
+        http_status: The status of the response, if there was one.
+        server_code: The error code in the response, if there was one.
     """
 
     exit_code: ClassVar[ExitCode] = ExitCode.STOPPED_MAYBE_WRITTEN
 
     def __init__(
         self,
+        message: str = "",
         *,
         checked: str,
         expected: str,
@@ -72,25 +81,29 @@ class OutcomeUnknownError(ApplyLedgerError):
         next_action: str,
         sent: bool,
         http_status: int | None = None,
-        code: str | None = None,
+        server_code: str | None = None,
         final: bool = False,
     ) -> None:
-        super().__init__(checked=checked, expected=expected, found=found, next_action=next_action)
+        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
         self.sent = sent
         self.final = final
         self.http_status = http_status
-        self.server_code = code
+        self.server_code = server_code
 
 
-class DestinationAwayError(ApplyLedgerError):
-    """The destination does not answer, or says that it cannot now. That is no verdict about a plan, which can wait."""
+class DestinationUnavailableError(ApplyLedgerError):
+    """The destination is temporarily unavailable.
 
+    This is not a reason to reject a plan: the run waits and tries again.
+    """
+
+    code = "DestinationAwayError"
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
 @dataclass(frozen=True, slots=True)
 class PeerPointer:
-    """A peer as the destination names it when read: concrete kind and id."""
+    """The concrete kind and node id of a related object."""
 
     kind: str
     id: str
@@ -98,7 +111,10 @@ class PeerPointer:
 
 @dataclass(frozen=True, slots=True)
 class ObservedObject:
-    """One object as read. Values are as served, not yet in normal form; only requested fields are present."""
+    """An object read from the destination, with the requested fields only and without normalization.
+
+    ``one`` and ``many`` hold the relationships of each cardinality.
+    """
 
     kind: str
     id: str
@@ -109,7 +125,7 @@ class ObservedObject:
 
 @dataclass(frozen=True, slots=True)
 class FieldSelection:
-    """Which fields of a kind to read."""
+    """The attributes and the relationships (of cardinality ``one`` and ``many``) to read."""
 
     attributes: Sequence[str] = ()
     one: Sequence[str] = ()
@@ -121,37 +137,37 @@ class DestinationReader(Protocol):
 
     @property
     def binding(self) -> DestinationBinding:
-        """What is read."""
+        """The address and branch being read."""
         ...
 
     async def schema(self) -> DestinationSchema:
-        """The schema of the branch; fetched once."""
+        """Return the schema of the branch, fetching it on first use."""
         ...
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        """How many objects of each kind there are now; one request where the destination can."""
+        """Return the current number of objects of each kind, in one request if possible."""
         ...
 
     def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
-        """All objects of a kind.
+        """Yield all objects of a kind.
 
         Raises:
-            IncompleteExtractionError: pages overlapped or missed objects (FF01).
+            IncompleteExtractionError: The pages overlapped or missed objects (FF01).
         """
         ...
 
 
 class DispatchGuard(Protocol):
-    """The last checks before a request leaves: not before its operation is marked (G4), not after the lease (G2)."""
+    """Holds a request back until its in-flight marker is durable (G4), and blocks it if the lease is lost (G2)."""
 
     async def ready(self) -> None:
-        """Return when the operation in flight is durable; a request that is all but sent waits here until then."""
+        """Wait until the in-flight marker of the current operation is durable."""
         ...
 
     def before_send(self, *, write: bool = True) -> None:
-        """Return when the request may be sent now; raise otherwise (nothing was sent then).
+        """Raise if the request must not be sent now.
 
-        ``write`` is False only for a request that can change nothing at the destination, whatever becomes of it.
+        Pass ``write=False`` only for a request that cannot change the destination.
         """
         ...
 
@@ -161,11 +177,11 @@ class OpenDestination:
     """A destination opened for one run.
 
     Attributes:
-        writes: the write surface.
-        schema: of the branch, as it was when the destination was opened.
-        longest_request: seconds after which the destination's client gives up a request, whatever it waits for.
-        waits_for_guard: every request of ``writes`` awaits :meth:`DispatchGuard.ready`. Then the writer may begin an
-            operation while its mark is being recorded.
+        writes: The write surface.
+        schema: The schema of the branch at the time of opening.
+        longest_request: The total time limit of one request, in seconds.
+        waits_for_guard: True if every request of ``writes`` awaits :meth:`DispatchGuard.ready`, which lets the writer
+            start an operation while its in-flight marker is still being recorded.
     """
 
     writes: PlannedWriteDestination | object
@@ -175,20 +191,23 @@ class OpenDestination:
 
 
 class DestinationOpener(Protocol):
-    """Opens a declared destination. ``run_id`` goes into ids that we choose for creates of constraint-only kinds."""
+    """Opens a declared destination. ``run_id`` seeds the client-generated ids of constraint-only kinds."""
 
     def __call__(
         self, binding: DestinationBinding, *, run_id: str, guard: DispatchGuard
     ) -> AbstractAsyncContextManager[OpenDestination]:
-        """Connect, fetch the schema once, and close at the end of the block.
+        """Connect and fetch the schema. The connection closes when the context exits.
 
         Raises:
-            DestinationAwayError: it may answer later; everything else that is raised is a verdict.
+            DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.
         """
         ...
 
 
 class IncompleteExtractionError(ApplyLedgerError):
-    """A side could not be read completely; no plan is made from a part (FF01, C37)."""
+    """The source or the destination could not be read completely.
+
+    A plan is never made from partial data (FF01, C37).
+    """
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED

@@ -90,21 +90,21 @@ LINES = (
         "consumers/infrahub/client/observation.py",
         'if result.get("ok") is not True:',
         "if False:",
-        "tests/unit/infrahub/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py",
     ),
     LoadBearing(
         "G5 stale id: the status",
         "consumers/infrahub/client/observation.py",
         "and error.http_status == 404",
         "",
-        "tests/unit/infrahub/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py",
     ),
     LoadBearing(
         "G5 stale id: the identifier",
         "consumers/infrahub/client/observation.py",
         'and error.data.get("identifier") == expected.node_id',
         "",
-        "tests/unit/infrahub/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py",
     ),
     LoadBearing(
         "G8 trigger",
@@ -132,7 +132,7 @@ LINES = (
         "consumers/infrahub/client/transport.py",
         "self._guard.before_send(write=_may_write(method, payload))",
         "pass",
-        "tests/unit/infrahub/test_transport.py",
+        "tests/unit/infrahub/client/test_transport.py",
     ),
     LoadBearing(
         "G2 epoch compare of a success",
@@ -146,7 +146,7 @@ LINES = (
         "consumers/infrahub/client/transport.py",
         "await self._guard.ready()",
         "pass",
-        "tests/unit/infrahub/test_transport.py",
+        "tests/unit/infrahub/client/test_transport.py",
     ),
     LoadBearing(
         "G7 inbox uniqueness: the commit",

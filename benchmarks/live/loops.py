@@ -17,7 +17,7 @@ from benchmarks.destination import REQUEST_TIMEOUT, inventory, opener
 from benchmarks.live.place import Place
 from benchmarks.unrecorded import unrecorded_seconds
 from benchmarks.writer_runs import WriterRuns
-from consumers.infrahub.adapter.known_schemas import KnownSchemas
+from consumers.infrahub.adapter.schema import KnownSchemas
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.writer.state.ports import StoreConnector
 from ledger.core.binding import DestinationBinding

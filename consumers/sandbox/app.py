@@ -15,14 +15,13 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from consumers.sandbox.access import Access
-from consumers.sandbox.admin import AdminRoutes
+from consumers.sandbox.admin import Access, AdminRoutes
 from consumers.sandbox.faults import SandboxFaults
 from consumers.sandbox.graphql.execution import Engine
 from consumers.sandbox.graphql_endpoint import GraphQLEndpoint
 from consumers.sandbox.journal import Journal
+from consumers.sandbox.responses import TransportAccess
 from consumers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
-from consumers.sandbox.transport import TransportAccess
 
 VERSION = "1.11.9"
 """The version of Infrahub whose answers are imitated; given out as the sandbox's own."""

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime, time, timedelta
 from typing import Any, Literal
 
 from graphql import GraphQLSyntaxError
 from starlette.requests import Request
 from starlette.types import Receive, Scope, Send
 
-from consumers.sandbox.access import Access, Credential
+from consumers.sandbox.admin import Access, Credential
 from consumers.sandbox.faults import ActiveFault, RequestFacts, SandboxFaults
 from consumers.sandbox.graphql.documents import RequestRefusedError
 from consumers.sandbox.graphql.execution import Answer, Engine, MutationField, PreparedRequest
@@ -21,7 +22,6 @@ from consumers.sandbox.journal import SENDER_HEADER, Journal, JournalEntry
 from consumers.sandbox.model.errors import UNDEFINED, PlainServerError
 from consumers.sandbox.model.overlap import Glimpse
 from consumers.sandbox.model.records import Node
-from consumers.sandbox.moments import MomentRefusedError, check_moment
 from consumers.sandbox.responses import (
     HttpAnswer,
     branch_not_found,
@@ -34,6 +34,52 @@ from consumers.sandbox.responses import (
     unauthorised,
 )
 from consumers.sandbox.store.store import DEFAULT_BRANCH, GLOBAL_BRANCH
+
+_SPANS = {
+    "seconds": re.compile(r"(\d+)(s|sec|second|seconds)"),
+    "minutes": re.compile(r"(\d+)(m|min|minute|minutes)"),
+    "hours": re.compile(r"(\d+)(h|hour|hours)"),
+}
+"""Found anywhere in the text, as at the server."""
+
+
+class MomentRefusedError(Exception):
+    """A text that names no moment, or one at which there was nothing yet; ``status`` is that of HTTP."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+def check_moment(text: str, *, beginning: str | None, now: datetime) -> None:
+    """Refuse what the server refuses of ``?at=``.
+
+    Args:
+        text: the moment.
+        beginning: when the default branch was made; None where that does not matter.
+        now: that spans count back from.
+
+    Raises:
+        MomentRefusedError: it is none, or before the beginning.
+    """
+    moment = _parsed(text, now)
+    if moment is None:
+        raise MomentRefusedError(f"Invalid time format for {text}", 400)
+    if beginning is not None and moment < datetime.fromisoformat(beginning):
+        shown = moment.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+        raise MomentRefusedError(f"Requested time '{shown}' is before branch 'main' was created at '{beginning}'.", 422)
+
+
+def _parsed(text: str, now: datetime) -> datetime | None:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        found = {name: float(match[1]) for name, span in _SPANS.items() if (match := span.search(text))}
+        return now - timedelta(**found) if found else None
+    if "T" not in text and " " not in text:
+        moment = datetime.combine(moment, time(12))  # a day is taken for its noon
+    return moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
+
 
 _RIGHTS = {"Create": ("create",), "Upsert": ("create", "update"), "Update": ("update",), "Delete": ("delete",)}
 """What an account must be allowed for each mutation of a kind."""

@@ -14,10 +14,10 @@ from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt,
 from consumers.writer.state.control import RunControl
 from consumers.writer.state.errors import DispatchRefusedError, StoppedBeforeItsStartError
 from consumers.writer.state.settings import WriterSettings
-from ledger.destination import DestinationAwayError, OpenDestination
+from ledger.destination import DestinationUnavailableError, OpenDestination
 from ledger.store.queries.records import Order
 
-_TRANSIENT_ERRORS = (DestinationAwayError, DispatchRefusedError)
+_TRANSIENT_ERRORS = (DestinationUnavailableError, DispatchRefusedError)
 """A destination that does not answer now, or a request that was held back until the lease is renewed."""
 
 
@@ -39,14 +39,14 @@ async def open_while_wanted(
     Raises:
         LeftWhileOpening: this process is told to end.
         StoppedBeforeItsStartError: the run is.
-        DestinationAwayError: it did not answer ``open_attempts`` times.
+        DestinationUnavailableError: it did not answer ``open_attempts`` times.
         ApplyLedgerError: whatever else the opener raises, at once.
     """
     opening = asyncio.ensure_future(_open_patiently(open_once, settings))
     try:
         while not opening.done():
             await control.wait(settings.poll_interval, over=opening)
-            if not opening.done() or isinstance(opening.exception(), DestinationAwayError):
+            if not opening.done() or isinstance(opening.exception(), DestinationUnavailableError):
                 await _require_wanted(order, control)
         return opening.result()
     finally:

@@ -33,7 +33,7 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import DestinationAwayError, DestinationOpener, OpenDestination
+from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
 from ledger.events.catalog import BY_WRITER, PlanRefused, RunResumed, RunStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.artifact.checksum import checksummed_body
@@ -49,7 +49,7 @@ from ledger.store.queries.records import Order
 
 ORDERS_WAIT = (
     WriterNotSetUpError,
-    DestinationAwayError,
+    DestinationUnavailableError,
     MachineShortageError,
     PlanCopyFailedError,
     ArtifactStoreAwayError,
@@ -103,7 +103,7 @@ class RunWorker:
         Raises:
             StoreError, LeaseLostError: nothing more can be recorded by this process.
             WriterNotSetUpError: this process cannot open the destination; the order stays open.
-            DestinationAwayError: it did not answer ``open_attempts`` times; the order stays open.
+            DestinationUnavailableError: it did not answer ``open_attempts`` times; the order stays open.
             MachineShortageError, PlanCopyFailedError: there is too little memory or disk here; the order stays open.
             Exception: a defect, after it was recorded.
         """

@@ -23,7 +23,7 @@ from ledger.runtime.tracing import exported_spans
 from ledger.settings.installation import DestinationSettings, LogLevel, Settings, load_settings
 
 if TYPE_CHECKING:
-    from consumers.infrahub.adapter.known_schemas import KnownSchemas
+    from consumers.infrahub.adapter.schema import KnownSchemas
     from consumers.infrahub.client.settings import InfrahubSettings
     from ledger.store.embedded.server import Dsns, EmbeddedPostgres
     from ledger.store.served import ServedLedger
@@ -160,7 +160,7 @@ def infrahub_settings(
 
 def known_schemas() -> KnownSchemas:
     """Schemas of destinations that earlier commands of this user fetched; they stand in the user's cache folder."""
-    from consumers.infrahub.adapter.known_schemas import KnownSchemas
+    from consumers.infrahub.adapter.schema import KnownSchemas
 
     return KnownSchemas(_cache_folder(os.environ) / "schemas")
 

@@ -10,10 +10,10 @@ from collections import Counter
 from typing import Any
 
 from scripts.paths import ROOT
-from tests.contract.cases.catalogue import CASES, Case, groups
-from tests.contract.cases.intended import INTENDED
-from tests.contract.cases.not_compared import NOT_COMPARED
-from tests.contract.cases.recording import read_answers, recorded_version
+from tests.contract.harness.catalog import CASES, Case, groups
+from tests.contract.harness.known_differences import INTENDED
+from tests.contract.harness.not_compared import NOT_COMPARED
+from tests.contract.harness.recording import read_answers, recorded_version
 
 PAGE = ROOT / "docs/development/generated/contract.md"
 
@@ -36,7 +36,7 @@ next. Positions in the document (`locations`) are left out: they follow from the
 Every kind of the inventories' schema has a case (group `kind`), made from the schema itself.
 
 Record anew after a change of cases or of the pinned server, with a test server's address in the variables of
-`make live`: `python -m tests.contract.cases.recording [group or case ...]`.
+`make live`: `python -m tests.contract.harness.recording [group or case ...]`.
 
 """
 

@@ -9,9 +9,8 @@ import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
-from consumers.infrahub.adapter.known_schemas import KnownSchemas
 from consumers.infrahub.adapter.reader import InfrahubReader
-from consumers.infrahub.adapter.schema import fetch_schema
+from consumers.infrahub.adapter.schema import KnownSchemas, fetch_schema
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.infrahub.client.client import new_client
 from consumers.infrahub.client.gateway import InfrahubGateway

@@ -166,7 +166,7 @@ class InfrahubPeerResolver:
             next_action=row.next_action,
             sent=False,
             http_status=exchange.status,
-            code=self._gateway.code_of(answer),
+            server_code=self._gateway.code_of(answer),
             final=row.is_final,
         )
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
-from consumers.infrahub.adapter.known_schemas import KnownSchemas
 from consumers.infrahub.adapter.pages import (
     Page,
     count_text,
@@ -21,7 +20,7 @@ from consumers.infrahub.adapter.pages import (
     read_page,
     read_peers,
 )
-from consumers.infrahub.adapter.schema import fetch_schema, fetch_schema_document
+from consumers.infrahub.adapter.schema import KnownSchemas, fetch_schema, fetch_schema_document
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway

@@ -17,12 +17,19 @@ import json
 
 import structlog
 
-from consumers.infrahub.adapter.mutations import Mutation, Peers, create_with_id, replaces_unbounded, upsert
-from consumers.infrahub.adapter.operation_checks import checked_kind, refuse_faults
-from consumers.infrahub.adapter.own_ids import count_of, own_id_text, own_node_id
+from consumers.infrahub.adapter.mutations import (
+    Mutation,
+    Peers,
+    count_of,
+    create_with_id,
+    own_id_text,
+    own_node_id,
+    replaces_unbounded,
+    upsert,
+)
+from consumers.infrahub.adapter.operation_checks import checked_kind, refusal, refuse_faults
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.adapter.refusals import refusal
-from consumers.infrahub.adapter.unconfirmed import Attempted, UnconfirmedWrites
+from consumers.infrahub.adapter.write_errors import Attempted, UnconfirmedWrites
 from consumers.infrahub.client.classification import Verdict, classify
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import zlib
 
+import h11
+import httpcore
 import httpx
 
 MAX_BYTES = 32 * 1024 * 1024
@@ -86,3 +88,22 @@ def _decoder(encoding: str) -> _Identity | _Gzip:
             return _Gzip()
         case _:
             raise AnswerUndecodable("a content encoding that was not asked for")
+
+
+def has_leftovers(transport: httpx.AsyncBaseTransport) -> bool:
+    """Whether an idle connection holds bytes that belong to no request.
+
+    This looks behind the library's public names. Where they are not found any more the answer is yes: connections are
+    then not used again, which is slow and right, and the test that connections are reused fails.
+    """
+    if not isinstance(transport, httpx.AsyncHTTPTransport):
+        return False  # a layer without connections
+    pool = getattr(transport, "_pool", None)
+    if not isinstance(pool, httpcore.AsyncConnectionPool):
+        return True
+    return any(connection.is_idle() and not _is_clean(connection) for connection in pool.connections)
+
+
+def _is_clean(connection: httpcore.AsyncConnectionInterface) -> bool:
+    state = getattr(getattr(connection, "_connection", None), "_h11_state", None)
+    return isinstance(state, h11.Connection) and not state.trailing_data[0]

@@ -9,7 +9,7 @@ Which answer becomes which class is decided in one place, :mod:`consumers.infrah
 from __future__ import annotations
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.destination import DestinationAwayError, OutcomeUnknownError, ProvenUnwrittenError
+from ledger.destination import DestinationUnavailableError, OutcomeUnknownError, ProvenUnwrittenError
 
 
 class StaleDestinationIdError(ProvenUnwrittenError):
@@ -117,5 +117,5 @@ class DestinationReadError(ApplyLedgerError):
     """Reading the schema or objects failed; nothing was written by it."""
 
 
-class DestinationNotAnsweringError(DestinationReadError, DestinationAwayError):
+class DestinationNotAnsweringError(DestinationReadError, DestinationUnavailableError):
     """A read failed, perhaps temporarily: no connection, no answer, a server fault, or a server that sheds load."""

@@ -22,9 +22,8 @@ from typing import Any
 import httpx
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.bodies import AnswerTooLarge, AnswerUndecodable, read_body
+from consumers.infrahub.client.bodies import AnswerTooLarge, AnswerUndecodable, has_leftovers, read_body
 from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, event_of
-from consumers.infrahub.client.leftovers import has_leftovers
 from consumers.infrahub.client.redaction import Redactor
 from consumers.infrahub.client.responses import Shape, read_answer
 from consumers.infrahub.client.settings import InfrahubSettings

@@ -9,7 +9,7 @@ from typing import Any
 from graphql import GraphQLObjectType, GraphQLSchema
 from graphql.execution.values import get_argument_values, get_variable_values
 
-from consumers.sandbox.graphql.branch_operations import answer_branches, run_branch_mutation
+from consumers.sandbox.graphql.branches import answer_branches, run_branch_mutation
 from consumers.sandbox.graphql.documents import DocumentCache, OperationPlan, RequestRefusedError, RootField
 from consumers.sandbox.graphql.permissions import kinds_looked_into
 from consumers.sandbox.graphql.projection import Reading

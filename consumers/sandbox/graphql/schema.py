@@ -25,17 +25,18 @@ from graphql import (
     GraphQLString,
 )
 
-from consumers.sandbox.graphql.branch_types import branch_mutations, branch_queries
+from consumers.sandbox.graphql.branches import branch_mutations, branch_queries
 from consumers.sandbox.graphql.relationship_operations import relationship_mutations
 from consumers.sandbox.model.attribute_types import (
     ACCOUNT,
+    DATE_TIME,
     GENERIC_POOL_INPUT,
+    GENERIC_SCALAR,
     LINEAGE_OWNER,
     LINEAGE_SOURCE,
     attribute_family,
 )
 from consumers.sandbox.model.model import CORE_NODE, KindModel, RelationshipEnd, SchemaModel
-from consumers.sandbox.model.scalars import DATE_TIME, GENERIC_SCALAR
 from ledger.core.schema import Attribute
 
 _ADDRESS_PEERS = {

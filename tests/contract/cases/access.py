@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.contract.cases.case import case
-from tests.contract.cases.talk import Talk, values
+from tests.contract.harness.case import case
+from tests.contract.harness.session import Talk, values
 
 _WRITE = "mutation A($data: ProbeTagUpsertInput!) { ProbeTagUpsert(data: $data) { ok object { id } } }"
 _READ = 'query { ProbeTag(name__value: "not there") { count } }'

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.contract.cases.case import Case, Conversation, case, register
-from tests.contract.cases.talk import Talk, peer, peers, values
+from tests.contract.harness.case import Case, Conversation, case, register
+from tests.contract.harness.session import Talk, peer, peers, values
 
 Holding = Callable[[Talk, str, str, str], None]
 

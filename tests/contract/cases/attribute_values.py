@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.contract.cases.attribute_inputs import VALUES
-from tests.contract.cases.case import Case, case, register
-from tests.contract.cases.talk import Talk, values
+from tests.contract.harness.attribute_inputs import VALUES
+from tests.contract.harness.case import Case, case, register
+from tests.contract.harness.session import Talk, values
 
 
 def _sent(field: str, value: Any) -> Callable[[Talk], None]:

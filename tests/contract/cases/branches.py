@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.contract.cases.case import case
-from tests.contract.cases.talk import Talk, peer, values
+from tests.contract.harness.case import case
+from tests.contract.harness.session import Talk, peer, values
 
 
 @case("branch")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.contract.cases.case import Case, case, register
-from tests.contract.cases.starts import a_device, a_port, a_site, a_tag, a_vlan
-from tests.contract.cases.talk import Talk, peer, peers, values
+from tests.contract.harness.case import Case, case, register
+from tests.contract.harness.objects import a_device, a_port, a_site, a_tag, a_vlan
+from tests.contract.harness.session import Talk, peer, peers, values
 
 
 @case("create")

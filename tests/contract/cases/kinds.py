@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from ledger.core.schema import Attribute, Kind, Relationship, parse_schema
-from tests.contract.cases.case import Case, register
-from tests.contract.cases.schema import INVENTORY_FILE
-from tests.contract.cases.talk import Talk, peer, peers
+from tests.contract.harness.case import Case, register
+from tests.contract.harness.schema import INVENTORY_FILE
+from tests.contract.harness.session import Talk, peer, peers
 
 _SCHEMA = parse_schema(json.loads(INVENTORY_FILE.read_text(encoding="utf-8")))
 _FITTING = ("ABC12", "XYZ34")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.contract.cases.case import Case, case, register
-from tests.contract.cases.talk import Talk, values
+from tests.contract.harness.case import Case, case, register
+from tests.contract.harness.session import Talk, values
 
 _GIVEN: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("left-out", "the field left out", {}),

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from consumers.infrahub.adapter.pages import count_text, page_text, peers_page_text
-from tests.contract.cases.case import case
-from tests.contract.cases.starts import a_site, a_tag
-from tests.contract.cases.talk import Reply, Talk, peer, peers, values
+from tests.contract.harness.case import case
+from tests.contract.harness.objects import a_site, a_tag
+from tests.contract.harness.session import Reply, Talk, peer, peers, values
 
 _NAMES = ("d", "b", "e", "a", "c")
 """Of five objects in the order of their ids."""

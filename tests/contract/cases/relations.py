@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.contract.cases.case import Case, case, register
-from tests.contract.cases.starts import a_device, a_port, a_site, a_tag
-from tests.contract.cases.talk import Talk, peer, peers, values
+from tests.contract.harness.case import Case, case, register
+from tests.contract.harness.objects import a_device, a_port, a_site, a_tag
+from tests.contract.harness.session import Talk, peer, peers, values
 
 _ONE = "site { node { display_label } } backup { node { display_label } } place { node { display_label } }"
 _TAGS = "tags { count edges { node { display_label } } }"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.contract.cases.case import Case, Conversation, case, register
-from tests.contract.cases.starts import a_device
-from tests.contract.cases.talk import Talk, peer, values
+from tests.contract.harness.case import Case, Conversation, case, register
+from tests.contract.harness.objects import a_device
+from tests.contract.harness.session import Talk, peer, values
 
 _TAG = "hfid display_label name { value } description { value is_default }"
 _SITE = "name { value } description { value } status { value } asset { value }"

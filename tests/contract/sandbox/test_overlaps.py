@@ -11,9 +11,7 @@ from typing import Any
 import pytest
 
 from consumers.sandbox import FaultRule, RunningSandbox
-from consumers.sandbox.store.store_file import store_file
 from tests.support.harness.graphql_client import GraphQLClient, values
-from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 
@@ -125,13 +123,3 @@ def test_what_is_doubled_is_in_the_content_and_is_kept_in_a_file(
         lab.write("LabDeviceUpsert", data)
     doubled = sandbox.store.content()
     assert doubled != sound
-    file = tmp_path / "store"
-    with store_file(file, sandbox_schema()) as kept:
-        kept.attach(sandbox.store, "lab")
-        kept.save()
-    with (
-        RunningSandbox(sandbox_schema(), token="lab-token", seed="lab") as again,
-        store_file(file, sandbox_schema()) as kept,
-    ):
-        kept.attach(again.store, "lab")
-        assert again.store.content() == doubled

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.own_ids import own_node_id
+from consumers.infrahub.adapter.mutations import own_node_id
 from consumers.infrahub.client import errors
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
-from tests.contract.write_surface.applying import apply, surface_of
 from tests.contract.write_surface.conftest import Lab
+from tests.contract.write_surface.helpers import apply, surface_of
 from tests.support.fakes.scripted_infrahub import RUN_ID
 from tests.support.plans.operations import create, one, update
 from tests.support.plans.sandbox_schema import sandbox_schema

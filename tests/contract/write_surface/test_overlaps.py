@@ -8,8 +8,8 @@ from consumers.infrahub.client import errors
 from consumers.sandbox.faults import FaultRule
 from ledger.destination import FieldSelection, IncompleteExtractionError
 from ledger.plan.format.model import PlannedOperation
-from tests.contract.write_surface.applying import apply, observed
 from tests.contract.write_surface.conftest import Lab
+from tests.contract.write_surface.helpers import apply, observed
 from tests.support.plans.operations import create, many, update
 from tests.support.waiting import until
 

@@ -16,8 +16,8 @@ from consumers.sandbox.model.model import read_model
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import FieldSelection
 from scripts.paths import ROOT
-from tests.contract.write_surface.applying import observed
 from tests.contract.write_surface.conftest import Lab
+from tests.contract.write_surface.helpers import observed
 from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract

@@ -10,8 +10,8 @@ from consumers.infrahub.client.errors import PeerAmbiguousError, PeerNotFoundErr
 from ledger.destination import FieldSelection, OutcomeUnknownError, PeerPointer
 from ledger.plan.format.errors import UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation
-from tests.contract.write_surface.applying import apply, observed, surface_of
 from tests.contract.write_surface.conftest import Lab
+from tests.contract.write_surface.helpers import apply, observed, surface_of
 from tests.support.plans.operations import create, many, one, update
 
 pytestmark = pytest.mark.contract

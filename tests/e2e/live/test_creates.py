@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.refusals import (
+from consumers.infrahub.adapter.operation_checks import (
     NullRelationshipValueError,
     OperationRefusedError,
     SchemaMismatchError,

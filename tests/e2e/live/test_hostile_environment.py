@@ -20,7 +20,7 @@ from pydantic_settings import BaseSettings
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, declared
 from consumers.writer.writer import BindingWriter
-from ledger.destination import DestinationAwayError
+from ledger.destination import DestinationUnavailableError
 from ledger.events.catalog import OUTCOME_KINDS
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.writing import LiveWriter, create
@@ -208,7 +208,7 @@ async def test_ff24_no_variable_changes_whom_an_encrypted_connection_trusts_or_w
             # whoever is not told of the authority in the settings trusts nobody, and sends nothing
             relay.requests.clear()
             await disturbed.commit("run-2", [manufacturer("Cisco")], position=await disturbed.head())
-            with pytest.raises(DestinationAwayError):
+            with pytest.raises(DestinationUnavailableError):
                 await disturbed.writer().drain("run-2", by="ada")
             assert relay.requests == []
         # clients of the tests' own open it; whatever is no comment is a key

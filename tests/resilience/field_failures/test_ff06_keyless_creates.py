@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.refusals import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
+from consumers.infrahub.adapter.operation_checks import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter import refusals
+from consumers.infrahub.adapter import operation_checks as refusals
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation

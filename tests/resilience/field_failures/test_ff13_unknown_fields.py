@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.refusals import SchemaMismatchError
+from consumers.infrahub.adapter.operation_checks import SchemaMismatchError
 from consumers.sandbox import RunningSandbox
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy

@@ -18,7 +18,7 @@ from consumers.sandbox.faults import FaultAnswer, FaultRule
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import DestinationAwayError, DestinationOpener, DispatchGuard, OpenDestination
+from ledger.destination import DestinationOpener, DestinationUnavailableError, DispatchGuard, OpenDestination
 from tests.resilience.resources.program import call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
@@ -117,7 +117,7 @@ async def test_g10_orders_wait_for_a_destination_that_is_away_and_are_carried_ou
         with capture_logs() as logs:
             serving = asyncio.create_task(real.writer(opener).run_until(stop))
             await until(lambda: any(entry["event"] == "orders wait" for entry in logs))
-            with pytest.raises(DestinationAwayError) as told:
+            with pytest.raises(DestinationUnavailableError) as told:
                 await _open(opener, real)
             assert await real.kinds("run-1") == ["plan.committed"]
             opener.url = real.sandbox.url

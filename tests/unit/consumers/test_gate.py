@@ -16,7 +16,7 @@ from consumers.writer.state.errors import DispatchRefusedError, exit_code_of_ref
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import Attribute, DestinationSchema
-from ledger.destination import DestinationAwayError, PlannedWriteDestination
+from ledger.destination import DestinationUnavailableError, PlannedWriteDestination
 from ledger.events.commit import Policy
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
@@ -324,7 +324,9 @@ async def test_a_destination_that_comes_back_while_it_is_opened_refuses_nothing(
     def fail_once() -> None:
         tries.append(1)
         if len(tries) == 1:
-            raise DestinationAwayError(checked="schema", expected="a server", found="none", next_action="start it")
+            raise DestinationUnavailableError(
+                checked="schema", expected="a server", found="none", next_action="start it"
+            )
 
     bench.destination.before_open = fail_once
     assert (await bench.drain()).ending == "run.applied"

@@ -18,7 +18,7 @@ from unittest import mock
 from consumers.infrahub.adapter import write_surface
 from consumers.infrahub.client.classification import Row, classify
 from consumers.infrahub.client.observation import Observation
-from tests.security.fuzz.responses.judged import Judged
+from tests.security.fuzz.responses.results import Judged
 from tests.security.fuzz.responses.trials import Trials
 
 _SHOWN = 20

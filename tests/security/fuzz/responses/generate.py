@@ -14,7 +14,7 @@ import httpx
 from tests.security.fuzz.responses.documents import broken, changed, nested, odd_value, written
 from tests.security.fuzz.responses.leaks import disguised, leaks
 from tests.security.fuzz.responses.oracle import Form
-from tests.security.fuzz.responses.served import Served
+from tests.security.fuzz.responses.server import Served
 
 OTHER_ID = "18ec9baa-2624-4515-e315-0000000000ff"
 _CODES = [

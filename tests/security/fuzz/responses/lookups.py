@@ -11,11 +11,11 @@ from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from tests.security.fuzz.responses.documents import broken, changed, written
 from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
-from tests.security.fuzz.responses.judged import Judged, leak_in
 from tests.security.fuzz.responses.leaks import echoes, leaks
 from tests.security.fuzz.responses.oracle import Form
-from tests.security.fuzz.responses.served import HostileLayer, Served
-from tests.security.fuzz.responses.strictly import read_strictly
+from tests.security.fuzz.responses.results import Judged, leak_in
+from tests.security.fuzz.responses.server import HostileLayer, Served
+from tests.security.fuzz.responses.strict_json import read_strictly
 
 _OPERATION = "op_0000000000000001"
 _SITE = ("LabSite", {"name": "dc1"}, {"name": {"value": "dc1"}})

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from tests.security.fuzz.responses.leaks import echoes
-from tests.security.fuzz.responses.served import Served
-from tests.security.fuzz.responses.strictly import read_strictly
+from tests.security.fuzz.responses.server import Served
+from tests.security.fuzz.responses.strict_json import read_strictly
 
 Say = Literal["applied", "unwritten", "unknown", "read back"]
 

@@ -14,11 +14,11 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.destination import FieldSelection, ObservedObject
 from tests.security.fuzz.responses.documents import broken, changed, written
 from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
-from tests.security.fuzz.responses.judged import Judged, leak_in
 from tests.security.fuzz.responses.leaks import leaks
 from tests.security.fuzz.responses.oracle import Form
-from tests.security.fuzz.responses.served import HostileLayer, Served
-from tests.security.fuzz.responses.strictly import read_strictly
+from tests.security.fuzz.responses.results import Judged, leak_in
+from tests.security.fuzz.responses.server import HostileLayer, Served
+from tests.security.fuzz.responses.strict_json import read_strictly
 
 _KIND = "LabDevice"
 _FIELDS = FieldSelection(attributes=("name", "extra"), one=("site",), many=("tags",))

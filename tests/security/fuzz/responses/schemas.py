@@ -10,10 +10,10 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, declared
 from ledger.core.errors import ApplyLedgerError
 from tests.security.fuzz.responses.documents import broken, changed, written
 from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
-from tests.security.fuzz.responses.judged import Judged, leak_in
 from tests.security.fuzz.responses.leaks import leaks
 from tests.security.fuzz.responses.oracle import Form
-from tests.security.fuzz.responses.served import HostileLayer, Served
+from tests.security.fuzz.responses.results import Judged, leak_in
+from tests.security.fuzz.responses.server import HostileLayer, Served
 from tests.security.fuzz.responses.writes import BINDING, FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document

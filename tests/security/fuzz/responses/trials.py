@@ -10,11 +10,11 @@ from typing import Any, Self
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, declared, open_reader
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from tests.security.fuzz.responses.judged import Judged
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages
+from tests.security.fuzz.responses.results import Judged
 from tests.security.fuzz.responses.schemas import Schemas
-from tests.security.fuzz.responses.served import HostileLayer
+from tests.security.fuzz.responses.server import HostileLayer
 from tests.security.fuzz.responses.writes import BINDING, SCHEMA, TOKEN, Writes
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 

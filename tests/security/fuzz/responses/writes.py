@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from random import Random
 
-from consumers.infrahub.adapter.own_ids import own_node_id
+from consumers.infrahub.adapter.mutations import own_node_id
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from tests.security.fuzz.responses.documents import broken, changed, written
 from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
-from tests.security.fuzz.responses.judged import Judged, leak_in
 from tests.security.fuzz.responses.oracle import Form, is_read_back, may_be_said
-from tests.security.fuzz.responses.served import HostileLayer, Served
+from tests.security.fuzz.responses.results import Judged, leak_in
+from tests.security.fuzz.responses.server import HostileLayer, Served
 from tests.support.fakes.scripted_infrahub import RUN_ID, URL
 from tests.support.plans.lab_schema import lab_document
 from tests.support.plans.operations import create, one, update
