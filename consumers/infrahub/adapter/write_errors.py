@@ -69,7 +69,7 @@ class UnconfirmedWrites:
             "found": self._found(attempted),
             "sent": exchange.sent,
             "http_status": exchange.status,
-            "code": self._gateway.code_of(attempted.reply.answer),
+            "server_code": self._gateway.code_of(attempted.reply.answer),
         }
 
     def _checked(self, attempted: Attempted) -> str:
