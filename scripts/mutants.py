@@ -153,14 +153,14 @@ LINES = (
         "sql/migrations/0005_inbox.sql",
         "    unique (binding_id, commit_id),\n",
         "",
-        "tests/integration/store/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
+        "tests/integration/store/queries/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
     ),
     LoadBearing(
         "G7 inbox uniqueness: the run",
         "sql/migrations/0005_inbox.sql",
         "create unique index inbox_one_commit_of_a_run",
         "create index inbox_one_commit_of_a_run",
-        "tests/integration/store/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
+        "tests/integration/store/queries/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
     ),
     LoadBearing(
         "G10 explicit offset",

@@ -8,10 +8,10 @@ from importlib.metadata import version
 from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
-from ledger.metrics import table
-from ledger.metrics.declaring import Meters, Process
+from ledger.metrics import catalog as table
+from ledger.metrics.catalog import metrics_of
+from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import LedgerStateMetrics
-from ledger.metrics.table import metrics_of
 
 _OUTCOMES = {f"operation.{outcome}": outcome for outcome in table.OPERATION_OUTCOME.values}
 _ENDINGS = {"plan.refused": "refused"} | {

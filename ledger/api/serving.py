@@ -26,9 +26,8 @@ from ledger.plan.storage.private_copy import copy_folder
 from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, listening
 from ledger.runtime.http_server import serve_until as serve_application
-from ledger.store.ledger import Ledger
+from ledger.store.ledger import Ledger, ServedLedger
 from ledger.store.projections import ProjectionStore
-from ledger.store.served import ServedLedger
 
 CONNECTIONS = 8
 AUDIT_CONNECTIONS = 2

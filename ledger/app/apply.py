@@ -74,7 +74,7 @@ async def carry_out(
         WaitTimeoutError: ``wait_timeout`` seconds have passed.
         ApplyLedgerError: the ledger or the destination's settings.
     """
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import ServedLedger
 
     say_ledger(settings)
     dsns = await ledger_dsns(settings)

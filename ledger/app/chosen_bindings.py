@@ -11,8 +11,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 
 if TYPE_CHECKING:
-    from ledger.store.ledger import BindingRow
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import BindingRow, ServedLedger
 
 UrlOption = Annotated[str | None, typer.Option("--url", help="Only the binding with this url.")]
 BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the binding with this branch.")]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from consumers.infrahub.adapter.schema import KnownSchemas
     from consumers.infrahub.client.settings import InfrahubSettings
     from ledger.store.embedded.server import Dsns, EmbeddedPostgres
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import ServedLedger
 
 T = TypeVar("T")
 
@@ -126,7 +126,7 @@ def occupied(folder: Path) -> bool:
 @asynccontextmanager
 async def open_ledger(settings: Settings) -> AsyncIterator[ServedLedger]:
     """The ledger of this installation, open for one command."""
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import ServedLedger
 
     dsns = await ledger_dsns(settings)
     async with await ServedLedger.open(dsns.writer) as ledger:

@@ -13,8 +13,7 @@ from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable
 
 if TYPE_CHECKING:
-    from ledger.store.ledger import BindingRow
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import BindingRow, ServedLedger
 
 NEWEST = 5
 """Saved plans that a refusal names."""

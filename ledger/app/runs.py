@@ -18,9 +18,8 @@ if TYPE_CHECKING:
     from ledger.core.binding import DestinationBinding
     from ledger.projections.run_summary import RunSummary
     from ledger.store.embedded.server import Dsns
-    from ledger.store.ledger import BindingRow, Ledger, Order
+    from ledger.store.ledger import BindingRow, Ledger, Order, ServedLedger
     from ledger.store.projections import ProjectionStore
-    from ledger.store.served import ServedLedger
 
 MOST_STEPS = 1000
 """Steps of one run that are read; nobody resumes a run that often."""

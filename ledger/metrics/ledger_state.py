@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.metrics import table
-from ledger.metrics.declaring import Meters
-from ledger.store.queries.states import BindingState, ProjectionLag
+from ledger.metrics import catalog as table
+from ledger.metrics.declarations import Meters
+from ledger.store.queries.bindings import BindingState, ProjectionLag
 
 ASK_EVERY = 5.0
 """Seconds between two looks at the database."""

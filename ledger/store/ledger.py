@@ -8,12 +8,12 @@ from typing import Self
 from ledger.store.db.connect import Limits
 from ledger.store.db.pool import Session
 from ledger.store.db.sql_functions import SqlFunction, defined_functions
-from ledger.store.queries.audited_orders import AuditedOrderQueries
+from ledger.store.queries.bindings import StateQueries
 from ledger.store.queries.checkpoints import CheckpointQueries
-from ledger.store.queries.inbox import OrderQueries
-from ledger.store.queries.known_objects import KnownObjectQueries
+from ledger.store.queries.inbox import AuditedOrderQueries, OrderQueries
 from ledger.store.queries.live_projections import LiveProjectionQueries
-from ledger.store.queries.objects import ObjectHistoryQueries
+from ledger.store.queries.objects import KnownObjectQueries, ObjectHistoryQueries
+from ledger.store.queries.pages import PageQueries
 from ledger.store.queries.plans import PlanQueries
 from ledger.store.queries.records import (
     BindingRow,
@@ -28,7 +28,8 @@ from ledger.store.queries.records import (
     StoredPlan,
 )
 from ledger.store.queries.relay import RelayQueries
-from ledger.store.queries.states import StateQueries
+from ledger.store.queries.timeline import StoryQueries
+from ledger.store.queries.tokens import TokenQueries
 from ledger.store.queries.workers import WorkerQueries
 
 __all__ = [
@@ -134,3 +135,7 @@ class Ledger(
         self, kind: type[BaseException] | None, exc: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+
+
+class ServedLedger(Ledger, PageQueries, StoryQueries, TokenQueries):
+    """A ledger whose lists are read page by page, by many at once."""

@@ -21,10 +21,9 @@ from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt,
 
 from ledger.events.catalog import SCHEMA_VERSION, NewEvent, WriterOpened, new_event
 from ledger.runtime.cancellation import outlasting
-from ledger.store.db.asked import words_of
 from ledger.store.db.connect import Limits, check_server, open_connection
 from ledger.store.db.errors import EpochMovedError, UnknownBindingError
-from ledger.store.db.pool import ask_again, store_errors
+from ledger.store.db.pool import ask_again, store_errors, words_of
 from ledger.store.db.sql_files import query
 from ledger.store.queries.bindings import in_flight_of
 from ledger.store.queries.records import Appended, InFlight, Lease, OrderState

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import sys
 
-from ledger.metrics.declaring import Label, Metric
+from ledger.metrics.catalog import METRICS
+from ledger.metrics.declarations import Label, Metric
 from ledger.metrics.ledger_state import ASK_EVERY, ASK_WITHIN
-from ledger.metrics.table import METRICS
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/metrics.md"

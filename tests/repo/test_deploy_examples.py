@@ -15,8 +15,8 @@ import yaml
 
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
-from ledger.metrics.declaring import Metric
-from ledger.metrics.table import METRICS
+from ledger.metrics.catalog import METRICS
+from ledger.metrics.declarations import Metric
 from ledger.settings.installation import PREFIX, Settings, load_settings
 from scripts.paths import ROOT
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from importlib.metadata import version
 
-from ledger.metrics import table
-from ledger.metrics.declaring import Meters, Process
+from ledger.metrics import catalog as table
+from ledger.metrics.catalog import metrics_of
+from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import LedgerStateMetrics
-from ledger.metrics.table import metrics_of
 
 
 class ApiMetrics:

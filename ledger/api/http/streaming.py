@@ -21,7 +21,7 @@ from ledger.api.http.metrics import ApiMetrics
 from ledger.app.queries import views
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 
 PAGE = 100
 KEEP_ALIVE = 15.0

@@ -20,10 +20,10 @@ from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import observed_values
 from ledger.projections.run_lines import RunLine
+from ledger.store.ledger import ServedLedger
 from ledger.store.projections import ProjectionStore
 from ledger.store.queries.pages import CommittedRun, OperationRow, TimePlace
 from ledger.store.queries.records import BindingRow
-from ledger.store.served import ServedLedger
 
 SCAN = 1000
 """Rows that a filter looks at for one page."""

@@ -26,8 +26,8 @@ from ledger.events.catalog import StoredEvent
 from ledger.plan.format.canonical import object_key
 from ledger.plan.storage.files import read_regular
 from ledger.plan.storage.plan_table import file_lines
-from ledger.store.queries.audited_orders import AuditedOrder, UnorderedMark
 from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.inbox import AuditedOrder, UnorderedMark
 from ledger.store.queries.records import (
     BindingRow,
     CommittedOrder,

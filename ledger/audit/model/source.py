@@ -7,8 +7,8 @@ from typing import Protocol, runtime_checkable
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.store.queries.audited_orders import AuditedOrder, UnorderedMark
 from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.inbox import AuditedOrder, UnorderedMark
 from ledger.store.queries.records import (
     BindingRow,
     CommittedOrder,

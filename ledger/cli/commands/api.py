@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from ledger.settings.installation import Settings
     from ledger.store.embedded.server import Dsns
+    from ledger.store.ledger import ServedLedger
     from ledger.store.queries.tokens import StoredToken
-    from ledger.store.served import ServedLedger
 
 DEFAULT_PORT = 8400
 MAX_DAYS = 3650
@@ -127,7 +127,7 @@ def _say_who_may_ask(*, local: bool, any_works: bool) -> None:
 
 
 async def _opened(dsns: Dsns) -> ServedLedger:
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import ServedLedger
 
     return await ServedLedger.open(dsns.writer)
 

@@ -50,8 +50,8 @@ from ledger.runtime import spans
 if TYPE_CHECKING:
     from ledger.core.binding import DestinationBinding
     from ledger.settings.installation import Settings
+    from ledger.store.ledger import ServedLedger
     from ledger.store.queries.records import OrderKind, Receipt
-    from ledger.store.served import ServedLedger
 
 
 def register(app: typer.Typer) -> None:

@@ -142,7 +142,7 @@ def _record(overview: RunOverview, row: BindingRow, orders: Sequence[Order]) -> 
 
 
 async def _one(settings: Settings, run_id: str) -> RunResult:
-    from ledger.store.served import ServedLedger
+    from ledger.store.ledger import ServedLedger
 
     dsns = await ledger_dsns(settings)
     async with await ServedLedger.open(dsns.reader) as ledger:

@@ -9,19 +9,55 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Self, TypeVar
 
 import asyncpg
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
 
-from ledger.store.db.asked import words_of
 from ledger.store.db.connect import Limits, check_server, checked_dsn, server_settings
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.notifications import Ringer
 from ledger.store.db.sql_files import query
 from ledger.store.db.sqlstates import DRIVER_ERRORS, is_transient, translated
+
+ASKED: Mapping[str, str] = {
+    "append": "what the writer recorded",
+    "applied_and_next": "what the writer recorded",
+    "append_control": "what was recorded beside the writer",
+    "add_plan_coverage": "storing the plan",
+    "add_plan_lines": "storing the plan",
+    "open_plan": "storing the plan",
+    "seal_plan": "storing the plan",
+    "store_artifact": "storing the plan's manifest",
+    "store_detail": "storing the whole list of an event",
+    "register_binding": "the destination's place in the ledger",
+    "submit_commit": "the commit",
+    "submit_commits": "the commits",
+    "submit_order": "the order",
+    "close_order": "the end of an order",
+    "refuse_message": "the refusal of a message",
+    "claim": "the claim to be the writer of the destination",
+    "renew": "the writer's hold on the destination",
+    "release": "the end of the writer's hold on the destination",
+    "claim_relay": "the claim to relay events",
+    "advance_relay": "how far events were relayed",
+    "release_relay": "the end of a relay",
+    "worker_beat": "what a worker says of itself",
+    "worker_gone": "the end of a worker",
+    "create_api_token": "the new token",
+    "revoke_api_token": "the end of a token",
+    "use_api_token": "the use of a token",
+    "ring": "telling writers that something was ordered",
+}
+"""By query: every one that calls a function of the ledger, which may refuse with a state of its own."""
+
+
+def words_of(name: str) -> str:
+    """What was asked by a named query; one that only reads says what it reads."""
+    return ASKED.get(name) or f"reading the ledger ({name.replace('_', ' ')})"
+
 
 T = TypeVar("T")
 _CLOSE_WITHIN = 5.0
@@ -200,3 +236,39 @@ class Session:
 
 async def _nothing_to_clear(_connection: Any) -> None:
     """See where the pool is made."""
+
+
+K = TypeVar("K")
+PAGE = 5000
+_PIECE = 500
+"""Rows that are given at once. Between two pieces the connection is read: a server whose words nobody takes stops."""
+
+
+async def read_ahead(
+    page_after: Callable[[K], Awaitable[list[Any]]],
+    start: K,
+    last_of: Callable[[list[Any]], K],
+    *,
+    piece: int = _PIECE,
+) -> AsyncGenerator[list[Any], None]:
+    """The rows of all pages, some at a time; the next page is asked for before the one at hand is given.
+
+    Args:
+        page_after: asks for up to :data:`PAGE` rows behind a place; fewer are the last ones.
+        start: the place behind which the first page begins.
+        last_of: the place of the last of some rows.
+        piece: how many are given at once.
+    """
+    rows = await page_after(start)
+    while rows:
+        more = len(rows) == PAGE
+        following = asyncio.ensure_future(page_after(last_of(rows))) if more else None
+        try:
+            for first in range(0, len(rows), piece):
+                await asyncio.sleep(0)
+                yield rows[first : first + piece]
+            rows = [] if following is None else await following
+        finally:
+            if following is not None:
+                following.cancel()
+                await asyncio.gather(following, return_exceptions=True)

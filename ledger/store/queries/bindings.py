@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.events.encoding import position_of
+from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnknownBindingError
-from ledger.store.db.pool import Session
-from ledger.store.db.reading_ahead import PAGE, read_ahead
+from ledger.store.db.pool import PAGE, Session, read_ahead
 from ledger.store.queries.records import BindingRow, InFlight, OutcomeHeads, OutcomeRow
 
 _COUNTED = 1_000_000
@@ -167,3 +168,62 @@ def stored_event(row: Any) -> StoredEvent:
     """An event from its row, whose columns are its fields in order; the body's bytes are those that were hashed."""
     *before, body, prev_hash, own_hash = row
     return StoredEvent._make((*before, body.encode(), prev_hash, own_hash))
+
+
+@dataclass(frozen=True, slots=True)
+class BindingState:
+    """One binding.
+
+    Attributes:
+        binding: the destination.
+        head_position: of the last event of its log.
+        open_orders: recorded and not carried out yet.
+        oldest_open_order: seconds since the oldest of them was recorded; 0 if there is none.
+        checkpoint_position: of the event that records the newest checkpoint; 0 if there is none.
+        checkpoint_age: seconds since that event; None if there is none.
+    """
+
+    binding: DestinationBinding
+    head_position: int
+    open_orders: int
+    oldest_open_order: float
+    checkpoint_position: int
+    checkpoint_age: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectionLag:
+    """How many events of a log a projection has not taken."""
+
+    binding: DestinationBinding
+    projection: str
+    events: int
+
+
+class StateQueries:
+    """Part of :class:`ledger.store.ledger.Ledger`."""
+
+    _session: Session
+
+    async def binding_states(self) -> list[BindingState]:
+        """The state of each binding, oldest binding first."""
+        return [
+            BindingState(
+                binding=DestinationBinding(url=row["url"], branch=row["branch"]),
+                head_position=row["head_position"],
+                open_orders=row["orders"],
+                oldest_open_order=row["oldest"],
+                checkpoint_position=row["checkpoint_position"],
+                checkpoint_age=row["checkpoint_age"],
+            )
+            for row in await self._session.rows("binding_states")
+        ]
+
+    async def projection_lags(self) -> list[ProjectionLag]:
+        """How far each projection of this program is behind each log."""
+        names = [projection.name for projection in PROJECTIONS]
+        versions = [projection.version for projection in PROJECTIONS]
+        return [
+            ProjectionLag(DestinationBinding(url=row["url"], branch=row["branch"]), row["projection"], row["lag"])
+            for row in await self._session.rows("projection_lags", names, versions)
+        ]

@@ -6,8 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
 from contextlib import aclosing
 from typing import Any
 
-from ledger.store.db.pool import Session
-from ledger.store.db.reading_ahead import PAGE, read_ahead
+from ledger.store.db.pool import PAGE, Session, read_ahead
 
 _PAGE = 5_000
 

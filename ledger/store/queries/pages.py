@@ -131,7 +131,7 @@ class RunMark:
 
 
 class PageQueries:
-    """Part of :class:`ledger.store.served.ServedLedger`."""
+    """Part of :class:`ledger.store.ledger.ServedLedger`."""
 
     _session: Session
 

@@ -10,8 +10,7 @@ from itertools import islice
 from typing import Any
 
 from ledger.store.db.errors import InvalidCallError, PlanNotStoredError
-from ledger.store.db.pool import Session, transaction
-from ledger.store.db.reading_ahead import PAGE, read_ahead
+from ledger.store.db.pool import PAGE, Session, read_ahead, transaction
 from ledger.store.db.sql_files import query
 from ledger.store.queries.records import PlanRows, StoredArtifact, StoredOperation, StoredPlan
 

@@ -45,7 +45,7 @@ class OpeningMark:
 
 
 class StoryQueries:
-    """Part of :class:`ledger.store.served.ServedLedger`."""
+    """Part of :class:`ledger.store.ledger.ServedLedger`."""
 
     _session: Session
 

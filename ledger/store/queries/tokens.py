@@ -28,7 +28,7 @@ class StoredToken:
 
 
 class TokenQueries:
-    """Part of :class:`ledger.store.served.ServedLedger`."""
+    """Part of :class:`ledger.store.ledger.ServedLedger`."""
 
     _session: Session
 

@@ -13,7 +13,7 @@ from playwright.async_api import Browser, BrowserContext
 from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.support.ledgers.dashboard_scenario import shown_database
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

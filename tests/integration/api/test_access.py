@@ -18,7 +18,7 @@ from ledger.app.tokens import SHAPE, Role, belongs, digest, new_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.web.api import BASE, Served, served

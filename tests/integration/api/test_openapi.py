@@ -30,7 +30,7 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.servers.postgres import run_apart

@@ -13,7 +13,7 @@ from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.events.commit import Policy
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
 from tests.support.web.api import BASE, Served, served

@@ -15,7 +15,7 @@ from ledger.api.http import streaming
 from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
 from ledger.events.catalog import RunStopped
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import until
 from tests.support.web.api import BASE, Served, listening, served

@@ -14,7 +14,7 @@ from tests.support.ledgers.tampering import unguarded
 pytestmark = pytest.mark.integration
 
 _PAGES = (
-    "ledger.store.db.reading_ahead.PAGE",
+    "ledger.store.db.pool.PAGE",
     "ledger.store.queries.bindings.PAGE",
     "ledger.store.queries.plans.PAGE",
     "ledger.store.queries.live_projections.PAGE",

@@ -10,7 +10,7 @@ from ledger.audit import Level, verify_binding
 from ledger.audit.model.report import LevelReport
 from ledger.audit.verification.inbox import check_orders
 from ledger.store.ledger import Ledger
-from ledger.store.queries.audited_orders import AuditedOrder
+from ledger.store.queries.inbox import AuditedOrder
 from tests.support.ledgers.audit_reports import audited, edit, failed
 from tests.support.ledgers.inbox_scenario import WAITS
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder

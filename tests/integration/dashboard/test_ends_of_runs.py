@@ -12,8 +12,8 @@ from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
 from ledger.settings.installation import DestinationSettings, Settings
+from ledger.store.ledger import ServedLedger
 from ledger.store.queries.records import InFlight, OrderState
-from ledger.store.served import ServedLedger
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.inbox_scenario import record_orders
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder

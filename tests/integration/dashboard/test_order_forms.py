@@ -17,7 +17,7 @@ from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.db.errors import LedgerUnavailableError
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
 from tests.support.web.api import Served, served

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import ORIGIN, visitor
 

@@ -11,8 +11,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.projections.errors import ProjectionDriftedError, UnreadableDocumentError
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnreadableCommitError, UnreadableValueError
+from ledger.store.ledger import ServedLedger
 from ledger.store.projections import Place, ProjectionStore
-from ledger.store.served import ServedLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder
 
 pytestmark = pytest.mark.integration

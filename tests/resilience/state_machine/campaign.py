@@ -14,7 +14,7 @@ import traceback
 from hypothesis import settings
 from hypothesis.stateful import run_state_machine_as_test
 
-from tests.resilience.state_machine import profiles
+from tests.resilience.state_machine import machine as profiles
 from tests.resilience.state_machine.database import Database
 from tests.resilience.state_machine.machine import machine_on
 from tests.support.servers.postgres import VERSIONS, PostgresServer, migrate_fully

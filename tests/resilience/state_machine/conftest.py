@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.resilience.state_machine import profiles
+from tests.resilience.state_machine import machine as profiles
 
 profiles.register()

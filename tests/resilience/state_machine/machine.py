@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, cast
 
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, invariant, rule
 
@@ -283,3 +284,41 @@ def machine_on(database: Database, *, judge_answers: bool = True) -> type[Ledger
             super().__init__(database, judge_answers=judge_answers)
 
     return Machine
+
+
+_SLOW = [HealthCheck.too_slow, HealthCheck.filter_too_much, HealthCheck.data_too_large]
+
+
+def register() -> None:
+    """Make the profiles known."""
+    settings.register_profile(
+        "state-ci",
+        derandomize=True,
+        database=None,
+        max_examples=60,
+        stateful_step_count=40,
+        deadline=None,
+        print_blob=True,
+        suppress_health_check=_SLOW,
+    )
+    settings.register_profile(
+        "state-campaign",
+        max_examples=2000,
+        stateful_step_count=100,
+        deadline=None,
+        print_blob=True,
+        suppress_health_check=_SLOW,
+    )
+    settings.register_profile(
+        "state-mutants",
+        parent=settings.get_profile("state-ci"),
+        max_examples=120,
+        phases=(Phase.generate,),
+        report_multiple_bugs=False,
+    )
+
+
+def chosen() -> settings:
+    """The profile that was asked for by name, else the short one."""
+    name = settings.get_current_profile_name()
+    return settings.get_profile(name if name.startswith("state-") else "state-ci")

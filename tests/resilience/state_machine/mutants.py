@@ -20,7 +20,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.db.sql_files import sql_folder
-from tests.resilience.state_machine import profiles
+from tests.resilience.state_machine import machine as profiles
 from tests.resilience.state_machine.database import Database
 from tests.resilience.state_machine.machine import LedgerMachine, machine_on
 from tests.support.servers.postgres import PASSWORD, ROLES, PostgresServer, run_apart

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis.stateful import run_state_machine_as_test
 
-from tests.resilience.state_machine import profiles
+from tests.resilience.state_machine import machine as profiles
 from tests.resilience.state_machine.database import Database
 from tests.resilience.state_machine.machine import machine_on
 

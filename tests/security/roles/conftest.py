@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.store.db.migrate import migrate
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 from tests.support.ledgers.store import (
     BINDING,
     TinyPlan,

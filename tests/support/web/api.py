@@ -21,7 +21,7 @@ from ledger.app.tokens import Role, new_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
 from ledger.runtime.http_server import address_of
-from ledger.store.served import ServedLedger
+from ledger.store.ledger import ServedLedger
 
 BASE = "/api/v1"
 

@@ -9,11 +9,11 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.metrics import ledger_state
-from ledger.metrics.declaring import Meters, Process
+from ledger.metrics.catalog import metrics_of
+from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import ASK_EVERY, LedgerStateMetrics
-from ledger.metrics.table import metrics_of
 from ledger.store.db.errors import LedgerUnavailableError
-from ledger.store.queries.states import BindingState, ProjectionLag
+from ledger.store.queries.bindings import BindingState, ProjectionLag
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 

@@ -16,7 +16,7 @@ from consumers.service.supervisor import Part, run_parts
 from ledger.app import service as serving
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent
-from ledger.metrics import table
+from ledger.metrics import catalog as table
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 

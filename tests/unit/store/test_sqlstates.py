@@ -12,7 +12,7 @@ import pytest
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.store.db import errors
-from ledger.store.db.asked import ASKED, words_of
+from ledger.store.db.pool import ASKED, words_of
 from ledger.store.db.sql_files import migrations, query, sql_folder
 from ledger.store.db.sqlstates import OWN_STATES, STANDARD_STATES, is_transient, translated
 

@@ -12,9 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from consumers.service.metrics import ServiceMetrics
 from ledger.api.http.metrics import ApiMetrics
-from ledger.metrics import table
-from ledger.metrics.declaring import Kind, Label, Meters, Metric, Process
-from ledger.metrics.table import METRICS, metrics_of
+from ledger.metrics import catalog as table
+from ledger.metrics.catalog import METRICS, metrics_of
+from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
 from scripts.docs.log_events import modules_with
 from scripts.docs.metrics import PAGE, render
 

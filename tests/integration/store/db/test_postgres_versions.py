@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.store.test_migrations import CATALOGUE, catalogue
+from tests.integration.store.db.test_migrations import CATALOGUE, catalogue
 from tests.support.servers.postgres import VERSIONS, PostgresServer, migrate_fully
 
 pytestmark = pytest.mark.integration

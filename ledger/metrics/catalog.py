@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.metrics.declaring import Kind, Label, Metric, Process
+from ledger.metrics.declarations import Kind, Label, Metric, Process
 
 WORK, SERVE = (Process.WORK,), (Process.SERVE,)
 BOTH = (Process.WORK, Process.SERVE)

@@ -15,7 +15,7 @@ from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
 from scripts.paths import ROOT
 from tests.security.roles.conftest import OWNER
-from tests.security.roles.rights import EXPECTED, granted, table
+from tests.security.roles.privileges import EXPECTED, granted, table
 from tests.support.ledgers.store import BINDING, applied, chain_is_whole, claim, connection_to, open_writer, unknown
 
 pytestmark = pytest.mark.integration
