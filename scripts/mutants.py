@@ -55,7 +55,7 @@ LINES = (
         "ledger/plan/artifact/verify.py",
         "if computed != recorded:",
         "if False:",
-        "tests/unit/plan/test_verify.py",
+        "tests/unit/plan/artifact/test_verify.py",
     ),
     LoadBearing(
         "G1 artifact digest compare",
@@ -69,7 +69,7 @@ LINES = (
         "ledger/plan/artifact/reader.py",
         "operations=PrivateCopy() if operations is None else operations,",
         "operations=private_copy(confined(run_dir, OPERATIONS_FILE)) or PrivateCopy(),",
-        "tests/unit/plan/test_g01_read_once.py",
+        "tests/unit/plan/artifact/test_g01_read_once.py",
     ),
     LoadBearing(
         "G4 in-flight mark",
@@ -220,7 +220,7 @@ LINES = (
         "ledger/plan/storage/private_folder.py",
         "fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # an OSError where its process lives",
         "pass",
-        "tests/unit/plan/test_private_folder.py",
+        "tests/unit/plan/storage/test_private_folder.py",
     ),
     LoadBearing(
         "an audit ends with its reader",

@@ -16,8 +16,8 @@ from ledger.plan.format.describe import SecretFields
 from ledger.plan.format.model import APPLICABLE_FORMATS
 from ledger.review.changes import NOT_RECORDED, also_sent, field_changes, masked, masked_identity
 from ledger.review.context import NO_LEDGER, LedgerWords
-from ledger.review.frame import SIGNS
 from ledger.review.origin import PlanOrigin
+from ledger.review.summary import SIGNS
 from ledger.review.writers import last_writer
 
 DOCUMENT = "apply-ledger.plan-review"

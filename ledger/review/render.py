@@ -13,7 +13,10 @@ from ledger.core.schema import DestinationSchema
 from ledger.plan.artifact.saved_plan import SavedPlan
 from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, LedgerWords
-from ledger.review.frame import (
+from ledger.review.origin import PlanOrigin, print_rows_left_out, print_warnings
+from ledger.review.page import Page
+from ledger.review.resources import ResourceLists
+from ledger.review.summary import (
     print_header,
     print_notes,
     print_overlaps,
@@ -21,9 +24,6 @@ from ledger.review.frame import (
     print_stale,
     print_table,
 )
-from ledger.review.origin import PlanOrigin, print_rows_left_out, print_warnings
-from ledger.review.page import Page
-from ledger.review.resources import ResourceLists
 from ledger.review.writers import print_foreign_writers
 
 

@@ -24,8 +24,8 @@ from ledger.plan.format.describe import (
 )
 from ledger.review.changes import also_sent, change_text, field_changes
 from ledger.review.context import LedgerWords
-from ledger.review.frame import SIGNS, STYLES
 from ledger.review.page import Page
+from ledger.review.summary import SIGNS, STYLES
 from ledger.review.writers import foreign_writer, last_writer, writer_of_delete
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}

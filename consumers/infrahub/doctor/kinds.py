@@ -14,7 +14,7 @@ from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Said, failure, good, skipped, warning
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
 from ledger.plan.validation.keying import candidate_keys, cannot_be_supplied
-from ledger.plan.validation.unfit_names import why_never_taken
+from ledger.plan.validation.values import why_never_taken
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
 """The kinds that a configuration writes, each with the fields that identify its objects, for a schema."""

@@ -23,9 +23,9 @@ from ledger.plan.artifact.coverage import account_findings
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, parse_artifact, require_applicable
 from ledger.plan.artifact.stored_operations import identifiers_of
 from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.duplicates import number_array, repeated
 from ledger.plan.format.errors import PlanArtifactError
 from ledger.plan.format.model import PlanManifest
-from ledger.plan.format.repeats import number_array, repeated
 from ledger.plan.validation.validate import operation_findings
 
 

@@ -18,7 +18,16 @@ from pydantic import ValidationError
 from ledger.plan.artifact.operation_check import certainly_valid
 from ledger.plan.artifact.stored_operations import LineIndex, StoredLines, StoredOperations
 from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, MAX_VALUE_NESTING, canonical_identity, canonical_json_text
-from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_VALUES, decode_canonical_line, line_too_long
+from ledger.plan.format.decode import (
+    MAX_LINE_BYTES,
+    MAX_VALUES,
+    FaultList,
+    decode_canonical_line,
+    field_problems,
+    line_body,
+    line_too_long,
+)
+from ledger.plan.format.duplicates import number_array, repeated
 from ledger.plan.format.errors import (
     DuplicateOperationIdError,
     OperationOrderError,
@@ -27,11 +36,8 @@ from ledger.plan.format.errors import (
     TornPlanArtifactError,
     UnsupportedOperationActionError,
 )
-from ledger.plan.format.field_problems import field_problems
 from ledger.plan.format.layout import OPERATIONS_FILE, REPLAN, shown
-from ledger.plan.format.lines import FaultList, line_body
 from ledger.plan.format.model import ACTIONS, DECODED, PlannedOperation
-from ledger.plan.format.repeats import number_array, repeated
 from ledger.plan.storage.private_copy import PrivateCopy
 
 _BLOCK_LINES: Final = 32

@@ -13,8 +13,7 @@ from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
 from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.coverage import coverage_disagreements, read_coverage
-from ledger.plan.artifact.coverage_check import coverage_problem
+from ledger.plan.artifact.coverage import coverage_disagreements, coverage_problem, read_coverage
 from ledger.plan.artifact.reader import (
     PlanArtifact,
     RawPlanArtifact,

@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict
 
 from ledger.core.errors import Finding
 from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.coverage_check import coverage_problem
+from ledger.plan.artifact.coverage import coverage_problem
 from ledger.plan.artifact.reader import RawPlanArtifact, require_complete_operations
 from ledger.plan.format.errors import (
     ManifestInvalidError,

@@ -14,7 +14,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.coverage_check import ActionCounter
+from ledger.plan.artifact.coverage import ActionCounter
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
 from ledger.plan.format.decode import MAX_LINE_BYTES, require_bounded
 from ledger.plan.format.errors import (

@@ -23,10 +23,9 @@ from pydantic import (
 )
 
 from ledger.plan.format.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id
-from ledger.plan.format.decode import decode_canonical_line
+from ledger.plan.format.decode import decode_canonical_line, field_problems
 from ledger.plan.format.describe import object_text
 from ledger.plan.format.errors import CoverageInvalidError
-from ledger.plan.format.field_problems import field_problems
 from ledger.plan.format.layout import REPLAN
 from ledger.plan.format.model import DECODED, OperationId, few_keys
 

@@ -12,11 +12,17 @@ import json
 import math
 import re
 from collections import Counter
-from typing import Any, NoReturn
+from collections.abc import Mapping
+from typing import Any, Final, NoReturn
 
+from pydantic import ValidationError
+
+from ledger.core.errors import Finding
 from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, canonical_json_text
 from ledger.plan.format.errors import (
+    BlankLineError,
     ByteOrderMarkError,
+    CarriageReturnError,
     DuplicateJsonKeyError,
     IntegerTooLongError,
     InvalidUtf8Error,
@@ -28,7 +34,9 @@ from ledger.plan.format.errors import (
     NonCanonicalLineError,
     NonFiniteNumberError,
     NullCharacterError,
+    PlanArtifactError,
     TooManyValuesError,
+    UnterminatedLineError,
 )
 from ledger.plan.format.layout import REPLAN, shown
 
@@ -233,3 +241,113 @@ class _Hooks:
 
 def _refuse(error: type[JsonDocumentError], what: str, expected: str, found: str) -> NoReturn:
     raise error(checked=what, expected=expected, found=found, next_action=REPLAN)
+
+
+MAX_FAULTS = 100
+"""Faults of one artifact that are kept in full; the rest is counted, so that a hostile file costs no memory."""
+
+MAX_COUNTED = 10_000
+"""Faulty lines after which reading stops: describing a fault takes a hundred times as long as reading a line."""
+
+
+def line_body(line: bytes, *, what: str) -> bytes:
+    """A line without its newline.
+
+    Raises:
+        UnterminatedLineError: there is no newline.
+        CarriageReturnError: there is a carriage return before it.
+        BlankLineError: there is nothing before it.
+    """
+    if line[-1:] != b"\n":
+        raise _fault(UnterminatedLineError, what, "a line feed at the end", "none; the file may have been cut")
+    if line[-2:-1] == b"\r":
+        raise _fault(CarriageReturnError, what, "a line feed alone at the end", "a carriage return before it")
+    body = line[:-1]
+    if not body or body.isspace():
+        raise _fault(BlankLineError, what, "one record", "a blank line")
+    return body
+
+
+def _fault(error: type[PlanArtifactError], what: str, expected: str, found: str) -> PlanArtifactError:
+    return error(checked=what, expected=expected, found=found, next_action=REPLAN)
+
+
+class FaultList:
+    """Faults by line; at most :data:`MAX_FAULTS` are kept, all are counted."""
+
+    def __init__(self) -> None:
+        self._kept: list[tuple[int, PlanArtifactError]] = []
+        self.total = 0
+
+    @property
+    def is_enough(self) -> bool:
+        """Whether there are so many that the rest of the file need not be looked at."""
+        return self.total >= MAX_COUNTED
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the next fault will be kept."""
+        return len(self._kept) < MAX_FAULTS
+
+    def add(self, error: PlanArtifactError, number: int) -> None:
+        """Count a fault of a line, and keep it while there is room."""
+        self.total += 1
+        if self.has_room:
+            self._kept.append((number, error))
+
+    @property
+    def findings(self) -> list[Finding]:
+        """What is kept, in the order of the lines."""
+        ordered = sorted(self._kept, key=lambda kept: kept[0])
+        return [finding for _, error in ordered for finding in error.findings]
+
+    def summary(self) -> str:
+        """The first faults in one line, and how many there are besides."""
+        first = "; ".join(f"{fault.checked}: {fault.name}, found {fault.found}" for fault in self.findings[:3])
+        rest = self.total - min(self.total, 3)
+        unread = ", behind which nothing was looked at" if self.is_enough else ""
+        return f"{first}; and {rest} more{unread}" if rest else first
+
+
+_SHOWN_PROBLEMS: Final = 10
+_SHOWN_MESSAGE: Final = 400
+
+_WORDS: Final[Mapping[str, str]] = {
+    "missing": "is missing",
+    "extra_forbidden": "is no key of the format",
+    "string_type": "is no text",
+    "int_type": "is no whole number",
+    "bool_type": "is neither true nor false",
+    "dict_type": "is no object",
+    "model_type": "is no object",
+    "list_type": "is no list",
+    "string_too_short": "is empty",
+    "string_pattern_mismatch": "is not of the form {pattern}",
+    "literal_error": "is none of {expected}",
+    "greater_than_equal": "is less than {ge}",
+}
+"""By the type of the validator's error. What is in braces comes from our own models, never from the input."""
+
+
+def field_problems(exc: ValidationError) -> str:
+    """What a validation found, by field; at most ten of them, and how many there are besides."""
+    problems = [_problem(error) for error in exc.errors(include_url=False, include_input=False)[:_SHOWN_PROBLEMS]]
+    rest = exc.error_count() - _SHOWN_PROBLEMS
+    return "; ".join(problems) + (f"; and {rest} more" if rest > 0 else "")
+
+
+def _problem(error: Any) -> str:
+    place = ".".join(_part(part) for part in error["loc"])
+    known = _WORDS.get(error["type"])
+    if known is not None:
+        return f"{place or 'it'} {known.format_map(error.get('ctx', {}))}"
+    return f"{place}: {_cut(error['msg'])}" if place else _cut(error["msg"])
+
+
+def _part(part: str | int) -> str:
+    return str(part) if isinstance(part, int) else shown(part).strip("'\"")
+
+
+def _cut(message: str) -> str:
+    text = message.removeprefix("Value error, ")
+    return text if len(text) <= _SHOWN_MESSAGE else f"{text[:_SHOWN_MESSAGE]}..."

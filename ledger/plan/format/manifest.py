@@ -6,14 +6,13 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ledger.plan.format.decode import decode_json
+from ledger.plan.format.decode import decode_json, field_problems
 from ledger.plan.format.errors import (
     JsonDocumentError,
     ManifestInvalidError,
     TornPlanArtifactError,
     UnrecognisedPlanFormatError,
 )
-from ledger.plan.format.field_problems import field_problems
 from ledger.plan.format.layout import MANIFEST_FILE, REPLAN, shown
 from ledger.plan.format.model import READABLE_FORMATS, PlanManifest
 

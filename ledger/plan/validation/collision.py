@@ -21,13 +21,14 @@ from __future__ import annotations
 
 import unicodedata
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
 from ledger.plan.format.describe import SecretFields, is_reference, object_text
+from ledger.plan.format.duplicates import number_array, repeated
 from ledger.plan.format.errors import DestinationIdentityCollisionError
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
@@ -344,3 +345,50 @@ def _folded_text(value: str) -> str:
         return value.lower()
     seen = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")
     return unicodedata.normalize("NFKC", seen.casefold())
+
+
+MAX_COLLIDING: Final = 10_000
+"""Operations of one plan that are compared by their whole keys and named; the number of further ones is reported."""
+
+
+class CollisionSearch:
+    """Takes the operations of a plan one after the other, and finds those that the destination would merge."""
+
+    def __init__(self, schema: DestinationSchema) -> None:
+        self._schema = schema
+        self._index = CollisionIndex(schema)
+        self._of_creates = number_array()
+        self._of_others = number_array()
+
+    def look_at(self, operation: PlannedOperation) -> None:
+        """Take note of the keys of one operation."""
+        numbers = self._of_creates if operation.action == "create" else self._of_others
+        numbers.extend(self._index.key_numbers(operation))
+
+    def refusals(self, operations: Iterable[PlannedOperation]) -> tuple[list[DestinationIdentityCollisionError], int]:
+        """One refusal for each set of objects that holds a create, and how many operations were left out of them.
+
+        Args:
+            operations: those that were looked at, once more.
+        """
+        shared = self._shared()
+        if not shared:
+            return [], 0
+        index, kept, left_out = CollisionIndex(self._schema), 0, 0
+        for operation in operations:
+            if shared.isdisjoint(index.key_numbers(operation)):
+                continue
+            if kept < MAX_COLLIDING:
+                index.add_operation(operation)
+                kept += 1
+            else:
+                left_out += 1
+        return index.collisions(), left_out
+
+    def _shared(self) -> set[int]:
+        """Numbers that a create has, and another operation too."""
+        every = number_array()
+        every.extend(self._of_creates)
+        every.extend(self._of_others)
+        twice = repeated(every)
+        return twice.intersection(self._of_creates) if twice else twice

@@ -14,7 +14,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.format.errors import FurtherFaultsError
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.validation.collision_search import CollisionSearch
+from ledger.plan.validation.collision import CollisionSearch
 from ledger.plan.validation.keying import check_key_coverage, check_key_values, prove_create_key
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 

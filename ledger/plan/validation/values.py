@@ -24,7 +24,26 @@ from ledger.plan.format.errors import (
 )
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 from ledger.plan.validation.attribute_values import value_faults
-from ledger.plan.validation.unfit_names import why_never_taken
+
+_FIELDS = {"get": ("create", "update"), "items": ("update",), "keys": ("update",)}
+"""What fields of these names keep the destination from. Those of the mapping's other methods do no harm there."""
+
+
+def why_never_taken(kind: Kind, action: str) -> list[str]:
+    """What about the names of a kind and its fields keeps the destination from each such write of it; nothing: []."""
+    fields = kind.attributes.keys() | kind.relationships.keys()
+    reasons = [f"a field named '{name}'" for name, actions in _FIELDS.items() if action in actions and name in fields]
+    if action == "update" and "Create" in kind.kind:
+        reasons.append("a kind with 'Create' in its name")
+    if action == "create" and _is_upsert_an_update(kind):
+        reasons.append("a kind with 'Update' in its name")
+    return reasons
+
+
+def _is_upsert_an_update(kind: Kind) -> bool:
+    """A create of what is keyed by a constraint alone is sent as one, which is looked for first."""
+    return "Update" in kind.kind and "Create" not in kind.kind and not kind.keyed_by_constraint_alone
+
 
 _CORRECT_MAPPING = "correct the mapping entry or the source and make a new plan"
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from tests.security.fuzz.artifact_corpus import CORPUS
-from tests.security.fuzz.artifact_judge import CANARY, faults_of_text
+from tests.security.fuzz.artifacts.checker import CANARY, faults_of_text
+from tests.security.fuzz.artifacts.corpus.catalog import CORPUS
 from tests.support.harness.cli import CommandLine
 
 pytestmark = pytest.mark.integration

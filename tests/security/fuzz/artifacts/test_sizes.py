@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.security.fuzz.artifact_corpus_files import MIB, SIZES
+from tests.security.fuzz.artifacts.corpus.files import MIB, SIZES
 
 MORE_MEMORY = 256 * MIB
 """Bytes. The largest file here has 64 MiB, and some hold five million values in 15."""
@@ -18,7 +18,7 @@ MORE_MEMORY = 256 * MIB
 @pytest.mark.rules("A12", "A92", "G11")
 def test_ff18_large_hostile_plans_are_refused_in_little_memory(tmp_path: Path) -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "tests.security.fuzz.artifact_sizes", str(tmp_path), str(MORE_MEMORY)],
+        [sys.executable, "-m", "tests.security.fuzz.artifacts.sizes", str(tmp_path), str(MORE_MEMORY)],
         capture_output=True,
         text=True,
         check=False,

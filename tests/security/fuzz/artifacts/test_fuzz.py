@@ -14,14 +14,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.security.fuzz.artifact_cases import judged
-from tests.security.fuzz.artifact_files import Artifact, encode, lines_of, sealed
-from tests.security.fuzz.artifact_judge import Judge
-from tests.security.fuzz.artifact_mutations import spoiled
-from tests.security.fuzz.artifact_oracle import contradictions
-from tests.security.fuzz.artifact_plans import CONFIG_VERSION, RUN_ID, manifest, operations, seeds
-from tests.security.fuzz.artifact_repairs import REPAIRS
-from tests.security.fuzz.artifact_values import NAMES, TEXTS
+from tests.security.fuzz.artifacts.cases import judged
+from tests.security.fuzz.artifacts.checker import Judge
+from tests.security.fuzz.artifacts.files import Artifact, encode, lines_of, sealed
+from tests.security.fuzz.artifacts.mutations import spoiled
+from tests.security.fuzz.artifacts.oracle import contradictions
+from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID, manifest, operations, seeds
+from tests.security.fuzz.artifacts.repairs import REPAIRS
+from tests.security.fuzz.artifacts.values import NAMES, TEXTS
 
 FUZZ = settings(derandomize=True, max_examples=150, deadline=None, database=None)
 """The same examples in every run; ``make hostile`` looks further."""
@@ -114,7 +114,7 @@ def test_the_oracle_knows_a_valid_plan_from_others() -> None:
 
 
 def test_every_way_to_spoil_a_plan_is_tried_and_both_answers_occur(tmp_path: Path) -> None:
-    from tests.security.fuzz.artifacts import run
+    from tests.security.fuzz.artifacts.__main__ import run
 
     tally = run(11, range(300), tmp_path)
     assert tally.violations == []

@@ -28,9 +28,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.destination import OpenDestination
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.review import read_saved_plan, render_review, review_document
-from tests.security.fuzz.artifact_files import Artifact
-from tests.security.fuzz.artifact_plans import CONFIG_VERSION, RUN_ID
-from tests.security.fuzz.artifact_schema import hostile_schema
+from tests.security.fuzz.artifacts.files import Artifact
+from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID
+from tests.security.fuzz.artifacts.schema import hostile_schema
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_destination import ScriptedDestination
 

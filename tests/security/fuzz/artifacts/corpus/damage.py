@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tests.security.fuzz.artifact_files import Artifact, encode, lines_of, records_of, sealed
-from tests.security.fuzz.artifact_plans import operations, record
-from tests.security.fuzz.artifact_repairs import rewritten
+from tests.security.fuzz.artifacts.files import Artifact, encode, lines_of, records_of, sealed
+from tests.security.fuzz.artifacts.plans import operations, record
+from tests.security.fuzz.artifacts.repairs import rewritten
 
 Spoil = Callable[[Path], None]
 

@@ -9,9 +9,8 @@ import pytest
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.plan.format.errors import WriteNeverTakenError
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.validation.unfit_names import why_never_taken
 from ledger.plan.validation.validate import operation_findings
-from ledger.plan.validation.values import check_operation_values
+from ledger.plan.validation.values import check_operation_values, why_never_taken
 from tests.support.plans.lab_schema import attribute, lab_document, node
 from tests.support.plans.operations import create, update
 

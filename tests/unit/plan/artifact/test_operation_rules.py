@@ -15,9 +15,9 @@ from ledger.plan.artifact.operation_check import certainly_valid
 from ledger.plan.artifact.operations import parse_operations
 from ledger.plan.artifact.stored_operations import StoredOperations, identifiers_of, object_keys_of
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
+from ledger.plan.format.duplicates import number_array, repeated
 from ledger.plan.format.errors import PlanArtifactError
 from ledger.plan.format.model import DECODED, PlannedOperation
-from ledger.plan.format.repeats import number_array, repeated
 from tests.support.plans.artifacts import line, record
 
 DEVICE = {"identity": {"name": "sw1", "site": {"identity": {"name": "a"}, "peer_kind": "Site"}}, "peer_kind": "Device"}

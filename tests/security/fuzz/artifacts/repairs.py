@@ -6,7 +6,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from tests.security.fuzz.artifact_files import (
+from tests.security.fuzz.artifacts.files import (
     Artifact,
     coverage_order,
     lines_of,

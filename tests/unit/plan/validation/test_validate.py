@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.validation import collision, collision_search
+from ledger.plan.validation import collision
+from ledger.plan.validation import collision as collision_search
 from ledger.plan.validation import validate as gate
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
 from ledger.plan.validation.validate import operation_faults, operation_findings

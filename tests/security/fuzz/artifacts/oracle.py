@@ -7,7 +7,7 @@ import json
 from collections import Counter
 from typing import Any
 
-from tests.security.fuzz.artifact_files import ACTIONS, Artifact, checksum, encode, operation_id
+from tests.security.fuzz.artifacts.files import ACTIONS, Artifact, checksum, encode, operation_id
 
 _KEYS = {
     "action", "destination_id", "identity", "kind", "operation_id", "payload", "relationships", "tier",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.security.fuzz.artifact_corpus_spoils import (
+from tests.security.fuzz.artifacts.checker import CANARY
+from tests.security.fuzz.artifacts.corpus.damage import (
     TAG_LINE,
     Hostile,
     changed,
@@ -13,9 +14,8 @@ from tests.security.fuzz.artifact_corpus_spoils import (
     with_records,
     with_value,
 )
-from tests.security.fuzz.artifact_files import encode, lines_of
-from tests.security.fuzz.artifact_judge import CANARY
-from tests.security.fuzz.artifact_plans import record, reference
+from tests.security.fuzz.artifacts.files import encode, lines_of
+from tests.security.fuzz.artifacts.plans import record, reference
 
 _A, _B = (record("create", "BuiltinTag", {"name": name}) for name in "ab")
 _FIRST, _SECOND = sorted((_A, _B), key=lambda found: str(found["operation_id"]))

@@ -12,14 +12,14 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Literal
 
-from tests.security.fuzz.artifact_files import (
+from tests.security.fuzz.artifacts.checker import CANARY
+from tests.security.fuzz.artifacts.files import (
     Artifact,
     encode,
     records_of,
 )
-from tests.security.fuzz.artifact_judge import CANARY
-from tests.security.fuzz.artifact_repairs import REPAIRS
-from tests.security.fuzz.artifact_values import NAMES, TEXTS, TOKENS, any_value
+from tests.security.fuzz.artifacts.repairs import REPAIRS
+from tests.security.fuzz.artifacts.values import NAMES, TEXTS, TOKENS, any_value
 
 FileName = Literal["manifest", "operations", "coverage"]
 MAX_SIZE = 200_000

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.security.fuzz.artifact_corpus_files import FILES, SIZES
-from tests.security.fuzz.artifact_corpus_frame import ACCOUNTS, MANIFESTS
-from tests.security.fuzz.artifact_corpus_lines import JSON_TEXTS, RECORDS
-from tests.security.fuzz.artifact_corpus_snapshots import SNAPSHOTS
-from tests.security.fuzz.artifact_corpus_spoils import Hostile
-from tests.security.fuzz.artifact_files import Artifact
-from tests.security.fuzz.artifact_plans import accounted_plan, covered_plan
+from tests.security.fuzz.artifacts.corpus.damage import Hostile
+from tests.security.fuzz.artifacts.corpus.files import FILES, SIZES
+from tests.security.fuzz.artifacts.corpus.lines import JSON_TEXTS, RECORDS
+from tests.security.fuzz.artifacts.corpus.manifests import ACCOUNTS, MANIFESTS
+from tests.security.fuzz.artifacts.corpus.snapshots import SNAPSHOTS
+from tests.security.fuzz.artifacts.files import Artifact
+from tests.security.fuzz.artifacts.plans import accounted_plan, covered_plan
 
 CORPUS: dict[str, Hostile] = {
     case.name: case for case in (*JSON_TEXTS, *RECORDS, *MANIFESTS, *ACCOUNTS, *FILES, *SNAPSHOTS, *SIZES)

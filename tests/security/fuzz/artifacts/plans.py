@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from tests.security.fuzz.artifact_files import (
+from tests.security.fuzz.artifacts.files import (
     Artifact,
     coverage_order,
     encode,

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.security.fuzz.artifact_cases import judged
-from tests.security.fuzz.artifact_corpus import CORPUS, start_of
-from tests.security.fuzz.artifact_corpus_files import SIZES
-from tests.security.fuzz.artifact_files import Artifact
-from tests.security.fuzz.artifact_judge import Judge, review
-from tests.security.fuzz.artifact_plans import accounted_plan, covered_plan, golden_plan
+from tests.security.fuzz.artifacts.cases import judged
+from tests.security.fuzz.artifacts.checker import Judge, review
+from tests.security.fuzz.artifacts.corpus.catalog import CORPUS, start_of
+from tests.security.fuzz.artifacts.corpus.files import SIZES
+from tests.security.fuzz.artifacts.files import Artifact
+from tests.security.fuzz.artifacts.plans import accounted_plan, covered_plan, golden_plan
 from tests.support.plans.artifacts import GOLDEN_NAMES
 
 

@@ -11,7 +11,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tests.security.fuzz.artifact_corpus_files import (
+from tests.security.fuzz.artifacts.corpus.damage import Hostile, Spoil, on_artifact, on_bytes
+from tests.security.fuzz.artifacts.corpus.files import (
     in_place_of,
     listening_socket,
     loop,
@@ -20,9 +21,8 @@ from tests.security.fuzz.artifact_corpus_files import (
     sparse,
     to_nothing,
 )
-from tests.security.fuzz.artifact_corpus_spoils import Hostile, Spoil, on_artifact, on_bytes
-from tests.security.fuzz.artifact_files import Artifact, sealed
-from tests.security.fuzz.artifact_plans import SNAPSHOT
+from tests.security.fuzz.artifacts.files import Artifact, sealed
+from tests.security.fuzz.artifacts.plans import SNAPSHOT
 
 _UNREADABLE = "PlanArtifactUnreadableError"
 

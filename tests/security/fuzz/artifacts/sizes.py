@@ -1,4 +1,4 @@
-"""``python -m tests.security.fuzz.artifact_sizes FOLDER BYTES``: the large cases of the corpus in so much more memory.
+"""``python -m tests.security.fuzz.artifacts.sizes FOLDER BYTES``: the large cases of the corpus in so much more memory.
 
 Each case is made in a process of its own, which has no limit; this process only judges, in an address space of what it
 has when all is imported and ``BYTES`` more. A line of JSON for each case.
@@ -14,11 +14,11 @@ import sys
 from pathlib import Path
 
 from ledger.events.commit import PlanCommit
-from tests.security.fuzz.artifact_cases import judged
-from tests.security.fuzz.artifact_corpus import start_of
-from tests.security.fuzz.artifact_corpus_files import SIZES
-from tests.security.fuzz.artifact_files import Artifact
-from tests.security.fuzz.artifact_judge import Judge
+from tests.security.fuzz.artifacts.cases import judged
+from tests.security.fuzz.artifacts.checker import Judge
+from tests.security.fuzz.artifacts.corpus.catalog import start_of
+from tests.security.fuzz.artifacts.corpus.files import SIZES
+from tests.security.fuzz.artifacts.files import Artifact
 
 _NONE = Artifact(None, None, None, {})
 

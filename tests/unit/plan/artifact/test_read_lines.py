@@ -15,12 +15,12 @@ from ledger.plan.artifact.operations import parse_operations
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format import decode
 from ledger.plan.format.canonical import canonical_json_text
+from ledger.plan.format.decode import MAX_COUNTED, MAX_FAULTS
 from ledger.plan.format.errors import (
     TornPlanArtifactError,
     UnsupportedOperationActionError,
 )
 from ledger.plan.format.layout import OPERATIONS_FILE
-from ledger.plan.format.lines import MAX_COUNTED, MAX_FAULTS
 from ledger.plan.format.model import PlannedOperation
 from tests.support.plans.artifacts import line, manifest_document, operation, raw_run, record, tags, write_plan
 from tests.support.plans.lines import A, B, faults_of

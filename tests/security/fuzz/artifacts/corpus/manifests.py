@@ -6,7 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from tests.security.fuzz.artifact_corpus_spoils import (
+from tests.security.fuzz.artifacts.checker import CANARY
+from tests.security.fuzz.artifacts.corpus.damage import (
     TAG_LINE,
     Hostile,
     on_artifact,
@@ -16,8 +17,7 @@ from tests.security.fuzz.artifact_corpus_spoils import (
     with_manifest,
     with_operations,
 )
-from tests.security.fuzz.artifact_files import COVERAGE, MANIFEST, lines_of, records_of, sealed
-from tests.security.fuzz.artifact_judge import CANARY
+from tests.security.fuzz.artifacts.files import COVERAGE, MANIFEST, lines_of, records_of, sealed
 
 
 def _covered(name: str, change: Callable[[dict[str, Any]], Any]) -> Callable[[list[Any]], list[Any]]:

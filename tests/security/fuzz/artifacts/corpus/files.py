@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.security.fuzz.artifact_corpus_spoils import (
+from tests.security.fuzz.artifacts.corpus.damage import (
     Hostile,
     Spoil,
     on_bytes,
@@ -18,7 +18,7 @@ from tests.security.fuzz.artifact_corpus_spoils import (
     with_manifest,
     with_operations,
 )
-from tests.security.fuzz.artifact_files import COVERAGE, MANIFEST, OPERATIONS
+from tests.security.fuzz.artifacts.files import COVERAGE, MANIFEST, OPERATIONS
 
 MIB = 1024 * 1024
 _UNREADABLE = "PlanArtifactUnreadableError"

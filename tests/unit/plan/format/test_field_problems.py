@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from ledger.plan.format.field_problems import field_problems
+from ledger.plan.format.decode import field_problems
 from ledger.plan.format.model import DECODED, PlanManifest, PlannedOperation
 from tests.support.plans.artifacts import manifest_document, record
 

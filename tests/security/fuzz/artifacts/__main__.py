@@ -20,8 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.security.fuzz.artifact_cases import run_case
-from tests.security.fuzz.artifact_judge import Judge
+from tests.security.fuzz.artifacts.cases import run_case
+from tests.security.fuzz.artifacts.checker import Judge
 
 _MEASURED_EVERY = 200
 """Every so many cases one is measured with tracemalloc, which makes it several times slower."""

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from ledger.events.commit import PlanCommit
-from tests.security.fuzz.artifact_files import Artifact
-from tests.security.fuzz.artifact_judge import (
+from tests.security.fuzz.artifacts.checker import (
     CANARY,
     Judge,
     Review,
@@ -18,9 +17,10 @@ from tests.security.fuzz.artifact_judge import (
     faults_of_words,
     review,
 )
-from tests.security.fuzz.artifact_mutations import spoiled
-from tests.security.fuzz.artifact_oracle import contradictions
-from tests.security.fuzz.artifact_plans import CONFIG_VERSION, RUN_ID, seeds
+from tests.security.fuzz.artifacts.files import Artifact
+from tests.security.fuzz.artifacts.mutations import spoiled
+from tests.security.fuzz.artifacts.oracle import contradictions
+from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID, seeds
 
 RENDERED = 0.05
 """Share of the cases whose review is also printed in all forms; printing costs more than judging."""
