@@ -101,7 +101,7 @@ async def test_no_errors_no_error_table_and_with_errors_one(tmp_path: Path) -> N
     run = await plan(small(tmp_path, faulty, [TAGS, SITES]), _destination(), tmp_path, continue_on_error=True)
     table = pq.read_table(run.run_dir / "errors.parquet").to_pylist()
     assert [row["name"] for row in table] == ["UnkeyedCreateRefusedError"]
-    assert set(table[0]) == {"name", "checked", "expected", "found", "next_action"}
+    assert set(table[0]) == {"name", "message", "checked", "expected", "found", "next_action"}
 
 
 @pytest.mark.rules("H5", "H6", "H7", "H8", "H9", "H11", "H12", "H15", "H16", "H17", "H18", "H22")

@@ -266,8 +266,8 @@ def test_g11_a_misspelt_key_is_named_beside_what_is_missing_for_it(tmp_path: Pat
         load_configuration(_write(tmp_path, document))
     found = {finding.checked.rsplit(".", 1)[-1]: finding.found for finding in caught.value.findings}
     assert found == {
-        "mapping": "none; unknown there: maping (did you mean mapping?)",
-        "description": "neither; unknown there: maping (did you mean mapping?)",
+        "mapping": "none; unknown keys: maping (did you mean mapping?)",
+        "description": "neither; unknown keys: maping (did you mean mapping?)",
     }
 
 
@@ -280,4 +280,4 @@ def test_g11_so_is_one_for_which_the_format_misses_a_key(tmp_path: Path) -> None
         load_configuration(_write(tmp_path, document))
     first = caught.value.findings[0]
     assert first.checked == "configuration key schema_mapping.0.name"
-    assert first.found.endswith("unknown there: nmae (did you mean name?)")
+    assert first.found.endswith("unknown keys: nmae (did you mean name?)")

@@ -104,7 +104,7 @@ async def test_references_that_resolve_to_nothing_are_all_listed(tmp_path: Path)
     findings = await _refused(small(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 2
     assert all("UnresolvedReferenceError" in text and "vlan_group" in text for text in findings)
-    assert all("add the peer to its endpoint" in text for text in findings)
+    assert all("Add the peer to the source" in text for text in findings)
 
 
 @pytest.mark.rules("G11")
@@ -112,10 +112,10 @@ async def test_g11_a_peer_of_a_kind_that_this_configuration_does_not_map_is_told
     rows: Rows = {"racks": [{"id": 1, "name": "r1", "site": {"id": 7}}, {"id": 2, "name": "r2", "site": "dc1"}]}
     racks = entry("LocationRack", "racks", ["name"], mapped("name"), mapped("site", "site", "LocationSite"))
     found = await _refused(small(tmp_path, rows, [racks]), tmp_path)
-    findings = [text for text in found if text.startswith("UnresolvedReferenceError")]
+    findings = [text for text in found if "UnresolvedReferenceError" in text]
     assert len(findings) == 2
     assert all("no entry of this configuration is for LocationSite" in text for text in findings)
-    assert all("add an entry for LocationSite" in text for text in findings)
+    assert all("Add an entry for LocationSite" in text for text in findings)
 
 
 @pytest.mark.rules("A48")
@@ -281,7 +281,7 @@ async def test_an_identity_that_needs_itself_is_refused(tmp_path: Path) -> None:
     )
     by_key = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
     findings = await _refused(small(tmp_path, by_key, [groups]), tmp_path)
-    assert sorted(text.split(":")[0] for text in findings) == ["ReferenceCycleError", "ReferenceCycleError"]
+    assert ["depends on itself" in text for text in findings] == [True, True]
     by_text = {"groups": [{"id": 1, "name": "a", "parent": "nobody"}]}
     findings = await _refused(small(tmp_path / "t", by_text, [groups]), tmp_path / "t")
     assert [text.split(":")[0] for text in findings] == ["UnresolvedReferenceError"]

@@ -1,6 +1,6 @@
 """Any artifact is a valid plan or a named refusal: mutations of valid ones, and structures out of nothing.
 
-The same mutations as in ``make hostile``; here Hypothesis makes the choices, so that a failing one gets smaller.
+The same mutations as in ``make fuzz``; here Hypothesis makes the choices, so that a failing one gets smaller.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.security.fuzz.artifacts.repairs import REPAIRS
 from tests.security.fuzz.artifacts.values import NAMES, TEXTS
 
 FUZZ = settings(derandomize=True, max_examples=150, deadline=None, database=None)
-"""The same examples in every run; ``make hostile`` looks further."""
+"""The same examples in every run; ``make fuzz`` looks further."""
 
 
 @pytest.fixture(scope="module")
