@@ -180,7 +180,7 @@ class MessageTaker:
 
 def _span_of(commit: PlanCommit, *, beside: bool = False) -> AbstractContextManager[object]:
     told = {"apply_ledger.run_id": commit.run_id}
-    return spans.span("intake", kind="consumer", parent=commit.traceparent, attributes=told, beside=beside)
+    return spans.span("intake", kind="consumer", parent=commit.traceparent, attributes=told, detached=beside)
 
 
 def _defect(error: Exception) -> IntakeDefectError:

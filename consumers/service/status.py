@@ -19,7 +19,7 @@ from starlette.routing import Route
 from consumers.service.errors import StatusPortError
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.supervisor import Part
-from ledger.runtime.http_server import address_of, listening, serve_until
+from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
 
 Faults = Callable[[], dict[str, str]]
 """What is wrong now, by part; empty where nothing is."""
@@ -50,7 +50,7 @@ class StatusServer:
         self._unready = unready
         self._refresh = refresh
         self._listener = _listen(host, port)
-        self.address = address_of(self._listener)
+        self.address = get_listener_url(self._listener)
 
     async def run_until(self, stop: asyncio.Event) -> None:
         """Serve until ``stop`` is set."""
@@ -61,7 +61,7 @@ class StatusServer:
                 Route("/readyz", lambda request: self._answer(request, self._unready)),
             ]
         )
-        await serve_until(stop, app, self._listener, name="status", end_within=1)
+        await serve_until(stop, app, self._listener, name="status", shutdown_timeout=1)
 
     async def _show_metrics(self, _request: Request) -> Response:
         await self._refresh()
@@ -77,7 +77,7 @@ class StatusServer:
 
 def _listen(host: str, port: int) -> socket.socket:
     try:
-        return listening(host, port)
+        return open_listener(host, port)
     except OSError as exc:
         raise StatusPortError(
             checked="--metrics-port and --metrics-host",

@@ -111,7 +111,7 @@ class Dispatch:
 
     def _write(self, operation: PlannedOperation) -> Coroutine[Any, Any, str]:
         """The one call of the write surface."""
-        if spans.is_on():
+        if spans.is_enabled():
             return self._write_in_span(operation)
         return self._destination.apply_planned_operation(operation=operation, peers=self._peers)
 

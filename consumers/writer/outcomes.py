@@ -22,7 +22,7 @@ from ledger.events.catalog import (
     OperationUnknown,
 )
 from ledger.plan.format.model import PlannedOperation
-from ledger.runtime.resources import shortage_of
+from ledger.runtime.resources import find_resource_error
 
 OPERATIONAL_FAILURES: tuple[type[ApplyLedgerError], ...] = (ProvenUnwrittenError, OutcomeUnknownError)
 """What an apply reports as a failure of one operation. The list is short on purpose; all else is a defect (P140)."""
@@ -87,7 +87,7 @@ def defect_verdict(defect: BaseException, *, sent: bool) -> Verdict:
 
     The defect's own text is not recorded: it was written for no reader, and may hold anything.
     """
-    shortage = shortage_of(defect)
+    shortage = find_resource_error(defect)
     if shortage is not None:
         why = f"the writer's machine ran short while this operation was under way: {shortage.expected} was wanted."
         return _unknown(type(shortage).__name__, why, sent=sent, next_action=shortage.next_action)
@@ -101,7 +101,7 @@ def defect_verdict(defect: BaseException, *, sent: bool) -> Verdict:
 
 def reason_of_end(defect: Exception) -> str:
     """Why a run was stopped between two operations by what should not have happened there."""
-    shortage = shortage_of(defect)
+    shortage = find_resource_error(defect)
     if shortage is not None:
         return f"the writer's machine ran short: {shortage.expected} was wanted"
     return f"a defect of the program: {type(defect).__name__}"

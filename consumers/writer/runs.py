@@ -42,7 +42,7 @@ from ledger.plan.artifact.reader import RawPlanArtifact
 from ledger.plan.artifact.stored_operations import identifiers_of, object_keys_of
 from ledger.plan.format.errors import ArtifactStoreAwayError, PlanCopyFailedError
 from ledger.plan.storage.private_copy import copy_folder
-from ledger.runtime.resources import MachineShortageError, shortage_of
+from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.runtime.spans import Attributes, Span, span
 from ledger.store.db.errors import StoreError
 from ledger.store.queries.records import Order
@@ -50,7 +50,7 @@ from ledger.store.queries.records import Order
 ORDERS_WAIT = (
     WriterNotSetUpError,
     DestinationUnavailableError,
-    MachineShortageError,
+    ResourceExhaustedError,
     PlanCopyFailedError,
     ArtifactStoreAwayError,
 )
@@ -104,7 +104,7 @@ class RunWorker:
             StoreError, LeaseLostError: nothing more can be recorded by this process.
             WriterNotSetUpError: this process cannot open the destination; the order stays open.
             DestinationUnavailableError: it did not answer ``open_attempts`` times; the order stays open.
-            MachineShortageError, PlanCopyFailedError: there is too little memory or disk here; the order stays open.
+            ResourceExhaustedError, PlanCopyFailedError: there is too little memory or disk here; the order stays open.
             Exception: a defect, after it was recorded.
         """
         history = await self._history(order.run_id)
@@ -121,7 +121,7 @@ class RunWorker:
                 stack.push_async_callback(control.close)
                 outcome = await _OneRun(self, order, commit, recorder, control, stack).carry_out()
             if outcome.ending != "run.applied":
-                told.failed(outcome.ending)
+                told.set_error(outcome.ending)
             return outcome
 
     async def known_outcome(self, run_id: str) -> RunOutcome:
@@ -351,7 +351,7 @@ class _OneRun:
 
 def _raise_shortage(exc: Exception) -> None:
     """Raise the shortage that an exception stands for: what this machine lacks is no fault of a plan."""
-    shortage = shortage_of(exc)
+    shortage = find_resource_error(exc)
     if shortage is not None:
         raise shortage from exc
 

@@ -9,7 +9,7 @@ import structlog
 
 from consumers.writer.writer import BindingWriter
 from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.runtime.resources import shortage_of
+from ledger.runtime.resources import find_resource_error
 
 _log = structlog.get_logger(__name__)
 
@@ -35,7 +35,7 @@ class Worker:
             try:
                 await writer.run_until(stop)
             except Exception as exc:  # noqa: BLE001 - a defect was recorded with its run; the service and its other bindings go on
-                shortage = shortage_of(exc)
+                shortage = find_resource_error(exc)
                 if shortage is None:
                     _log.exception("a writer ended by a defect or an alarm and will be started again")
                 else:

@@ -170,7 +170,7 @@ class BindingWriter:
         Raises:
             LeaseHeldError: a live lease is on the binding; its holder will carry the run out.
             LookupError: nothing is ordered for that run, and it never began.
-            WriterNotSetUpError, DestinationUnavailableError, MachineShortageError, PlanCopyFailedError: the destination
+            WriterNotSetUpError, DestinationUnavailableError, ResourceExhaustedError, PlanCopyFailedError: the destination
                 cannot be opened, or the plan not be read, from here and now; what is ordered stays ordered.
             ArtifactElsewhereError: a run of somebody else comes first and its files are not here; it stays ordered.
             StoreError, LeaseLostError: nothing more can be recorded by this process.

@@ -24,7 +24,7 @@ from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.errors import ConfigurationError
 from ledger.plan.storage.private_copy import copy_folder
 from ledger.plan.storage.private_folder import remove_abandoned
-from ledger.runtime.http_server import Certificate, listening
+from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
 from ledger.store.ledger import Ledger, ServedLedger
 from ledger.store.projections import ProjectionStore
@@ -149,7 +149,7 @@ def listen(host: str, port: int, *, local: bool) -> socket.socket:
             next_action="leave --local out and make tokens (`apply-ledger token create`), or listen on loopback",
         )
     try:
-        return listening(host, port)
+        return open_listener(host, port)
     except OSError as exc:
         raise ApiAddressError(
             checked="--host and --port",
@@ -183,9 +183,9 @@ async def serve_until(
         app,
         listener,
         name="api",
-        end_within=_END_WITHIN,
+        shutdown_timeout=_END_WITHIN,
         certificate=certificate,
-        before_end=partial(_end_what_goes_on, service),
+        before_shutdown=partial(_end_what_goes_on, service),
     )
 
 

@@ -35,7 +35,7 @@ class CommandOrders:
         """Commit a plan below this server's root of runs, as ``apply-ledger commit`` does."""
         with spans.span("commit", kind="producer", parent=traceparent) as span:
             built = await asyncio.to_thread(self._built, order, actor, span.traceparent or traceparent)
-            span.tell("apply_ledger.run_id", built.run_id)
+            span.set_attribute("apply_ledger.run_id", built.run_id)
             placed = await place_commit_in(self._settings, self._ledger, built)
         return await self._placed(placed)
 

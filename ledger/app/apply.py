@@ -24,7 +24,7 @@ from ledger.cli.terminal.runs import order_words
 from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 
 if TYPE_CHECKING:
     from consumers.writer.balancing import Turns
@@ -104,7 +104,7 @@ async def _say_what_comes_first(ledger: Ledger, binding: DestinationBinding, run
             continue
         said.add(order.run_id)
         commit = None if row is None else await ledger.run_commit(row.id, order.run_id)
-        of = "" if commit is None else f" of {words(commit.source)}"
+        of = "" if commit is None else f" of {shorten_text(commit.source)}"
         asked = f"its {order.kind} was ordered {order_words(order_document(order))}"
         people.print(Text.assemble(("waiting: ", "yellow"), f"run {order.run_id}{of} comes first: {asked}"))
 

@@ -18,8 +18,8 @@ from pydantic import SecretStr
 
 from ledger.core.errors import ConfigurationError
 from ledger.runtime import event_loop
-from ledger.runtime.resources import shortage_of
-from ledger.runtime.tracing import exported_spans
+from ledger.runtime.resources import find_resource_error
+from ledger.runtime.tracing import export_spans
 from ledger.settings.installation import DestinationSettings, LogLevel, Settings, load_settings
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def run_async(work: Coroutine[Any, Any, T]) -> T:
 
 def run_traced(work: Coroutine[Any, Any, T]) -> T:
     """The same for what commits and applies: its spans go to a collector, where one is named."""
-    with exported_spans(os.environ):
+    with export_spans(os.environ):
         return event_loop.run(work)
 
 
@@ -203,7 +203,7 @@ def _set_up_logging(lowest: LogLevel) -> None:
 def _shortage_in_a_line(record: logging.LogRecord) -> bool:
     """What the event loop says of a shortage is a line and no traceback: it is no defect, and the command names it."""
     error = record.exc_info[1] if record.exc_info else None
-    shortage = None if error is None else shortage_of(error)
+    shortage = None if error is None else find_resource_error(error)
     if shortage is not None:
         record.msg, record.args = f"{record.getMessage().splitlines()[0]}: {shortage.found}", ()
         record.exc_info = record.exc_text = None

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledger.cli.commands.kafka import topic_settings
-from ledger.core.diagnostics import Check, CheckResult, Said, failure, good, run_checks, warning
+from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, warning
 from ledger.core.errors import ApplyLedgerError
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class _Look:
         self._loaded = loaded
         self._opened: Source | None = None
 
-    async def settings(self) -> Said:
+    async def settings(self) -> Diagnosis:
         """The plug-in is there and takes the settings."""
         from producers.config.settings import expand_variables
         from producers.sources import get_location, open_source
@@ -50,7 +50,7 @@ class _Look:
         )
         return good(get_location(self._opened) or f"{config.source.name} takes them")
 
-    async def endpoints(self) -> Said:
+    async def endpoints(self) -> Diagnosis:
         """Each endpoint of the mapping is there; an empty one is worth a look, because a plan takes it for a fact."""
         names = dict.fromkeys(entry.mapping for entry in self._loaded.config.schema_mapping if entry.mapping)
         counts: Mapping[str, int | None] = {name: await asyncio.to_thread(self._count, name) for name in names}

@@ -22,8 +22,8 @@ from ledger.cli.commands import modules
 from ledger.cli.terminal.output import people, show_refusal
 from ledger.cli.terminal.streams import last_words, prepare_streams
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.exit_codes import MEANING, ExitCode
-from ledger.runtime.resources import shortage_of
+from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
+from ledger.runtime.resources import find_resource_error
 
 CYCLE_SEARCH = (100_000, 20, 50)
 """When Python looks for unreachable cycles: at this many new objects, and at how many such looks for older ones."""
@@ -31,7 +31,8 @@ CYCLE_SEARCH = (100_000, 20, 50)
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EIO, errno.EDQUOT, errno.EFBIG})
 
 _EPILOG = "\b\nExit codes:\n" + "\n".join(
-    textwrap.fill(f"  {code.value:>3}  {meaning}", 76, subsequent_indent=" " * 7) for code, meaning in MEANING.items()
+    textwrap.fill(f"  {code.value:>3}  {meaning}", 76, subsequent_indent=" " * 7)
+    for code, meaning in EXIT_CODE_DESCRIPTIONS.items()
 )
 """One a line: ``\\b`` keeps the help from joining them."""
 
@@ -109,7 +110,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return _output_lost(exc)
         return _machine_too_small(exc)
     except ApplyLedgerError as exc:
-        if exc.exit_code is ExitCode.BUSY and shortage_of(exc) is not None:
+        if exc.exit_code is ExitCode.BUSY and find_resource_error(exc) is not None:
             return _machine_too_small(exc)  # what this process lacks does not come back by trying again
         show_refusal(exc)
         return exc.exit_code
@@ -127,11 +128,11 @@ def _output_lost(exc: OSError) -> int:
 
 def _machine_too_small(exc: Exception) -> int:
     """A named end where the machine ran short of something; a defect is raised again."""
-    shortage = shortage_of(exc)
+    shortage = find_resource_error(exc)
     if shortage is None:
         raise exc
     traceback.clear_frames(exc.__traceback__)  # what the ended work still holds may be all the memory there is
-    last_words(lambda: show_refusal(shortage), "MachineShortageError: no memory is left for this process\n")
+    last_words(lambda: show_refusal(shortage), "ResourceExhaustedError: no memory is left for this process\n")
     return ExitCode.ERROR
 
 

@@ -1,7 +1,7 @@
-"""The destination binding: which Infrahub and which branch; the unit of single-writing (design of G2).
+"""Bindings: an Infrahub server and a branch. Each binding has a single writer (G2).
 
-Two spellings of one binding compare equal through :meth:`DestinationBinding.normalised`. A binding never holds a
-credential: user info is dropped, a query is kept as a fingerprint only, a fragment not at all (C24 to C26, A64).
+A normalised binding holds no credentials: user info and fragment are dropped, and the query is replaced by its
+fingerprint (C24 to C26, A64).
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from ledger.core.errors import ConfigurationError
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 QUERY_FINGERPRINT = re.compile(r"query-sha256=[0-9a-f]{64}")
-"""What stands for a query: infrahub-sync's own form, so that its plans and ours name an endpoint alike (C25)."""
+"""Placeholder for a URL query. infrahub-sync uses the same form, so its plans match ours (C25)."""
 
 
 class DestinationBinding(BaseModel):
-    """One Infrahub and one branch, without credentials."""
+    """An Infrahub URL and a branch name."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
@@ -30,33 +30,36 @@ class DestinationBinding(BaseModel):
     branch: str
 
     def normalised(self) -> Self:
-        """The form under which bindings are compared and stored."""
+        """Return the form in which bindings are compared and stored."""
         return self.model_copy(update={"url": normalise_url(self.url)})
 
     def same_as(self, other: DestinationBinding) -> bool:
-        """Whether both name one destination, whatever their spelling."""
+        """Return whether both bindings are equal after normalisation."""
         return self.normalised() == other.normalised()
 
     def __str__(self) -> str:
         return f"{self.url} [{self.branch}]"
 
 
-@lru_cache(maxsize=256)  # asked about the same few addresses for every operation
+@lru_cache(maxsize=256)  # called for every operation, with the same few URLs
 def normalise_url(url: str) -> str:
-    """Lower-case scheme and host, drop user info, default port, trailing slash and fragment; fingerprint the query.
+    """Return the canonical form of a URL.
+
+    Scheme and host are lower-cased. User info, default port, trailing slash and fragment are dropped. The query is
+    replaced by its fingerprint.
 
     Raises:
-        ConfigurationError: not an absolute http or https URL.
+        ConfigurationError: The value is not an absolute HTTP or HTTPS URL.
     """
     try:
         parts = urlsplit(url.strip())
         port = parts.port
     except ValueError as exc:
-        raise _not_a_url("a URL that cannot be parsed") from exc
+        raise _invalid_url_error("a URL that cannot be parsed") from exc
     scheme = parts.scheme.lower()
     host = (parts.hostname or "").lower()
     if scheme not in _DEFAULT_PORTS or not host:
-        raise _not_a_url(f"scheme {scheme or 'missing'!r}, host {host or 'missing'!r}")
+        raise _invalid_url_error(f"scheme {scheme or 'missing'!r}, host {host or 'missing'!r}")
     if ":" in host:
         host = f"[{host}]"
     netloc = host if port is None or port == _DEFAULT_PORTS[scheme] else f"{host}:{port}"
@@ -66,8 +69,9 @@ def normalise_url(url: str) -> str:
     return urlunsplit((scheme, netloc, parts.path.rstrip("/"), query, ""))
 
 
-def _not_a_url(found: str) -> ConfigurationError:
+def _invalid_url_error(found: str) -> ConfigurationError:
     return ConfigurationError(
+        f"The destination URL is not a valid HTTP or HTTPS URL ({found}).",
         checked="the destination's address",
         expected="an absolute http:// or https:// URL",
         found=found,

@@ -1,8 +1,6 @@
-"""Checks of an installation: each checks one thing and reports what it found and what to do.
+"""Types and runner for the checks of ``apply-ledger doctor``.
 
-A check lives where the thing is known (the destination's with the destination, the database's with the store); here is
-only what they have in common, and the order in which they run. A check that cannot be made because an earlier one
-failed is not guessed at: it is named, with the reason.
+The checks themselves live next to the component that they examine.
 """
 
 from __future__ import annotations
@@ -15,17 +13,17 @@ from enum import StrEnum
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 
-CLOCK_SECONDS = 5.0
-"""Difference of two clocks that is worth a warning. No lease and no order depends on it."""
+MAX_CLOCK_SKEW = 5.0
+"""Clock difference in seconds that causes a warning. Leases and event order do not depend on it."""
 
-CHECK_SECONDS = 60.0
-"""The longest time that one check may take; what it looks at has shorter limits of its own."""
+CHECK_TIMEOUT = 60.0
+"""Time limit for one check, in seconds."""
 
 
 class Verdict(StrEnum):
-    """How a check came out. A warning is for a person to decide on; only a failure fails a checkup."""
+    """The status of a check. Only a failure makes ``doctor`` fail."""
 
     GOOD = "good"
     WARNING = "warning"
@@ -34,14 +32,14 @@ class Verdict(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
-    """What one look says.
+class Diagnosis:
+    """One observation made by a check.
 
     Attributes:
-        verdict: in a word.
-        found: what was seen, in words fit to be shown.
-        next_action: what to do; empty where nothing is to be done.
-        facts: the same for programs, plain JSON values.
+        verdict: The status.
+        found: What the check observed, for display.
+        next_action: What the user should do, if anything.
+        facts: Details as JSON values.
     """
 
     verdict: Verdict
@@ -50,96 +48,103 @@ class Said:
     facts: Mapping[str, Any] = field(default_factory=dict)
 
 
-def good(found: str, **facts: Any) -> Said:
-    """All is well."""
-    return Said(Verdict.GOOD, found, facts=facts)
+def good(found: str, **facts: Any) -> Diagnosis:
+    """Return a passing diagnosis."""
+    return Diagnosis(Verdict.GOOD, found, facts=facts)
 
 
-def warning(found: str, next_action: str, **facts: Any) -> Said:
-    """It works, with a warning."""
-    return Said(Verdict.WARNING, found, next_action, facts)
+def warning(found: str, next_action: str, **facts: Any) -> Diagnosis:
+    """Return a diagnosis that needs attention but does not fail the check."""
+    return Diagnosis(Verdict.WARNING, found, next_action, facts)
 
 
-def failure(found: str, next_action: str, **facts: Any) -> Said:
-    """It does not work."""
-    return Said(Verdict.FAILURE, found, next_action, facts)
+def failure(found: str, next_action: str, **facts: Any) -> Diagnosis:
+    """Return a failing diagnosis."""
+    return Diagnosis(Verdict.FAILURE, found, next_action, facts)
 
 
-def skipped(found: str, **facts: Any) -> Said:
-    """It was not looked at, for this reason."""
-    return Said(Verdict.SKIPPED, found, facts=facts)
+def skipped(found: str, **facts: Any) -> Diagnosis:
+    """Return the diagnosis of a check that did not run; ``found`` gives the reason."""
+    return Diagnosis(Verdict.SKIPPED, found, facts=facts)
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One check. ``needs`` names those that have to come out without a failure before; it may say several things."""
+    """A named check. It is skipped if one of the checks in ``needs`` failed."""
 
     name: str
-    look: Callable[[], Awaitable[Said | Sequence[Said]]]
+    run: Callable[[], Awaitable[Diagnosis | Sequence[Diagnosis]]]
     needs: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """What one check said of one subject (a destination, the ledger)."""
+    """A diagnosis, with its check and its subject (a destination or the ledger)."""
 
     subject: str
     check: str
-    said: Said
+    diagnosis: Diagnosis
 
-    def record(self) -> dict[str, Any]:
-        """As it is in a document."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return the result as a JSON object."""
         return {
             "subject": self.subject,
             "check": self.check,
-            "verdict": str(self.said.verdict),
-            "found": self.said.found,
-            "next_action": self.said.next_action,
-            "facts": dict(self.said.facts),
+            "verdict": str(self.diagnosis.verdict),
+            "found": self.diagnosis.found,
+            "next_action": self.diagnosis.next_action,
+            "facts": dict(self.diagnosis.facts),
         }
 
 
 async def run_checks(subject: str, checks: Sequence[Check]) -> AsyncGenerator[CheckResult, None]:
-    """Run checks in their order; a refusal is a failure of the check, and a defect propagates."""
+    """Run checks in order. An ``ApplyLedgerError`` fails its check; other exceptions propagate."""
     causes: dict[str, str] = {}
     for check in checks:
         cause = next((causes[name] for name in check.needs if name in causes), None)
-        said = [skipped(f"not looked at, because of the {cause}")] if cause is not None else await _look(check)
-        if cause is not None or any(one.verdict is Verdict.FAILURE for one in said):
+        diagnoses = (
+            [skipped(f"skipped because the {cause} check failed")] if cause is not None else await _run_check(check)
+        )
+        if cause is not None or any(diagnosis.verdict is Verdict.FAILURE for diagnosis in diagnoses):
             causes[check.name] = cause or check.name
-        for one in said:
-            yield CheckResult(subject, check.name, one)
+        for diagnosis in diagnoses:
+            yield CheckResult(subject, check.name, diagnosis)
 
 
-async def _look(check: Check) -> Sequence[Said]:
+async def _run_check(check: Check) -> Sequence[Diagnosis]:
     try:
-        async with asyncio.timeout(CHECK_SECONDS):
-            said = await check.look()
+        async with asyncio.timeout(CHECK_TIMEOUT):
+            result = await check.run()
     except TimeoutError:
-        return [failure(f"no answer within {CHECK_SECONDS:.0f} s", "look at what hangs there, then ask again")]
+        return [failure(f"timed out after {CHECK_TIMEOUT:.0f} s", "check that the service responds, then try again")]
     except ApplyLedgerError as exc:
-        return [failure(words(f"{item.checked}: {item.found}"), item.next_action) for item in exc.findings]
-    return [said] if isinstance(said, Said) else said
+        return [
+            failure(shorten_text(f"{finding.checked}: {finding.found}"), finding.next_action)
+            for finding in exc.findings
+        ]
+    return [result] if isinstance(result, Diagnosis) else result
 
 
-def clock_said(told: datetime, before: datetime, after: datetime, *, whose: str, resolution: float = 0.0) -> Said:
-    """The verdict on a clock that was read between two looks at our own.
+def check_clock(
+    remote: datetime, before: datetime, after: datetime, *, label: str, resolution: float = 0.0
+) -> Diagnosis:
+    """Compare a remote clock with the local one.
 
     Args:
-        told: the time that the clock showed.
-        before: our clock before it was asked.
-        after: our clock when it had answered.
-        whose: in words.
-        resolution: of what it tells, in seconds.
+        remote: The time that the remote clock reported.
+        before: The local time before the request.
+        after: The local time after the response.
+        label: The name of the remote clock, for display.
+        resolution: The resolution of ``remote``, in seconds.
     """
-    early, late = (told - after).total_seconds(), (told - before).total_seconds() + resolution
-    off = 0.0 if early <= 0 <= late else (early if early > 0 else late)
-    if abs(off) < CLOCK_SECONDS:
-        within = max(abs(off), (after - before).total_seconds(), resolution, 0.001)
-        return good(f"{whose} is ours, within {within:.2g} s", seconds=round(off, 3))
-    way = "ahead of" if off > 0 else "behind"
+    min_skew, max_skew = (remote - after).total_seconds(), (remote - before).total_seconds() + resolution
+    skew = 0.0 if min_skew <= 0 <= max_skew else (min_skew if min_skew > 0 else max_skew)
+    if abs(skew) < MAX_CLOCK_SKEW:
+        tolerance = max(abs(skew), (after - before).total_seconds(), resolution, 0.001)
+        return good(f"{label} is ours, within {tolerance:.2g} s", seconds=round(skew, 3))
+    direction = "ahead of" if skew > 0 else "behind"
     return warning(
-        f"{whose} is {abs(off):,.1f} s {way} ours",
+        f"{label} is {abs(skew):,.1f} s {direction} ours",
         "set both clocks by one time server; times in the record are the database's, times in plans are this machine's",
-        seconds=round(off, 3),
+        seconds=round(skew, 3),
     )

@@ -1,4 +1,4 @@
-"""Exit codes of the command line, one table for code, documentation and tests."""
+"""Exit codes of the command line."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class ExitCode(IntEnum):
-    """What a process of this project says with its exit status."""
+    """The exit status of an ``apply-ledger`` command."""
 
     DONE = 0
     ERROR = 1
@@ -22,19 +22,19 @@ class ExitCode(IntEnum):
     INTERRUPTED = 130
 
 
-MEANING: dict[ExitCode, str] = {
+EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.DONE: "done",
-    ExitCode.ERROR: "error: configuration, database or file trouble, or no run, object or token has the given name;"
-    " nothing is claimed about the destination",
+    ExitCode.ERROR: "configuration, database or file error, or an unknown run, object or token;"
+    " implies nothing about the destination",
     ExitCode.CHANGES_PRESENT: "changes are present (only with plan --detailed-exitcode)",
     ExitCode.REFUSED: "refused before any write of this attempt",
     ExitCode.STOPPED_UNWRITTEN: "stopped; the failing operation is proven to have written nothing",
     ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written",
     ExitCode.STALE: "stale or not equivalent to what was reviewed",
     ExitCode.APPROVAL_MISSING: "reserved; no command returns it, because there is no approval step",
-    ExitCode.BUSY: "temporarily not possible: another process holds or has taken over the lease, a service is"
-    " unreachable, or time ran out; try again",
-    ExitCode.TAMPERED: "the record does not verify: it was altered, is incomplete, or was restored from an older copy",
-    ExitCode.USAGE: "wrong usage of the command line",
-    ExitCode.INTERRUPTED: "interrupted by a signal, or stopped by an order of somebody else: the run says who and why",
+    ExitCode.BUSY: "temporary failure: another process holds the lease, a service is unreachable, or a timeout"
+    " expired; try again",
+    ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",
+    ExitCode.USAGE: "invalid command-line usage",
+    ExitCode.INTERRUPTED: "interrupted by a signal, or stopped by another user; the run records who and why",
 }

@@ -1,4 +1,4 @@
-"""Streams of records as NDJSON: the same lines from every way in, the first of which names the stream."""
+"""NDJSON streams, shared by the CLI and the HTTP API. The first line names the stream."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.core.text import visible_json
+from ledger.core.text import escape_json
 
 STREAM_VERSION = 1
 
 
-def record_line(record: Mapping[str, Any]) -> str:
-    """One record as a line with its end; what a terminal would act on is escaped, as JSON allows."""
-    return visible_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n"
+def format_record(record: Mapping[str, Any]) -> str:
+    """Return a record as one newline-terminated JSON line that is safe to print."""
+    return escape_json(json.dumps(record, ensure_ascii=False, separators=(",", ":"))) + "\n"
 
 
-def stream_head(stream: str) -> str:
-    """The first line of a stream; unknown record types behind it must be tolerated."""
-    return record_line({"stream": stream, "version": STREAM_VERSION})
+def format_stream_header(stream: str) -> str:
+    """Return the first line of a stream. Readers must ignore record types that they do not know."""
+    return format_record({"stream": stream, "version": STREAM_VERSION})

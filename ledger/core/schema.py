@@ -1,8 +1,7 @@
-"""What a destination says about its kinds, in a neutral form.
+"""The destination's schema, as used by the planner, validation and the writer.
 
-The plan maker, the key rules, the value checks and the write surface all read this one model. It is made from the
-document that Infrahub serves at ``/api/schema``; :func:`parse_schema` needs no client library, so that a plan can be
-checked against a stored document.
+It is parsed from Infrahub's ``/api/schema`` document without a client library, so that a plan can also be checked
+against a stored copy.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 """Attribute kinds whose values are never stored or shown (G12)."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-"""A GraphQL name: kinds and fields are part of the text of queries, where any other name would be syntax (FF14)."""
+"""A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe (FF14)."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPath:
-    """One component of a key: an own attribute, or an attribute reached across one relationship.
+    """One component of a key: an attribute of the object or of a direct peer.
 
-    ``name__value`` -> attribute ``name``; ``site__name__value`` -> relationship ``site``, attribute ``name``;
-    a bare relationship name in a uniqueness constraint -> relationship with no attribute.
+    ``name__value`` is the attribute ``name``. ``site__name__value`` is the attribute ``name`` across the relationship
+    ``site``. A uniqueness constraint may also name a relationship without an attribute.
     """
 
     raw: str
@@ -35,7 +34,7 @@ class KeyPath:
 
     @property
     def field(self) -> str:
-        """The field of the kind itself that supplies this component: what an identity must name (P44)."""
+        """The attribute or relationship that an identity must include for this component (P44)."""
         if self.relationship is not None:
             return self.relationship
         if self.attribute is None:
@@ -86,9 +85,10 @@ class Relationship:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One kind. ``human_friendly_id`` is empty where the kind has none; constraints include inherited ones.
+    """A node kind or a generic.
 
-    ``key_is_matched`` says whether an upsert finds its object by that id.
+    ``human_friendly_id`` is empty if the kind has none. ``key_is_matched`` is true if an upsert finds an existing
+    object by that id. ``uniqueness_constraints`` includes inherited constraints.
     """
 
     kind: str
@@ -102,93 +102,91 @@ class Kind:
 
     @property
     def keyed_by_constraint_alone(self) -> bool:
-        """True for a kind that the server cannot match on a create, but whose second object it refuses (P59).
-
-        It has a constraint, and no human-friendly id or one that is not matched (:func:`_with_matching`).
-        """
+        """Whether the server rejects a repeated upsert as a duplicate instead of updating the object (P59)."""
         return not (self.human_friendly_id and self.key_is_matched) and bool(self.uniqueness_constraints)
 
 
 @dataclass(frozen=True, slots=True)
 class DestinationSchema:
-    """All kinds of one branch, with the hash that the server gave for it (None for a stored document)."""
+    """All kinds of one branch, and the server's schema hash if the document has one."""
 
     kinds: Mapping[str, Kind]
     hash: str | None = None
 
     def node(self, kind: str) -> Kind | None:
-        """The writable kind of that name, or None when it is unknown or a generic, profile or template."""
-        found = self.kinds.get(kind)
-        return found if found is not None and found.is_node else None
+        """Return the writable kind with this name, or None for an unknown kind, generic, profile or template."""
+        definition = self.kinds.get(kind)
+        return definition if definition is not None and definition.is_node else None
 
     def concrete_kinds(self, peer: str) -> tuple[str, ...]:
-        """The node kinds that are allowed where ``peer`` is declared: itself, or all that inherit from the generic."""
-        found = self.kinds.get(peer)
-        if found is None:
+        """Return the node kinds that ``peer`` allows: itself or, for a generic, all that inherit from it."""
+        definition = self.kinds.get(peer)
+        if definition is None:
             return ()
-        if found.is_node:
+        if definition.is_node:
             return (peer,)
         return tuple(sorted(k.kind for k in self.kinds.values() if k.is_node and peer in k.inherit_from))
 
 
 def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
-    """Read the document of ``GET /api/schema``.
+    """Parse the response of ``GET /api/schema``.
 
     Raises:
-        ConfigurationError: a key or type that every Infrahub schema document has is missing.
+        ConfigurationError: The document is not an Infrahub schema.
     """
     try:
-        nodes = {_kind_name(raw): _parse_kind(raw, is_node=True) for raw in document["nodes"]}
-        generics = {_kind_name(raw): _parse_kind(raw, is_node=False) for raw in document["generics"]}
+        nodes = {_parse_kind_name(raw): _parse_kind(raw, is_node=True) for raw in document["nodes"]}
+        generics = {_parse_kind_name(raw): _parse_kind(raw, is_node=False) for raw in document["generics"]}
     except (KeyError, TypeError, AttributeError, ValueError) as exc:
         raise ConfigurationError(
+            "The destination did not return a valid Infrahub schema.",
             checked="the destination's schema document",
             expected="the shape of Infrahub's GET /api/schema (nodes and generics with their fields)",
             found=f"{type(exc).__name__}: {exc}",
             next_action="check that the address is an Infrahub server of version 1.x",
         ) from exc
     main = document.get("main")
-    nodes = {name: _with_matching(kind, generics) for name, kind in nodes.items()}
+    nodes = {name: _resolve_key_matching(kind, generics) for name, kind in nodes.items()}
     return DestinationSchema(kinds={**generics, **nodes}, hash=main if isinstance(main, str) else None)
 
 
-def _with_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
-    """The kind with the knowledge whether the server's upsert finds an object of it by its human-friendly id.
+def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
+    """Return ``kind`` with ``key_is_matched`` set.
 
-    The server looks within a generic in place of the kind where the generic has all of the kind's constraints. Whether
-    one of them *is* the human-friendly id then depends on that of the generic: has the generic none, a second upsert is
-    refused as a violation and never becomes an update.
+    If a generic has all of the kind's constraints, the server searches the generic instead of the kind. An upsert then
+    matches only if the generic's human-friendly id is one of its constraints. Otherwise a second upsert fails as a
+    uniqueness violation.
     """
-    above = [generics[name] for name in kind.inherit_from if name in generics]
-    above = [generic for generic in above if generic.uniqueness_constraints]
-    own = _constraint_texts(kind)
-    hidden = any(own <= _constraint_texts(generic) for generic in above)
-    matched = not hidden or any(_has_its_key_as_constraint(generic) for generic in above)
+    parents = [generics[name] for name in kind.inherit_from if name in generics]
+    parents = [generic for generic in parents if generic.uniqueness_constraints]
+    constraints = _get_constraint_paths(kind)
+    shadowed = any(constraints <= _get_constraint_paths(generic) for generic in parents)
+    matched = not shadowed or any(_has_key_constraint(generic) for generic in parents)
     return kind if matched else replace(kind, key_is_matched=False)
 
 
-def _constraint_texts(kind: Kind) -> set[frozenset[str]]:
+def _get_constraint_paths(kind: Kind) -> set[frozenset[str]]:
     return {frozenset(path.raw for path in paths) for paths in kind.uniqueness_constraints}
 
 
-def _has_its_key_as_constraint(kind: Kind) -> bool:
+def _has_key_constraint(kind: Kind) -> bool:
     key = {path.field for path in kind.human_friendly_id}
     return bool(key) and any({path.field for path in paths} == key for paths in kind.uniqueness_constraints)
 
 
-def _kind_name(raw: Mapping[str, Any]) -> str:
-    return _name(raw.get("kind") or f"{raw['namespace']}{raw['name']}")
+def _parse_kind_name(raw: Mapping[str, Any]) -> str:
+    return _validate_name(raw.get("kind") or f"{raw['namespace']}{raw['name']}")
 
 
-def _name(value: Any) -> str:
+def _validate_name(value: Any) -> str:
     if not isinstance(value, str) or _NAME.fullmatch(value) is None:
-        raise ValueError("a kind or field whose name is no GraphQL name")
+        raise ValueError("a kind or field name is not a valid GraphQL name")
     return value
 
 
 def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
-    attributes = {_name(item["name"]): _parse_attribute(item) for item in raw.get("attributes") or ()}
-    relationships = {_name(item["name"]): _parse_relationship(item) for item in raw.get("relationships") or ()}
+    attributes = {_validate_name(item["name"]): _parse_attribute(item) for item in raw.get("attributes") or ()}
+    relationships = {_validate_name(item["name"]): _parse_relationship(item) for item in raw.get("relationships") or ()}
     hfid = tuple(parse_key_path(path, relationships) for path in raw.get("human_friendly_id") or ())
     constraints = [
         tuple(parse_key_path(path, relationships) for path in group)
@@ -199,7 +197,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
         if attribute.unique and single not in constraints:
             constraints.append(single)
     return Kind(
-        kind=_kind_name(raw),
+        kind=_parse_kind_name(raw),
         is_node=is_node,
         human_friendly_id=hfid,
         uniqueness_constraints=tuple(constraints),
@@ -210,7 +208,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
 
 
 def parse_key_path(path: str, relationships: Mapping[str, Relationship]) -> KeyPath:
-    """Split a *schema* path on ``__``; data is never split (A48)."""
+    """Parse a schema path such as ``site__name__value``. Never use this on data values (A48)."""
     parts = path.split("__")
     if parts[0] in relationships:
         attribute = parts[1] if len(parts) > 1 else None
@@ -231,24 +229,24 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
         default=raw.get("default_value"),
         choices=None if choices is None else tuple(c["name"] if isinstance(c, Mapping) else str(c) for c in choices),
         enum=None if enum is None else tuple(enum),
-        regex=_first(parameters.get("regex"), raw.get("regex")),
-        min_length=_first(parameters.get("min_length"), raw.get("min_length")),
-        max_length=_first(parameters.get("max_length"), raw.get("max_length")),
+        regex=_coalesce(parameters.get("regex"), raw.get("regex")),
+        min_length=_coalesce(parameters.get("min_length"), raw.get("min_length")),
+        max_length=_coalesce(parameters.get("max_length"), raw.get("max_length")),
         min_value=parameters.get("min_value"),
         max_value=parameters.get("max_value"),
-        excluded_ranges=_excluded_ranges(parameters.get("excluded_values")),
+        excluded_ranges=_parse_ranges(parameters.get("excluded_values")),
         inherited=bool(raw.get("inherited")),
     )
 
 
-def _first(*values: Any) -> Any:
+def _coalesce(*values: Any) -> Any:
     return next((value for value in values if value is not None), None)
 
 
-def _excluded_ranges(text: str | None) -> tuple[tuple[int, int], ...]:
-    """``"7,10-20"`` -> ``((7, 7), (10, 20))``: numbers that the destination refuses, ends included."""
-    found = re.finditer(r"(?:^|,)\s*(\d+)(?:-(\d+))?\s*(?=,|$)", text or "")
-    return tuple((int(match[1]), int(match[2] or match[1])) for match in found)
+def _parse_ranges(text: str | None) -> tuple[tuple[int, int], ...]:
+    """Parse ``"7,10-20"`` into the inclusive ranges ``((7, 7), (10, 20))``."""
+    matches = re.finditer(r"(?:^|,)\s*(\d+)(?:-(\d+))?\s*(?=,|$)", text or "")
+    return tuple((int(match[1]), int(match[2] or match[1])) for match in matches)
 
 
 def _parse_relationship(raw: Mapping[str, Any]) -> Relationship:

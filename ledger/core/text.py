@@ -1,8 +1,7 @@
-"""Text that is safe on a terminal: control and invisible characters are escaped, and its length is limited.
+"""Escaping, truncation and spelling suggestions for displayed text.
 
-Decided here, once, for refusals and reviews alike. Text of a source, a file or a destination is never printed raw:
-what a terminal would act on or a reader could not see (controls, bidirectional overrides, zero-width characters, line
-separators) is shown as an escape, so that a value cannot paint over the words it is in.
+Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides and
+zero-width characters are escaped, so that a value cannot hide or overwrite the output around it.
 """
 
 from __future__ import annotations
@@ -12,77 +11,75 @@ import re
 import unicodedata
 from collections.abc import Iterable
 
-MAX_WORDS = 8_000
-"""Maximum length of one part of a refusal; longer text is cut, and its length is shown."""
+MAX_TEXT_LENGTH = 8_000
+"""Maximum length of one field of an error, in characters."""
 
-_MARK = 40
-"""Room for what a cut says of itself; where it would take more than half of the room, a cut says no more than "…"."""
+_SUFFIX_LENGTH = 40
+"""Characters reserved for the "… (N characters)" suffix of truncated text."""
 
 _INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"})
 _USER_INFO = re.compile(r"://[^/?#\s]*@")
-_BEHIND_THE_PATH = re.compile(r"[?#](?!query-sha256=[0-9a-f]{64}(?![0-9A-Za-z&=%]))")
-_CLOSING = "'\"`,;:.)]}>"
-"""What follows an address and is not part of it: quotation marks, brackets, the end of a sentence."""
-_BEYOND_ASCII = re.compile("[\x7f-\U0010ffff]")
+_QUERY_START = re.compile(r"[?#](?!query-sha256=[0-9a-f]{64}(?![0-9A-Za-z&=%]))")
+_TRAILING_PUNCTUATION = "'\"`,;:.)]}>"
+"""Characters that may follow a URL in a sentence without being part of it."""
+_NON_ASCII = re.compile("[\x7f-\U0010ffff]")
 
 
-def visible(text: str) -> str:
-    """The text with everything invisible or active as ``\\uXXXX``; letters, marks, signs and blanks stay."""
+def escape_text(text: str) -> str:
+    """Replace control and invisible characters with Unicode escapes."""
     if text.isascii() and text.isprintable():
         return text
-    return "".join(_escaped(char) if unicodedata.category(char) in _INVISIBLE_CATEGORIES else char for char in text)
+    return "".join(_escape_char(char) if unicodedata.category(char) in _INVISIBLE_CATEGORIES else char for char in text)
 
 
-def _escaped(char: str) -> str:
+def _escape_char(char: str) -> str:
     code = ord(char)
     return f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}"
 
 
-def words(text: str, limit: int = MAX_WORDS) -> str:
-    """One part of a refusal or one name in a review: :func:`visible`, and of at most ``limit`` characters."""
+def shorten_text(text: str, limit: int = MAX_TEXT_LENGTH) -> str:
+    """Escape ``text`` and truncate it to at most ``limit`` characters."""
     if len(text) <= limit:
-        shown = visible(text)
-        if len(shown) <= limit:
-            return shown
-    if limit < 2 * _MARK:
-        return f"{visible(text[:limit])[: limit - 1]}…"
-    kept = limit - _MARK
-    return f"{visible(text[:kept])[:kept]}… ({len(text):,} characters)"
+        escaped = escape_text(text)
+        if len(escaped) <= limit:
+            return escaped
+    if limit < 2 * _SUFFIX_LENGTH:
+        return f"{escape_text(text[:limit])[: limit - 1]}…"
+    length = limit - _SUFFIX_LENGTH
+    return f"{escape_text(text[:length])[:length]}… ({len(text):,} characters)"
 
 
 def sanitize_message(text: str) -> str:
-    """:func:`words` of a refusal, without user info, query and fragment of any URL in it (G12).
+    """Escape and truncate ``text``, and redact the user info, query and fragment of any URL in it (G12).
 
-    A refusal quotes what it found in the wrong place, and what is there is anybody's: an address with a password
-    where a checksum belongs is still an address with a password, and one with ``?token=`` tells a token.
+    Errors quote invalid input, and a URL with credentials can be pasted into any field.
     """
     if "://" in text:
-        text = re.sub(r"\S+", _without_query, _USER_INFO.sub("://…@", text))
-    return words(text)
+        text = re.sub(r"\S+", _redact_query, _USER_INFO.sub("://…@", text))
+    return shorten_text(text)
 
 
-def _without_query(match: re.Match[str]) -> str:
-    """A run of characters; where an address is in it, up to its query or fragment that is no fingerprint."""
-    run = match.group()
-    address = run.find("://")
-    query = None if address < 0 else _BEHIND_THE_PATH.search(run, address)
+def _redact_query(match: re.Match[str]) -> str:
+    """Redact the query or fragment of a URL in the matched word. A query fingerprint is kept."""
+    word = match.group()
+    scheme_end = word.find("://")
+    query = None if scheme_end < 0 else _QUERY_START.search(word, scheme_end)
     if query is None:
-        return run
-    behind = run[query.end() :]
-    told = behind.rstrip(_CLOSING)
-    return f"{run[: query.end()]}…{behind[len(told) :]}" if told else run
+        return word
+    tail = word[query.end() :]
+    secret = tail.rstrip(_TRAILING_PUNCTUATION)
+    return f"{word[: query.end()]}…{tail[len(secret) :]}" if secret else word
 
 
-def visible_json(text: str) -> str:
-    """A JSON document that says the same and holds nothing active or invisible: such characters become escapes.
+def escape_json(text: str) -> str:
+    """Return an equivalent JSON document with control and invisible characters escaped.
 
-    JSON itself escapes only what stands before the blank; U+007F to U+009F and the bidirectional overrides are text
-    to it, and control sequences to a terminal.
+    JSON only requires escapes below U+0020, but terminals also act on U+007F to U+009F and on bidirectional overrides.
     """
-    return text if text.isascii() and "\x7f" not in text else _BEYOND_ASCII.sub(_json_escaped, text)
+    return text if text.isascii() and "\x7f" not in text else _NON_ASCII.sub(_escape_json_char, text)
 
 
-def _json_escaped(match: re.Match[str]) -> str:
+def _escape_json_char(match: re.Match[str]) -> str:
     char = match.group()
     if unicodedata.category(char) not in _INVISIBLE_CATEGORIES:
         return char
@@ -93,31 +90,35 @@ def _json_escaped(match: re.Match[str]) -> str:
     return f"\\u{0xD800 + high:04x}\\u{0xDC00 + low:04x}"
 
 
-_CLOSE = 0.75
-"""A swapped or missing letter is closer than this; ``description`` and ``destination`` are not."""
+_MIN_SIMILARITY = 0.75
+"""Accepts a swapped or missing letter, but not ``description`` for ``destination``."""
 
-_LONGEST = 80
-"""Characters: what is longer is no slip of the hand, and comparing costs the square of it."""
+_MAX_NAME_LENGTH = 80
+"""Longer names get no suggestion, because comparison takes quadratic time."""
 
 
-_SHORTEST = 3
-"""Characters from which on a name may be a part of the known one: ``dir`` for ``directory``, ``Device`` for a kind."""
+_MIN_AFFIX_LENGTH = 3
+"""Shortest name that is matched as a prefix or suffix, such as ``dir`` for ``directory``."""
 
 
 def with_close_match(name: str, known: Iterable[str]) -> str:
-    """``name``, followed by the known name that is closest to it, where one is close.
+    """Return ``name``, followed by "(did you mean ...?)" if a known name is similar.
 
-    Where none is close, the one known name that begins or ends with it, whatever the case.
+    Failing that, suggest the only known name that starts or ends with ``name``, ignoring case.
     """
     names = list(known)
-    if len(name) > _LONGEST:
+    if len(name) > _MAX_NAME_LENGTH:
         return name
-    close = difflib.get_close_matches(name, names, n=1, cutoff=_CLOSE) or _longer_forms(name, names)
+    close = difflib.get_close_matches(name, names, n=1, cutoff=_MIN_SIMILARITY) or _find_affix_matches(name, names)
     return f"{name} (did you mean {close[0]}?)" if len(close) == 1 else name
 
 
-def _longer_forms(name: str, known: Iterable[str]) -> list[str]:
-    part = name.casefold()
-    if len(part) < _SHORTEST:
+def _find_affix_matches(name: str, known: Iterable[str]) -> list[str]:
+    affix = name.casefold()
+    if len(affix) < _MIN_AFFIX_LENGTH:
         return []
-    return [each for each in known if each.casefold().startswith(part) or each.casefold().endswith(part)]
+    return [
+        candidate
+        for candidate in known
+        if candidate.casefold().startswith(affix) or candidate.casefold().endswith(affix)
+    ]

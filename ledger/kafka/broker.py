@@ -15,7 +15,7 @@ from typing import Any, Literal, Self
 from pydantic import BaseModel, ConfigDict, SecretStr, model_validator
 
 from ledger.core.errors import ConfigurationError
-from ledger.runtime.tls import trusting
+from ledger.runtime.tls import create_tls_context
 
 SecurityProtocol = Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
 SaslMechanism = Literal["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]
@@ -89,7 +89,7 @@ class BrokerSecurity(BaseModel):
 
     def _tls(self) -> ssl.SSLContext:
         try:
-            context = trusting(self.ca_file)
+            context = create_tls_context(self.ca_file)
         except (OSError, ssl.SSLError) as exc:
             raise _unusable("ca_file", self.ca_file, exc) from exc
         if self.cert_file is not None:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.describe import SENSITIVE, SecretFields, component_text, is_reference, value_text
@@ -135,7 +135,7 @@ def _one_value(kind: str, field: str, value: Any, secrets: SecretFields) -> Chan
     if not _is_big(value):
         return ChangeText(component_text(kind, field, value, secrets=secrets))
     lines = _lines(value)
-    shown = tuple(f"  {words(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
+    shown = tuple(f"  {shorten_text(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
     return ChangeText(f"text of {_amount(value)}", (*shown, *_cut(len(lines) - len(shown))))
 
 
@@ -157,7 +157,8 @@ def _big_text_change(observed: Any, desired: Any) -> ChangeText:
     # A carriage return is data: shown as an escape, never taken for an end of line.
     delta = list(difflib.unified_diff(old, new, lineterm="", n=1))[2:]
     excerpt = [
-        f"{line[0]} {words(line[1:], MAX_LINE)}" if line[:2] != "@@" else line for line in delta[:MAX_EXCERPT_LINES]
+        f"{line[0]} {shorten_text(line[1:], MAX_LINE)}" if line[:2] != "@@" else line
+        for line in delta[:MAX_EXCERPT_LINES]
     ]
     return ChangeText(f"differs ({figures})", (*excerpt, *_cut(len(delta) - len(excerpt))))
 

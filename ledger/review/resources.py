@@ -10,7 +10,7 @@ from typing import Any
 
 from rich.text import Text
 
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import (
@@ -123,10 +123,10 @@ class ResourceLists:
         elif resource.action == "update":
             line.append("  id not recorded", style="dim")
         if not self._detail and resource.line is not None and resource.line.differences:
-            line.append(f"  {words(', '.join(sorted(resource.line.differences)))}")
+            line.append(f"  {shorten_text(', '.join(sorted(resource.line.differences)))}")
         reason = resource.line.reason if resource.line is not None else None
         if reason:
-            line.append(f"  {words(reason)}", style="italic")
+            line.append(f"  {shorten_text(reason)}", style="italic")
         writer = foreign_writer(resource, self._ledger, self._source)
         if writer is not None and not self._detail:
             line.append(f"  last written by {name_text(writer.source)}", style="yellow")
@@ -145,7 +145,7 @@ class ResourceLists:
         if unchanged:
             kind, secrets = resource.kind, self._secrets
             parts = (f"{name_text(n)}={component_text(kind, n, v, secrets=secrets)}" for n, v in unchanged.items())
-            self._page.line(Text(f"also sent: {words(', '.join(parts))}", style="dim"), 6)
+            self._page.line(Text(f"also sent: {shorten_text(', '.join(parts))}", style="dim"), 6)
         if origin and resource.line is not None:
             self._page.line(Text(_origin(resource), style="dim"), 6)
 

@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import Finding
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, counts_line
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import name_text, object_text
@@ -100,7 +100,7 @@ def print_overlaps(page: Page, overlaps: Sequence[Overlap], kind: str | None) ->
     for overlap in shown:
         what = object_text(overlap.kind, overlap.identity)
         by = f"by {name_text(overlap.source)}, run {name_text(overlap.run_id)}, position {overlap.position:,}"
-        fields = words(", ".join(overlap.fields))
+        fields = shorten_text(", ".join(overlap.fields))
         differ = f"the values differ in {fields}" if fields else "no value differs"
         page.line(Text(f"* {what} {by}: {differ}"), 2)
     page.blank()
@@ -156,9 +156,7 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
 
 def _filter_note(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:
     if not resources:
-        return (
-            f"No resource of kind {name_text(kind)} in this plan; its kinds: {words(', '.join(saved.kinds)) or 'none'}."
-        )
+        return f"No resource of kind {name_text(kind)} in this plan; its kinds: {shorten_text(', '.join(saved.kinds)) or 'none'}."
     actions = [resource.action for resource in resources]
     found = counts_line({action: actions.count(action) for action in COVERAGE_ACTIONS})
     return f"Shown: {name_text(kind)} alone ({found}). The whole plan:"

@@ -1,4 +1,4 @@
-"""Waiting for the next turn of a loop that ends when its process is told to."""
+"""Interruptible sleep, and shielding of work from cancellation."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class Outlasted(Generic[T]):
-    """How the work ended, and whether its waiter was cancelled meanwhile.
+class ShieldedResult(Generic[T]):
+    """The outcome of :func:`run_shielded`.
 
     Attributes:
-        value: what it returned.
-        error: what it raised instead.
-        cancelled: the last cancellation of the waiter; it has not been raised yet.
+        value: The coroutine's return value.
+        error: The exception that it raised, if any.
+        cancelled: The latest cancellation of the caller, which the caller must re-raise.
     """
 
     value: T | None = None
@@ -34,41 +34,41 @@ class Outlasted(Generic[T]):
     cancelled: asyncio.CancelledError | None = None
 
     def result(self) -> T:
-        """What the work returned; raises what it raised."""
+        """Return the coroutine's value, or raise its exception."""
         if self.error is not None:
             raise self.error
-        return self.value  # type: ignore[return-value] # without an error it is what the work returned
+        return self.value  # type: ignore[return-value] # set whenever there is no error
 
 
-async def outlasting(work: Coroutine[Any, Any, T]) -> Outlasted[T]:
-    """Await ``work`` to its end, even if this task is cancelled meanwhile.
+async def run_shielded(work: Coroutine[Any, Any, T]) -> ShieldedResult[T]:
+    """Run ``work`` to completion, even if the calling task is cancelled.
 
-    The work itself says that it is over, instead of a callback of its task: an operation waits here twice, and each
-    turn of the event loop between an answer and the next request is time in which nothing is written.
+    Unlike ``asyncio.shield``, this keeps waiting after a cancellation. The task signals completion itself, because a
+    done callback would cost another loop iteration on every append.
     """
     loop = asyncio.get_running_loop()
-    outcome: Outlasted[T] = Outlasted()
-    over = loop.create_future()
+    outcome: ShieldedResult[T] = ShieldedResult()
+    finished = loop.create_future()
 
-    async def to_its_end() -> None:
+    async def run() -> None:
         try:
             outcome.value = await work
-        except BaseException as exc:  # noqa: BLE001 - handed to the waiter as it is, whatever it was
+        except BaseException as exc:  # noqa: BLE001 - passed on to the caller
             outcome.error = exc
-        if not over.done():
-            over.set_result(None)
+        if not finished.done():
+            finished.set_result(None)
 
-    task = loop.create_task(to_its_end())
-    while not over.done() or over.cancelled():
-        if over.cancelled():
-            over = loop.create_future()
+    task = loop.create_task(run())
+    while not finished.done() or finished.cancelled():
+        if finished.cancelled():
+            finished = loop.create_future()
         try:
-            await over
+            await finished
         except asyncio.CancelledError as exc:
             outcome.cancelled = exc
             if task.done():
                 break
-    if task.cancelled():  # before its first step, at the end of the event loop
+    if task.cancelled():  # the loop shut down before the task started
         work.close()
         outcome.error = outcome.cancelled
     return outcome

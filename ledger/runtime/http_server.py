@@ -1,4 +1,4 @@
-"""One HTTP server in a process of ours, until it is told to stop; whoever needs one puts an application into it."""
+"""Serve an ASGI application on the running event loop."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ _BACKLOG = 1024
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Files for TLS."""
+    """Paths of a TLS certificate and its private key."""
 
     certificate: Path
     key: Path
 
 
-def listening(host: str, port: int) -> socket.socket:
-    """A socket that listens on a host (a name or an address of either kind); port 0 takes a free one.
+def open_listener(host: str, port: int) -> socket.socket:
+    """Return a socket that listens on a host name or an IPv4 or IPv6 address. Port 0 selects a free port.
 
     Raises:
-        OSError: it cannot be listened on.
+        OSError: The address cannot be resolved or bound.
     """
     listener: socket.socket | None = None
     try:
@@ -43,10 +43,10 @@ def listening(host: str, port: int) -> socket.socket:
     return listener
 
 
-def address_of(listener: socket.socket, *, tls: bool = False) -> str:
-    """The URL under which a listener answers."""
-    shown, bound = listener.getsockname()[:2]
-    return f"http{'s' if tls else ''}://{f'[{shown}]' if ':' in shown else shown}:{bound}"
+def get_listener_url(listener: socket.socket, *, tls: bool = False) -> str:
+    """Return the base URL of a listening socket."""
+    host, port = listener.getsockname()[:2]
+    return f"http{'s' if tls else ''}://{f'[{host}]' if ':' in host else host}:{port}"
 
 
 async def serve_until(
@@ -55,20 +55,20 @@ async def serve_until(
     listener: socket.socket,
     *,
     name: str,
-    end_within: int,
+    shutdown_timeout: int,
     certificate: Certificate | None = None,
-    before_end: Callable[[], Awaitable[None]] | None = None,
+    before_shutdown: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
-    """Serve until ``stop`` is set, or the server ends by itself.
+    """Serve until ``stop`` is set or the server exits.
 
     Args:
-        stop: asks for the end.
-        app: an ASGI application.
-        listener: where; closed at the end.
-        name: of the task that serves.
-        end_within: seconds that requests have to come to their end.
-        certificate: for TLS.
-        before_end: awaited first of all, so that what would go on for ever ends by itself.
+        stop: Starts a graceful shutdown.
+        app: The ASGI application.
+        listener: The listening socket, which is closed on shutdown.
+        name: The name of the server task.
+        shutdown_timeout: Seconds to wait for running requests.
+        certificate: Enables TLS.
+        before_shutdown: Awaited before shutdown, for example to close event streams.
     """
     server = _Server(
         uvicorn.Config(
@@ -79,23 +79,23 @@ async def serve_until(
             access_log=False,
             server_header=False,
             proxy_headers=False,
-            timeout_graceful_shutdown=end_within,
+            timeout_graceful_shutdown=shutdown_timeout,
             ssl_certfile=certificate.certificate if certificate else None,
             ssl_keyfile=certificate.key if certificate else None,
         )
     )
-    serving = asyncio.create_task(server.serve(sockets=[listener]), name=name)
-    waiting = asyncio.create_task(stop.wait(), name=f"{name}: stop")
-    await asyncio.wait([serving, waiting], return_when=asyncio.FIRST_COMPLETED)
-    waiting.cancel()
-    if before_end is not None:
-        await before_end()
+    server_task = asyncio.create_task(server.serve(sockets=[listener]), name=name)
+    stop_task = asyncio.create_task(stop.wait(), name=f"{name}: stop")
+    await asyncio.wait([server_task, stop_task], return_when=asyncio.FIRST_COMPLETED)
+    stop_task.cancel()
+    if before_shutdown is not None:
+        await before_shutdown()
     server.should_exit = True
-    await serving
+    await server_task
 
 
 class _Server(uvicorn.Server):
-    """Leaves signals to who started it: other parts of the process have to end in their own order."""
+    """A server without signal handlers, so that the caller controls the order of shutdown."""
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:

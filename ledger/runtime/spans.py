@@ -1,12 +1,8 @@
-"""Spans: how long a commit, its intake, its run, each operation and each request took, joined under one trace.
+"""Tracing spans for commits, runs, operations and requests.
 
-Off unless a tracer is set (:func:`use`): then nothing of OpenTelemetry is even imported, and a span costs a
-comparison. On or off, a span never decides anything: one that cannot be made, told of or ended is left out, and what it
-was to be about goes on. Nothing that a plan or a destination says is in one, so that no secret can: ids, kinds and
-numbers alone.
-
-The trace context goes from process to process as W3C text (``traceparent``): in the commit, and in each request to the
-destination.
+Tracing is off, and OpenTelemetry is not imported, until :func:`set_tracer` is called. A tracing failure is logged and
+never affects the traced work. Attributes hold only ids, kinds and numbers, so they cannot leak a secret. The trace
+context travels as a W3C ``traceparent``, in the commit and in each request to the destination.
 """
 
 from __future__ import annotations
@@ -16,6 +12,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 import structlog
+
+from ledger.core.errors import get_error_code
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context
@@ -28,24 +26,24 @@ Kind = Literal["internal", "server", "client", "producer", "consumer"]
 Attributes = Mapping[str, str | int]
 
 TRACEPARENT = "traceparent"
-"""The header, and the field of a commit."""
+"""Name of the HTTP header and of the commit field."""
 
 _tracer: Tracer | None = None
 
 
-def use(tracer: Tracer | None) -> None:
-    """Make spans with this tracer from now on; None makes none. For the whole process."""
+def set_tracer(tracer: Tracer | None) -> None:
+    """Set the tracer of this process. None turns tracing off."""
     global _tracer
     _tracer = tracer
 
 
-def is_on() -> bool:
-    """Whether spans are made."""
+def is_enabled() -> bool:
+    """Return whether tracing is on."""
     return _tracer is not None
 
 
 class Span:
-    """A span under way, or nothing if none is made."""
+    """An open span. Its methods do nothing when tracing is off."""
 
     __slots__ = ("_span",)
 
@@ -54,33 +52,33 @@ class Span:
 
     @property
     def traceparent(self) -> str | None:
-        """What a process or server needs to make spans below this one; None if there is none."""
-        context = None if self._span is None else _attempted("asked", self._span.get_span_context)
+        """The W3C trace context of this span, or None."""
+        context = None if self._span is None else _call_safely("read", self._span.get_span_context)
         if context is None or not context.is_valid:
             return None
         return f"00-{context.trace_id:032x}-{context.span_id:016x}-{int(context.trace_flags):02x}"
 
     def headers(self) -> dict[str, str]:
-        """The same as a header of a request; none if there is nothing to say."""
+        """Return the request headers that propagate this span."""
         traceparent = self.traceparent
         return {} if traceparent is None else {TRACEPARENT: traceparent}
 
-    def tell(self, name: str, value: str | int) -> None:
-        """Add what is known only now."""
-        made = self._span
-        if made is not None:
-            _attempted("told of", lambda: made.set_attribute(name, value))
+    def set_attribute(self, name: str, value: str | int) -> None:
+        """Set an attribute on the span."""
+        traced = self._span
+        if traced is not None:
+            _call_safely("update", lambda: traced.set_attribute(name, value))
 
-    def failed(self, why: str) -> None:
-        """Mark it as failed. ``why`` is a name, never a message: messages quote foreign text."""
-        made = self._span
-        if made is not None:
+    def set_error(self, code: str) -> None:
+        """Mark the span as failed. Pass an error code, never a message, which could quote a secret."""
+        traced = self._span
+        if traced is not None:
             from opentelemetry.trace import Status, StatusCode
 
-            _attempted("marked", lambda: made.set_status(Status(StatusCode.ERROR, why)))
+            _call_safely("update", lambda: traced.set_status(Status(StatusCode.ERROR, code)))
 
 
-_NONE: AbstractContextManager[Span] = nullcontext(Span())
+_NO_SPAN: AbstractContextManager[Span] = nullcontext(Span())
 
 
 def span(
@@ -89,70 +87,68 @@ def span(
     parent: str | None = None,
     kind: Kind = "internal",
     attributes: Attributes | None = None,
-    beside: bool = False,
+    detached: bool = False,
 ) -> AbstractContextManager[Span]:
-    """A span around a block; spans that are made in the block, or in tasks that it starts, are below it.
+    """Trace a block. Spans opened in the block, or in tasks that it starts, become children.
 
     Args:
-        name: one of few: it groups.
-        parent: the trace context of another process. None, or one that is no trace context: the span around this
-            block, or a new trace.
-        kind: whether it is one side of a call between processes.
-        attributes: ids, kinds and numbers.
-        beside: one of several around the same block, each about something of its own: nothing comes below it, and
-            without a parent it is a new trace, never below another of them.
+        name: A low-cardinality name.
+        parent: The trace context of another process. If missing or invalid, the current span is the parent.
+        kind: The OpenTelemetry span kind.
+        attributes: Ids, kinds and numbers.
+        detached: Neither inherit from the current span nor replace it. Use this for the items of a batch.
     """
     tracer = _tracer
-    return _NONE if tracer is None else _around(tracer, name, parent, kind, attributes, beside)
+    return _NO_SPAN if tracer is None else _open_span(tracer, name, parent, kind, attributes, detached)
 
 
 @contextmanager
-def _around(
-    tracer: Tracer, name: str, parent: str | None, kind: Kind, attributes: Attributes | None, beside: bool
+def _open_span(
+    tracer: Tracer, name: str, parent: str | None, kind: Kind, attributes: Attributes | None, detached: bool
 ) -> Iterator[Span]:
-    made = _attempted("made", lambda: _started(tracer, name, parent, kind, attributes, beside))
-    if made is None:
+    traced = _call_safely("start", lambda: _start_span(tracer, name, parent, kind, attributes, detached))
+    if traced is None:
         yield Span()
         return
     from opentelemetry.context import attach, detach
     from opentelemetry.trace import set_span_in_context
 
-    found = Span(made)
-    token = None if beside else _attempted("entered", lambda: attach(set_span_in_context(made)))
+    current = Span(traced)
+    token = None if detached else _call_safely("attach", lambda: attach(set_span_in_context(traced)))
     try:
-        yield found
+        yield current
     except BaseException as exc:
-        found.failed(type(exc).__name__)
+        current.set_error(get_error_code(exc))
         raise
     finally:
         if token is not None:
-            _attempted("left", lambda: detach(token))
-        _attempted("ended", made.end)
+            _call_safely("detach", lambda: detach(token))
+        _call_safely("end", traced.end)
 
 
-def _started(
-    tracer: Tracer, name: str, parent: str | None, kind: Kind, attributes: Attributes | None, beside: bool
+def _start_span(
+    tracer: Tracer, name: str, parent: str | None, kind: Kind, attributes: Attributes | None, detached: bool
 ) -> TracedSpan:
     from opentelemetry.context import Context
     from opentelemetry.trace import SpanKind
 
-    context = _context_of(parent)
-    if context is None and beside:
+    context = _parse_traceparent(parent)
+    if context is None and detached:
         context = Context()
     return tracer.start_span(name, context=context, kind=SpanKind[kind.upper()], attributes=dict(attributes or {}))
 
 
-def _attempted(what: str, work: Callable[[], T]) -> T | None:
-    """What ``work`` returns, or None where it raised: then the span lacks that, and nothing else does."""
+def _call_safely(action: str, call: Callable[[], T]) -> T | None:
+    """Return the result of ``call``, or log its exception and return None."""
     try:
-        return work()
-    except Exception as exc:  # noqa: BLE001 - samplers and processors are others' code; a write must not depend on them
-        _log.warning(f"a span could not be {what}", why=type(exc).__name__)
+        return call()
+    except Exception as exc:  # noqa: BLE001 - a third-party sampler or processor must not break a write
+        _log.warning(f"could not {action} a span", error=type(exc).__name__)
         return None
 
 
-def _context_of(parent: str | None) -> Context | None:
-    """The context that a trace parent names; None, which is the present one, where it names none."""
+def _parse_traceparent(parent: str | None) -> Context | None:
+    """Return the context in a ``traceparent`` value, or None if it is missing or invalid."""
     if parent is None:
         return None
     from opentelemetry.trace import get_current_span

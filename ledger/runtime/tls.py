@@ -1,4 +1,4 @@
-"""Whom a TLS connection of ours trusts, and nothing else that the environment has to say about it."""
+"""TLS settings for outgoing connections."""
 
 from __future__ import annotations
 
@@ -6,17 +6,16 @@ import ssl
 from pathlib import Path
 
 
-def trusting(ca_file: Path | None) -> ssl.SSLContext:
-    """A client's context that trusts the authorities of the file, or those of the system.
+def create_tls_context(ca_file: Path | None) -> ssl.SSLContext:
+    """Return a client context that trusts the CAs in ``ca_file``, or else those of the system.
 
-    OpenSSL finds those of the system, by SSL_CERT_FILE and SSL_CERT_DIR where they are set. Not made by
-    ``ssl.create_default_context``: it takes SSLKEYLOGFILE of the environment for an order to write the keys of every
-    connection into that file, and with them the credentials that go over it (G12).
+    ``ssl.create_default_context`` is avoided because it honours SSLKEYLOGFILE, and logged session keys would expose
+    credentials (G12). SSL_CERT_FILE and SSL_CERT_DIR still apply.
 
     Raises:
-        OSError: the file cannot be read, or holds no authority (``ssl.SSLError`` is one).
+        OSError: The file cannot be read or contains no certificate.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # which checks certificates and names
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # verifies certificates and host names
     if ca_file is None:
         context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     else:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from importlib import metadata
 from typing import Any
 
-from ledger.core.diagnostics import Check, Said, clock_said, failure, good, warning
+from ledger.core.diagnostics import Check, Diagnosis, check_clock, failure, good, warning
 from ledger.store.db.connect import Limits, check_schema, check_server, connect
 from ledger.store.db.pool import store_errors
 from ledger.store.db.sql_files import migrations, query
@@ -52,14 +52,14 @@ class LedgerCheckup:
         if self._connection is not None:
             await self._connection.close(timeout=_LIMITS.open)
 
-    async def _reachable(self) -> Said:
+    async def _reachable(self) -> Diagnosis:
         began = time.monotonic()
         self._connection = await connect(self.dsn, application_name=_NAME, limits=_LIMITS)
         took = (time.monotonic() - began) * 1000
         version = ".".join(str(part) for part in self._connection.get_server_version()[:2])
         return good(f"PostgreSQL {version}, connected in {took:.0f} ms", version=version)
 
-    async def _encoding(self) -> Said:
+    async def _encoding(self) -> Diagnosis:
         with store_errors("the encoding of the ledger's database"):
             settings = await self._connection.fetchrow(query("server_settings"))
         encoding = str(settings["server_encoding"])
@@ -72,19 +72,19 @@ class LedgerCheckup:
             )
         return good("the database keeps texts as UTF8", encoding=encoding)
 
-    async def _migrated(self) -> Said:
+    async def _migrated(self) -> Diagnosis:
         with store_errors("the migrations of the ledger's database"):
             await check_schema(self._connection)
         newest = migrations()[-1].version
         program = metadata.version("apply-ledger")
         return good(f"schema {newest}, exactly that of apply-ledger {program}", newest=newest, program=program)
 
-    async def _durable(self) -> Said:
+    async def _durable(self) -> Diagnosis:
         with store_errors("the settings of the ledger's database"):
             await check_server(self._connection, allow_unsafe_fsync=self.allow_unsafe_fsync)
         return good("fsync, full_page_writes and synchronous_commit are on; no pooler exchanges sessions")
 
-    async def _rights(self) -> Sequence[Said]:
+    async def _rights(self) -> Sequence[Diagnosis]:
         said = [_judged(await self._login(self.dsn), "writer", "read and append")]
         if self.projector_dsn != self.dsn:
             said.append(_judged(await self._login(self.projector_dsn), "projector", "keep the projections"))
@@ -98,7 +98,7 @@ class LedgerCheckup:
         finally:
             await connection.close(timeout=_LIMITS.open)
 
-    async def _guarded(self) -> Said:
+    async def _guarded(self) -> Diagnosis:
         async with await self._ledger() as ledger:
             unguarded, changed = await ledger.unguarded_tables(), await ledger.changed_functions()
         if changed:
@@ -117,7 +117,7 @@ class LedgerCheckup:
             )
         return good("the triggers that keep events from being changed are in force, and every function is ours")
 
-    async def _keyed(self) -> Said:
+    async def _keyed(self) -> Diagnosis:
         async with await self._ledger() as ledger:
             missing = await ledger.missing_keys()
         if missing:
@@ -139,15 +139,15 @@ class LedgerCheckup:
             allow_unsafe_fsync=self.allow_unsafe_fsync,
         )
 
-    async def _clock(self) -> Said:
+    async def _clock(self) -> Diagnosis:
         before = datetime.now(UTC)
         with store_errors("the clock of the ledger's database"):
             told: datetime = await self._connection.fetchval(query("database_clock"))
         after = datetime.now(UTC)
-        return clock_said(told, before, after, whose="the database's clock")
+        return check_clock(told, before, after, label="the database's clock")
 
 
-def _judged(rights: Any, wanted: str, what: str) -> Said:
+def _judged(rights: Any, wanted: str, what: str) -> Diagnosis:
     login = str(rights["login"])
     facts = {name: rights[name] for name in ("login", "writer", "projector", "reader", "owner", "superuser")}
     has = [name for name in ("writer", "projector", "reader") if rights[name]]

@@ -20,7 +20,7 @@ from typing import Any, Literal, Self, TypeVar
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
 from ledger.events.catalog import SCHEMA_VERSION, NewEvent, WriterOpened, new_event
-from ledger.runtime.cancellation import outlasting
+from ledger.runtime.cancellation import run_shielded
 from ledger.store.db.connect import Limits, check_server, open_connection
 from ledger.store.db.errors import EpochMovedError, UnknownBindingError
 from ledger.store.db.pool import ask_again, store_errors, words_of
@@ -313,7 +313,7 @@ async def _to_its_end(work: Coroutine[Any, Any, T]) -> T:
 
     What ``work`` raised is then the cause of the cancellation, so that neither hides the other.
     """
-    outcome = await outlasting(work)
+    outcome = await run_shielded(work)
     if outcome.cancelled is not None:
         raise outcome.cancelled from outcome.error
     return outcome.result()

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.describe import object_text, value_text
@@ -166,7 +166,7 @@ class SourceRecord:
         """The record's name in errors: its kind, identity and row."""
         location = f"{self.entry.endpoint} row {self.row}"
         if self.local_id is not None:
-            location += f", id {visible(self.local_id)}"
+            location += f", id {escape_text(self.local_id)}"
         name_text = self.kind if self.identity is None else object_text(self.kind, self.identity)
         return f"{name_text} ({location})"
 

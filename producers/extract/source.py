@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.destination import IncompleteExtractionError
 from ledger.plan.format.canonical import canonical_value, same_bytes
 from ledger.plan.format.errors import UnserializablePayloadValueError
@@ -116,7 +116,7 @@ def _read_rows(source: Source, endpoint: str, expected: int | None) -> Iterator[
     for number, row in enumerate(source.rows(endpoint), start=1):
         local_id = format_local_id(row.get("id"))
         if local_id is not None and local_id in seen:
-            raise _incomplete_error(endpoint, "each id once", f"id {visible(local_id)} again in row {number}")
+            raise _incomplete_error(endpoint, "each id once", f"id {escape_text(local_id)} again in row {number}")
         if local_id is not None:
             seen.add(local_id)
         yield number, row

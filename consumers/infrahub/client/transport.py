@@ -30,7 +30,7 @@ from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.errors import ConfigurationError
 from ledger.destination import DispatchGuard
 from ledger.runtime import spans
-from ledger.runtime.tls import trusting
+from ledger.runtime.tls import create_tls_context
 
 KEEPALIVE_SECONDS = 1.5
 """Below the two seconds after which the server's own HTTP layer drops an idle connection."""
@@ -103,7 +103,7 @@ class PooledTransport:
         Raises:
             FailedExchange: anything but HTTP 200 with a clean JSON object.
         """
-        if not spans.is_on():
+        if not spans.is_enabled():
             return await self._request(url, method, headers, payload)
         told = {"http.request.method": method.value.upper(), "server.address": _parsed_url(url).host}
         with spans.span("request", kind="client", attributes=told) as span:
@@ -263,7 +263,7 @@ def tls_context(settings: InfrahubSettings) -> ssl.SSLContext:
     if not settings.url.lower().startswith("https:"):
         return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # never used, and cheap; httpx would load all authorities
     try:
-        context = trusting(settings.ca_file)
+        context = create_tls_context(settings.ca_file)
     except OSError as exc:  # ssl.SSLError is one
         raise ConfigurationError(
             checked=f"the file of authorities for {settings.binding}",

@@ -9,7 +9,7 @@ from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.responses import read_answer
 from consumers.infrahub.doctor.server import ServerChecks
-from ledger.core.diagnostics import Said, failure, good, skipped, warning
+from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 
 _ACCOUNT = "query Account { AccountProfile { display_label status { value } } }"
 _GLOBAL = "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"
@@ -31,7 +31,7 @@ class AccountChecks:
         self.tells = True
         """Whether this server tells accounts and permissions at all."""
 
-    async def accepted(self) -> Said:
+    async def accepted(self) -> Diagnosis:
         """The token is one of the server's, of an account that is active."""
         if self._gateway.settings.token is None:
             return failure("there is none", "set the variable or the file that its declaration names")
@@ -51,7 +51,7 @@ class AccountChecks:
             )
         return good(f"accepted, of the account {name}", account=name)
 
-    async def _not_told(self, failed: FailedExchange) -> Said:
+    async def _not_told(self, failed: FailedExchange) -> Diagnosis:
         if failed.exchange.status == 401:
             return failure(
                 f"not accepted: {self._gateway.describe(failed.exchange)}",
@@ -74,7 +74,7 @@ class AccountChecks:
             ) from None  # foreign text is not masked
         return good("accepted; this server does not say of which account")
 
-    async def may_write(self) -> Said:
+    async def may_write(self) -> Diagnosis:
         """On the default branch an account needs a right of its own, whatever it may do with the kinds."""
         if self._server.is_default_branch is False:
             return good("no right beside those on the kinds is needed on a branch")

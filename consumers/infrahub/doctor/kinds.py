@@ -11,7 +11,7 @@ from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
-from ledger.core.diagnostics import Said, failure, good, skipped, warning
+from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
 from ledger.plan.validation.keying import candidate_keys, cannot_be_supplied
 from ledger.plan.validation.values import why_never_taken
@@ -71,13 +71,13 @@ class KindChecks:
         self._schema: DestinationSchema | None = None
         self._kinds: tuple[str, ...] = ()
 
-    async def readable(self) -> Said:
+    async def readable(self) -> Diagnosis:
         """The schema of the branch can be read."""
         self._schema = await fetch_schema(self._gateway)
         nodes = sum(kind.is_node for kind in self._schema.kinds.values())
         return good(f"{nodes:,} kinds, hash {self._schema.hash}", kinds=nodes, hash=self._schema.hash)
 
-    async def keyed(self) -> Said | Sequence[Said]:
+    async def keyed(self) -> Diagnosis | Sequence[Diagnosis]:
         """Every kind of the configuration is there and has a key that the configuration's identity covers."""
         if self._identities is None or self._schema is None:
             return skipped(_NO_CONFIGURATION)
@@ -97,7 +97,7 @@ class KindChecks:
             return [warning(counted, "see the failures below", table=table), *problems]
         return good(counted, table=table)
 
-    async def permitted(self) -> Said | Sequence[Said]:
+    async def permitted(self) -> Diagnosis | Sequence[Diagnosis]:
         """The account may read, make and change objects of every kind of the configuration, on this branch."""
         if not self._kinds:
             return skipped(_NO_CONFIGURATION if self._identities is None else "no kind to ask about")
@@ -159,7 +159,9 @@ def _rights(data: Mapping[str, Any], key: str, kind: str) -> Mapping[str, Any] |
     return next((node for node in nodes if isinstance(node, dict) and node.get("kind") == kind), None)
 
 
-def _permitted_said(kinds: Sequence[str], denied: Mapping[str, list[str]], unknown: Sequence[str]) -> Sequence[Said]:
+def _permitted_said(
+    kinds: Sequence[str], denied: Mapping[str, list[str]], unknown: Sequence[str]
+) -> Sequence[Diagnosis]:
     said = [
         failure(
             f"{_named(names, len(kinds))}: the account may not {' or '.join(actions)}{_meaning(actions)}",

@@ -16,7 +16,7 @@ import httpx
 
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import tls_context
-from ledger.core.diagnostics import Said, failure, good, warning
+from ledger.core.diagnostics import Diagnosis, failure, good, warning
 
 _WATCHED = 5 / 3
 """For how much longer an idle connection is watched than we would use it again."""
@@ -37,7 +37,7 @@ class ReachabilityChecks:
         self.is_tls = parts.scheme.lower() == "https"
         self._port = parts.port or (443 if self.is_tls else 80)
 
-    async def resolved(self) -> Said:
+    async def resolved(self) -> Diagnosis:
         """The name has addresses."""
         try:
             found = await asyncio.get_running_loop().getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
@@ -48,7 +48,7 @@ class ReachabilityChecks:
         more = f" and {len(addresses) - _MAX_ADDRESSES} more" if len(addresses) > _MAX_ADDRESSES else ""
         return good(f"{self._host} is {shown}{more}", addresses=addresses)
 
-    async def connected(self) -> Said:
+    async def connected(self) -> Diagnosis:
         """Check that the port is open."""
         began = time.monotonic()
         where = f"{self._host} port {self._port}"
@@ -66,7 +66,7 @@ class ReachabilityChecks:
         await _closed(writer)
         return good(f"{where} accepts connections, in {took:.0f} ms", milliseconds=round(took, 1))
 
-    async def trusted(self) -> Said | Sequence[Said]:
+    async def trusted(self) -> Diagnosis | Sequence[Diagnosis]:
         """The certificate is that of the host, by an authority that we trust, for some time yet."""
         context = tls_context(self._settings)
         try:
@@ -95,7 +95,7 @@ class ReachabilityChecks:
             )
         return _expiry(protocol, certificate)
 
-    async def kept_alive(self) -> Said:
+    async def kept_alive(self) -> Diagnosis:
         """An idle connection stays open for longer than we use it; else a request may meet its end and be lost."""
         transport = httpx.AsyncHTTPTransport(verify=tls_context(self._settings), trust_env=False)
         request = httpx.Request("GET", f"{self._settings.url}/api/config", extensions={"timeout": self._timeouts()})
@@ -128,7 +128,7 @@ async def _idle_until_closed(response: httpx.Response, watched: float) -> float 
     return None
 
 
-def _keep_alive_said(idle: float | None, keepalive: float, *, says_close: bool) -> Said:
+def _keep_alive_said(idle: float | None, keepalive: float, *, says_close: bool) -> Diagnosis:
     ours, watched = f"ours are given up after {keepalive:g} s", keepalive * _WATCHED
     if says_close:
         return warning(
@@ -149,7 +149,7 @@ def _keep_alive_said(idle: float | None, keepalive: float, *, says_close: bool) 
     )
 
 
-def _expiry(protocol: str | None, certificate: dict[str, str]) -> Said:
+def _expiry(protocol: str | None, certificate: dict[str, str]) -> Diagnosis:
     ends = datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), UTC)
     days = (ends - datetime.now(UTC)).days
     said = f"{protocol}, certificate trusted until {ends:%Y-%m-%d}"

@@ -10,7 +10,7 @@ from typing import Any
 
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
-from ledger.core.diagnostics import Said, clock_said, failure, good, skipped, warning
+from ledger.core.diagnostics import Diagnosis, check_clock, failure, good, skipped, warning
 
 MEASURED_VERSION = "1.11.9"
 """The version whose every answer was compared with what is expected of it."""
@@ -42,7 +42,7 @@ class ServerChecks:
         self._told: tuple[datetime | None, datetime | None, datetime | None] = (None, None, None)
         self.is_default_branch: bool | None = None
 
-    async def answering(self) -> Said:
+    async def answering(self) -> Diagnosis:
         """An Infrahub answers under that address."""
         before, began = datetime.now(UTC), time.monotonic()
         try:
@@ -65,7 +65,7 @@ class ServerChecks:
         said = f"an Infrahub answers in {took:.0f} ms, deployment {self._info['deployment_id']}"
         return good(said, milliseconds=round(took, 1), deployment_id=self._info["deployment_id"])
 
-    async def supported(self) -> Said:
+    async def supported(self) -> Diagnosis:
         """The version is one that is known."""
         text = self._info.get("version")
         if text is None:
@@ -83,14 +83,14 @@ class ServerChecks:
         advice = f"rehearse before you apply; if it misbehaves, use 1.11 ({MEASURED_VERSION} is measured)"
         return warning(f"{text}, which is not measured", advice, version=text)
 
-    async def clock(self) -> Said:
+    async def clock(self) -> Diagnosis:
         """The server's clock and ours, by the date of an answer."""
         told, before, after = self._told
         if told is None or before is None or after is None:
             return skipped("the server does not tell its time")
-        return clock_said(told, before, after, whose="the server's clock", resolution=1.0)
+        return check_clock(told, before, after, label="the server's clock", resolution=1.0)
 
-    async def branch(self) -> Said:
+    async def branch(self) -> Diagnosis:
         """The branch is there and takes writes."""
         name = self._gateway.settings.branch
         try:
@@ -107,7 +107,7 @@ class ServerChecks:
             return failure(f"there is no branch {name!r}", "create it, or name another one", branch=name)
         return self._branch_said(name, str(row.get("status")), bool(row.get("is_default")))
 
-    def _branch_said(self, name: str, status: str, is_default: bool) -> Said:
+    def _branch_said(self, name: str, status: str, is_default: bool) -> Diagnosis:
         self.is_default_branch = is_default
         facts = {"branch": name, "status": self._gateway.shown(status), "is_default": is_default}
         if status in _NO_WRITES:

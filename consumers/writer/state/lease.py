@@ -24,7 +24,7 @@ from consumers.writer.state.ports import WriterStorePort
 from consumers.writer.state.progress import RecordedEvents, uncounted
 from consumers.writer.state.settings import WriterSettings
 from ledger.events.catalog import NewEvent
-from ledger.runtime.cancellation import outlasting
+from ledger.runtime.cancellation import run_shielded
 from ledger.store.db.errors import FencedWriterError, StoreError, TransientStoreError
 from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
 
@@ -47,7 +47,7 @@ async def to_its_end(work: Coroutine[Any, Any, _T]) -> _T:
 
     A cancelled append is not undone, it is only no longer known; so an append is never left half-way (G4).
     """
-    outcome = await outlasting(work)
+    outcome = await run_shielded(work)
     result = outcome.result()
     if outcome.cancelled is not None:
         raise outcome.cancelled

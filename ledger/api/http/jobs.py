@@ -20,7 +20,7 @@ from ledger.api.http.limits import ApiLimits, AuditSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.core.errors import ApplyLedgerError
 from ledger.runtime import event_loop
-from ledger.runtime.resources import shortage_of
+from ledger.runtime.resources import find_resource_error
 from ledger.store.ledger import Ledger
 
 T = TypeVar("T")
@@ -55,7 +55,7 @@ class Audit(Generic[T]):
 
         Raises:
             AuditEndedError, AuditTooLongError: it was ended.
-            MachineShortageError: the machine has no more to give.
+            ResourceExhaustedError: the machine has no more to give.
             ApplyLedgerError: as the work does.
         """
         try:
@@ -63,7 +63,7 @@ class Audit(Generic[T]):
         except asyncio.CancelledError:
             raise self._error or _nobody_waits() from None
         except (OSError, MemoryError) as exc:
-            shortage = shortage_of(exc)
+            shortage = find_resource_error(exc)
             if shortage is None:
                 raise
             raise shortage from exc

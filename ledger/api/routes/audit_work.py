@@ -20,7 +20,7 @@ from ledger.audit.export.layout import measure_size
 from ledger.audit.history.state import iter_change_records, iter_state_records
 from ledger.audit.model.report import VerifyReport
 from ledger.audit.verification.verify import verify_binding
-from ledger.core.ndjson import record_line, stream_head
+from ledger.core.ndjson import format_record, format_stream_header
 from ledger.plan.storage.files import write_failures_of
 from ledger.plan.storage.private_copy import copy_folder
 from ledger.plan.storage.private_folder import private_folder
@@ -38,12 +38,12 @@ Records = AsyncGenerator[dict[str, Any], None]
 
 def end_line(stream: str, records: int) -> bytes:
     """The last line of a stream that is whole."""
-    return record_line({"stream": stream, "complete": True, "records": records}).encode()
+    return format_record({"stream": stream, "complete": True, "records": records}).encode()
 
 
 def broken_line(stream: str, problem: dict[str, Any]) -> bytes:
     """The last line of a stream that ended before its time."""
-    return record_line({"stream": stream, "complete": False, "problem": problem}).encode()
+    return format_record({"stream": stream, "complete": False, "problem": problem}).encode()
 
 
 def states(row: BindingRow, until: int, kind: str | None) -> Work[None]:
@@ -72,13 +72,17 @@ async def _tell(audit: Audit[None], stream: str, records: Records) -> None:
     lines, count = bytearray(), 0
     async with aclosing(records):
         async for record in records:
-            lines += record_line(record).encode() if count else f"{stream_head(stream)}{record_line(record)}".encode()
+            lines += (
+                format_record(record).encode()
+                if count
+                else f"{format_stream_header(stream)}{format_record(record)}".encode()
+            )
             count += 1
             if len(lines) >= PIECE:
                 audit.say(bytes(lines))
                 lines.clear()
     if not count:
-        lines += stream_head(stream).encode()
+        lines += format_stream_header(stream).encode()
     audit.say(bytes(lines) + end_line(stream, count))
 
 

@@ -76,7 +76,7 @@ async def _serve(
     from ledger.app.service import until_signalled
     from ledger.cli.commands.checkpoint import key_folder
     from ledger.dashboard.application import Dashboard
-    from ledger.runtime.http_server import Certificate, address_of
+    from ledger.runtime.http_server import Certificate, get_listener_url
 
     listener = listen(host, port, local=local)
     try:
@@ -94,7 +94,7 @@ async def _serve(
             )
             async with opened as (app, service):
                 stop = until_signalled()
-                address = address_of(listener, tls=tls is not None)
+                address = get_listener_url(listener, tls=tls is not None)
                 people.print(f"the ledger at {address}/api/v1")
                 people.print(f"its pages at {address}/")
                 _warn_of_plain_http(host, settings, tls)

@@ -251,7 +251,7 @@ async def _commit(
             configuration=config_file,
             traceparent=span.traceparent,
         )
-        span.tell("apply_ledger.run_id", order.run_id)
+        span.set_attribute("apply_ledger.run_id", order.run_id)
         return await place_commit(settings, order)
 
 

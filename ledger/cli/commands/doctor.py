@@ -16,7 +16,7 @@ from ledger.app.doctor import of_kafka, of_source, of_store
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.doctor import DoctorPage
 from ledger.cli.terminal.output import OutputForm, write_document, write_record_line, write_stream_head
-from ledger.core.diagnostics import CheckResult, Said, Verdict, failure, good, run_checks
+from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, failure, good, run_checks
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 
@@ -63,7 +63,7 @@ def doctor(
     settings = settings_of(context)
     loaded = _configuration(name, config_file, directory)
     results = run_async(_report(settings, loaded, branch, output))
-    return ExitCode.ERROR if any(result.said.verdict is Verdict.FAILURE for result in results) else ExitCode.DONE
+    return ExitCode.ERROR if any(result.diagnosis.verdict is Verdict.FAILURE for result in results) else ExitCode.DONE
 
 
 def _configuration(name: str | None, config_file: Path | None, directory: Path) -> LoadedConfiguration | None:
@@ -88,8 +88,8 @@ async def _report(
             if page is not None:
                 page.show(result)
             elif form is OutputForm.NDJSON:
-                write_record_line(result.record())
-    counts = Counter(result.said.verdict for result in results)
+                write_record_line(result.to_dict())
+    counts = Counter(result.diagnosis.verdict for result in results)
     if page is not None:
         page.end(counts)
     elif form is OutputForm.JSON:
@@ -97,7 +97,7 @@ async def _report(
             "document": DOCUMENT,
             "version": DOCUMENT_VERSION,
             "counts": {str(verdict): counts[verdict] for verdict in Verdict},
-            "checks": [result.record() for result in results],
+            "checks": [result.to_dict() for result in results],
         }
         write_document(document)
     return results
@@ -203,7 +203,7 @@ async def _of_ledger(settings: Settings) -> AsyncGenerator[CheckResult, None]:
         await checkup.close()
 
 
-def _no_ledger(settings: Settings) -> Said:
+def _no_ledger(settings: Settings) -> Diagnosis:
     folder = embedded(settings).status().folder
     if occupied(folder):
         return failure(

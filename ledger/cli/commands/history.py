@@ -14,7 +14,7 @@ from ledger.audit.history.lookup import parse_identity
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, clock, data_console, write_document, write_records, write_rows
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.plan.format.describe import object_text, value_text
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ def _flat(
 
 
 def _heading(entry: ObjectHistory) -> None:
-    node = f", node id {visible(node)}" if (node := entry.node_id()) is not None else ""
+    node = f", node id {escape_text(node)}" if (node := entry.node_id()) is not None else ""
     _say(f"{object_text(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]{node}")
 
 
@@ -141,7 +141,7 @@ def _tell_other_nodes(entry: ObjectHistory) -> None:
     for change in entry.node_changes():
         _say(
             f"another node id since position {change['position']:,} ({change['action']}, run {change['run_id']}):"
-            f" {visible(change['node_id'])} instead of {visible(change['before'])}; the object that had the earlier id"
+            f" {escape_text(change['node_id'])} instead of {escape_text(change['before'])}; the object that had the earlier id"
             " was removed or renamed outside of this ledger",
             style="yellow",
         )

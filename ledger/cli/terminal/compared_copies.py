@@ -18,7 +18,7 @@ from ledger.cli.terminal.output import (
 from ledger.cli.terminal.verification_record import VerificationRecord, export_subject, ledger_subject, recorded
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.plan.format.describe import value_text
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> No
     console = data_console()
 
     def say(text: str, style: str = "") -> None:
-        console.print(visible(text), style=style, soft_wrap=True)
+        console.print(escape_text(text), style=style, soft_wrap=True)
 
     verdict = "the copies agree" if found.is_consistent else "THE COPIES DIFFER"
     say(f"{row.url} [{row.branch}] {verdict}  {found.compared:,} events are in both", "bold")

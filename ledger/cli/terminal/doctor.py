@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.cli.terminal.output import data_console
 from ledger.core.diagnostics import CheckResult, Verdict
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.review.page import Page
 
 _STYLES = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.FAILURE: "bold red", Verdict.SKIPPED: "dim"}
@@ -35,19 +35,19 @@ class DoctorPage:
 
     def show(self, result: CheckResult) -> None:
         """One result; the first of a subject names it above."""
-        page, said = self._page, result.said
+        page, said = self._page, result.diagnosis
         if result.subject != self._subject:
             if self._subject is not None:
                 page.blank()
-            page.line(Text(words(result.subject), style="bold"))
+            page.line(Text(shorten_text(result.subject), style="bold"))
             self._subject = result.subject
         head = Text.assemble(
             (f"{_SIGNS[said.verdict]:<{_SIGN_COLUMN}}", _STYLES[said.verdict]),
             (f"{result.check:<{_CHECK_COLUMN}}", "" if said.verdict is not Verdict.SKIPPED else "dim"),
         )
-        self._hanging(head, words(said.found), "dim" if said.verdict is Verdict.SKIPPED else "")
+        self._hanging(head, shorten_text(said.found), "dim" if said.verdict is Verdict.SKIPPED else "")
         if said.next_action:
-            self._hanging(Text(" " * (_SIGN_COLUMN + _CHECK_COLUMN)), f"→ {words(said.next_action)}", "cyan")
+            self._hanging(Text(" " * (_SIGN_COLUMN + _CHECK_COLUMN)), f"→ {shorten_text(said.next_action)}", "cyan")
         table = said.facts.get("table")
         if isinstance(table, Sequence) and table:
             page.block(_kinds(table, wide=self._width >= _WIDE), 2 + _SIGN_COLUMN)
@@ -81,5 +81,5 @@ def _kinds(rows: Sequence[Mapping[str, Any]], *, wide: bool) -> Table:
         key = ", ".join(path.removesuffix("__value").replace("__", ".") for path in row["key"])
         cells = [row["kind"], _CONVERGES.get(row["converges_on"], row["converges_on"]), key or "–"]
         cells += [", ".join(row["identity"]) or "–"] if wide else []
-        table.add_row(*(Text(words(str(cell)), style=style) for cell in cells))
+        table.add_row(*(Text(shorten_text(str(cell)), style=style) for cell in cells))
     return table

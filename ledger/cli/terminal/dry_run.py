@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.cli.terminal.output import OutputForm, data_console, write_document, write_record_line, write_stream_head
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.plan.format.describe import SecretFields, object_text, value_text
 from ledger.review.changes import masked_identity
 from ledger.review.page import Page
@@ -110,7 +110,9 @@ class Told:
     def _print_head(self, page: Page) -> None:
         observed = self._head["observed"]
         url, branch = self._head["destination_binding"]["url"], self._head["destination_binding"]["branch"]
-        page.line(Text(f"Rehearsal of {self._head['run']} for {words(url)} [{words(branch)}]", style="bold"))
+        page.line(
+            Text(f"Rehearsal of {self._head['run']} for {shorten_text(url)} [{shorten_text(branch)}]", style="bold")
+        )
         kinds = "1 kind" if observed["kinds"] == 1 else f"{observed['kinds']:,} kinds"
         objects = "1 object" if observed["objects"] == 1 else f"{observed['objects']:,} objects"
         page.line(Text(f"begins with {objects} of {kinds}, {observed['from']}", style="dim"), 2)
@@ -131,7 +133,7 @@ class Told:
             if effect.outcome == "created" and field.after in (None, []):
                 continue  # what a new object does not have is in the other forms
             before = f"{_text(field.before)} → " if field.has_before else ""
-            page.line(Text(f"{words(field.field)}: {before}{_text(field.after)}"), 4)
+            page.line(Text(f"{shorten_text(field.field)}: {before}{_text(field.after)}"), 4)
         if effect.refusal is not None:
             self._print_refusal(page, effect)
 
@@ -170,7 +172,7 @@ def _table(by_kind: Mapping[str, Counter[str]]) -> Table:
         table.add_column(outcome, justify="right")
     for kind, counts in sorted(by_kind.items()):
         cells = (Text(f"{counts[o]:,}" if counts[o] else "·", style=STYLES[o] if counts[o] else "dim") for o in SIGNS)
-        table.add_row(Text(words(kind)), *cells)
+        table.add_row(Text(shorten_text(kind)), *cells)
     return table
 
 
@@ -186,7 +188,7 @@ def _text(value: Any) -> str:
     """A value, or a peer by its human-friendly id."""
     if isinstance(value, dict) and "hfid" in value and "kind" in value:
         name = value["hfid"] or [value.get("id", "")]
-        return f"{words(value['kind'])}({words(', '.join(name))})"
+        return f"{shorten_text(value['kind'])}({shorten_text(', '.join(name))})"
     if isinstance(value, list) and value and all(isinstance(item, dict) and "hfid" in item for item in value):
         return f"[{', '.join(_text(item) for item in value)}]"
     return value_text(value)

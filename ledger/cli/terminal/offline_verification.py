@@ -16,7 +16,7 @@ from ledger.cli.terminal.output import OutputForm, data_console, people, write_d
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.plan.format.describe import object_text
 
 if TYPE_CHECKING:
@@ -135,4 +135,4 @@ def _print(facts: dict[str, Any]) -> None:
     rows.append(("signed", f"{signed}, every event up to {facts['checkpoint_position']:,}"))
     rows += [("not proven", text) for text in facts["not_proven"]]
     for label, text in rows:
-        console.print(Text.assemble((f"  {label:<12}", "dim"), visible(text)), soft_wrap=True)
+        console.print(Text.assemble((f"  {label:<12}", "dim"), escape_text(text)), soft_wrap=True)

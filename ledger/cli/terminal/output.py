@@ -14,8 +14,8 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.ndjson import record_line, stream_head
-from ledger.core.text import visible, visible_json
+from ledger.core.ndjson import format_record, format_stream_header
+from ledger.core.text import escape_json, escape_text
 
 PIPE_WIDTH = 250
 UNBROKEN = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
@@ -48,7 +48,7 @@ def data_console() -> Console:
 
 def document_text(document: Mapping[str, Any] | Sequence[Any]) -> str:
     """A JSON document as it is written: what a terminal would act on is escaped, as JSON allows."""
-    return visible_json(json.dumps(document, indent=2, ensure_ascii=False))
+    return escape_json(json.dumps(document, indent=2, ensure_ascii=False))
 
 
 def write_document(document: Mapping[str, Any] | Sequence[Any]) -> None:
@@ -66,12 +66,12 @@ def write_records(records: Iterable[Mapping[str, Any]], *, stream: str) -> None:
 
 def write_stream_head(stream: str) -> None:
     """The first line of a stream; unknown record types behind it must be tolerated."""
-    sys.stdout.write(stream_head(stream))
+    sys.stdout.write(format_stream_header(stream))
 
 
 def write_record_line(record: Mapping[str, Any]) -> None:
     """One record of a stream."""
-    sys.stdout.write(record_line(record))
+    sys.stdout.write(format_record(record))
 
 
 def write_rows(
@@ -182,9 +182,9 @@ def _cell(value: Any) -> str:
         case int():
             return f"{value:,}"
         case str():
-            return visible(value)
+            return escape_text(value)
         case _:
-            return visible(json.dumps(value, ensure_ascii=False))
+            return escape_text(json.dumps(value, ensure_ascii=False))
 
 
 def show_refusal(error: ApplyLedgerError, *, console: Console = people) -> None:

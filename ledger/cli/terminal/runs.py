@@ -9,7 +9,7 @@ from rich.text import Text
 
 from ledger.app.runs import state_word
 from ledger.cli.terminal.output import clock, data_console, next_command, people
-from ledger.core.text import words
+from ledger.core.text import shorten_text
 from ledger.plan.format.describe import object_text
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def print_run(document: Mapping[str, Any]) -> None:
             (f"run {document['run_id']} ", "bold"),
             (word, f"bold {STATE_STYLES[word]}"),
             again,
-            f"  source {words(str(document['source']))}",
+            f"  source {shorten_text(str(document['source']))}",
         )
     )
     counts = [f"{document[name] or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
@@ -90,7 +90,9 @@ def _print_now(document: Mapping[str, Any]) -> None:
     """Who writes the run, or that nobody does, and what is ordered for it and not carried out yet."""
     console, writer, mark = data_console(), document["writer"], document["in_flight"]
     if document["running"] and writer is not None:
-        said = f"  written by {words(writer['host'] or '?')}, which holds the lease since {clock(writer['since'])}"
+        said = (
+            f"  written by {shorten_text(writer['host'] or '?')}, which holds the lease since {clock(writer['since'])}"
+        )
         if (pace := document["progress"]) is not None:
             said += f" · {pace['operations_per_second']:,.0f}/s, about {pace['seconds_to_go']:,} s to go"
         console.print(Text(said), soft_wrap=True)
@@ -116,7 +118,7 @@ def waiting(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 def order_words(order: Mapping[str, Any]) -> str:
     """When an order was given, by whom and why."""
     reason = f": {order['reason']}" if order["reason"] else ""
-    return words(f"{clock(order['received_at'])} by {order['by']}{reason}")
+    return shorten_text(f"{clock(order['received_at'])} by {order['by']}{reason}")
 
 
 def _print_happened(happened: Sequence[Mapping[str, Any]]) -> None:
@@ -131,7 +133,7 @@ def _print_happened(happened: Sequence[Mapping[str, Any]]) -> None:
         told = ", ".join(text for text in (step["detail"], by) if text)
         told += f": {step['reason']}" if step["reason"] else ""
         line = f"  {step['what']:<11}  {clock(step['at'])}  event {step['position']:>{width},}  {told}"
-        console.print(Text(words(line).rstrip()), soft_wrap=True)
+        console.print(Text(shorten_text(line).rstrip()), soft_wrap=True)
 
 
 def _print_failure(document: Mapping[str, Any]) -> None:
@@ -143,7 +145,7 @@ def _print_failure(document: Mapping[str, Any]) -> None:
     console.print(Text(f"  failed operation {document['failed_operation']}: {wrote}", style="red"))
     if document.get("failure"):
         reason = f"  {document['failure']['error']}: {document['failure']['message']}"
-        console.print(Text(words(reason), style="red"), soft_wrap=True)
+        console.print(Text(shorten_text(reason), style="red"), soft_wrap=True)
 
 
 def _print_attempts(operations: Sequence[Mapping[str, Any]]) -> None:
@@ -156,7 +158,7 @@ def _print_attempts(operations: Sequence[Mapping[str, Any]]) -> None:
             for attempt in operation["attempts"]
         )
         line = f"  operation {operation['ordinal']:,} ({operation['operation_id']}): {attempts}"
-        console.print(Text(words(line)), soft_wrap=True)
+        console.print(Text(shorten_text(line)), soft_wrap=True)
     if len(operations) > ATTEMPT_LIMIT:
         console.print(f"  … and {len(operations) - ATTEMPT_LIMIT:,} more; --output json has them", style="dim")
 
@@ -170,7 +172,7 @@ def _print_overlaps(document: Mapping[str, Any]) -> None:
         Text(f"  writes objects that other sources have written since the plan was made: {total:,}", style="yellow")
     )
     for overlap in overlaps[:OVERLAP_LIMIT]:
-        fields = words(", ".join(overlap["fields"]))
+        fields = shorten_text(", ".join(overlap["fields"]))
         differ = f"the values differ in {fields}" if fields else "no value differs"
         what = object_text(overlap["kind"], overlap["identity"])
         console.print(

@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from ledger.cli.terminal.output import data_console
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 
 if TYPE_CHECKING:
     from ledger.audit import VerifyReport
@@ -28,7 +28,7 @@ def print_report(report: VerifyReport, record: VerificationRecord) -> None:
     _print_levels(report, console)
     console.print(Text(f"  head {report.head_position} {report.head_hash.hex()}", style="dim"), soft_wrap=True)
     for label, text in record.lines():
-        console.print(Text.assemble((f"  {label:<10}", "dim"), visible(text)), soft_wrap=True)
+        console.print(Text.assemble((f"  {label:<10}", "dim"), escape_text(text)), soft_wrap=True)
     print_findings(report, console)
 
 

@@ -15,7 +15,7 @@ from ledger.api.http.dependencies import BindingId, PositionPath
 from ledger.api.http.errors import NotThereError
 from ledger.app.queries.runs import LedgerReader
 from ledger.audit.model.records import is_canonical, try_parse_json
-from ledger.core.text import visible_json
+from ledger.core.text import escape_json
 from ledger.dashboard.rendering.pages import Maker, Query
 from ledger.events.catalog import BODIES, StoredEvent
 from ledger.events.chain import event_hash
@@ -135,4 +135,4 @@ def _pretty(event: StoredEvent) -> list[str] | None:
         pretty = json.dumps(document, indent=2, ensure_ascii=False)
     except RecursionError:  # it takes more depth to write one than to read it
         return None
-    return visible_json(pretty).split("\n")
+    return escape_json(pretty).split("\n")

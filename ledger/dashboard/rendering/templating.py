@@ -11,7 +11,7 @@ from urllib.parse import quote, urlencode
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from ledger.core.text import visible, words
+from ledger.core.text import escape_text, shorten_text
 from ledger.dashboard.rendering.assets import Assets
 from ledger.dashboard.rendering.states import described, tone, word
 
@@ -38,7 +38,7 @@ def new_environment(assets: Assets) -> Environment:
         "iso": iso_text,
         "duration": duration,
         "local": local_text,
-        "shown": words,
+        "shown": shorten_text,
         "whole": whole,
         "value": value_text,
         "tone": tone,
@@ -110,12 +110,12 @@ def duration(seconds: float | None) -> str:
 
 def whole(text: str) -> str:
     """A text that was cut, whole: with what is invisible made visible, and an end all the same."""
-    return words(text, WHOLE)
+    return shorten_text(text, WHOLE)
 
 
 def value_text(value: Any) -> str:
     """A value of a plan: text as it is, everything else as JSON."""
-    return value if isinstance(value, str) else visible(json.dumps(value, ensure_ascii=False))
+    return value if isinstance(value, str) else escape_text(json.dumps(value, ensure_ascii=False))
 
 
 def href(path: str, segments: Mapping[str, Any] | None = None, **query: Any) -> str:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, TypeGuard
 
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.core.text import visible, words
+from ledger.core.text import escape_text, shorten_text
 
 SENSITIVE = "(sensitive)"
 MAX_SHOWN = 120
@@ -74,7 +74,7 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
 
 def name_text(text: str) -> str:
     """The name of a kind or field, an id, a reason: on one line, of bounded length."""
-    return words(text, MAX_NAME)
+    return shorten_text(text, MAX_NAME)
 
 
 def quoted_name(text: str) -> str:
@@ -93,8 +93,8 @@ def value_text(value: Any, *, limit: int | None = MAX_SHOWN) -> str:
         return _list_text([value_text(item, limit=limit) for item in value[:MAX_PARTS]], len(value))
     text = json.dumps(value, ensure_ascii=False, sort_keys=True)
     if limit is not None and len(text) > limit:
-        return f"{visible(text[:limit])}… ({len(text):,} characters)"
-    return visible(text)
+        return f"{escape_text(text[:limit])}… ({len(text):,} characters)"
+    return escape_text(text)
 
 
 def object_text(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:

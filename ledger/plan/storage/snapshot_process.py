@@ -21,7 +21,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from ledger.plan.format.errors import PlanArtifactUnreadableError, SnapshotCorruptError
-from ledger.runtime.resources import MachineShortageError, shortage_of
+from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 
 MAX_MEMORY = 2 * 1024**3
 """Bytes of address space of the reading process; a thousand rows are held at a time."""
@@ -54,7 +54,7 @@ def read_apart(paths: Sequence[Path]) -> list[SnapshotReading]:
     The first that the process does not survive ends it; the others are then not looked at, which is their problem.
 
     Raises:
-        MachineShortageError: the process could not begin, or a snapshot was not read where the memory of processes is
+        ResourceExhaustedError: the process could not begin, or a snapshot was not read where the memory of processes is
             limited to less than ``MAX_MEMORY``.
     """
     if not paths:
@@ -73,7 +73,7 @@ def read_apart(paths: Sequence[Path]) -> list[SnapshotReading]:
             start_new_session=True,
         )
     except OSError as exc:
-        raise shortage_of(exc) or _short(exc.strerror or type(exc).__name__) from exc
+        raise find_resource_error(exc) or _short(exc.strerror or type(exc).__name__) from exc
     lines = done.stdout.splitlines()
     if lines[:1] != [_BEGUN]:
         raise _short(f"a process that ended with status {done.returncode} before it had begun")
@@ -93,8 +93,8 @@ def _require_promised_memory(readings: Sequence[SnapshotReading]) -> None:
         raise _short(f"a limit of {hard // 1024**2:,} MiB, and with that: {problem}")
 
 
-def _short(found: str) -> MachineShortageError:
-    return MachineShortageError(
+def _short(found: str) -> ResourceExhaustedError:
+    return ResourceExhaustedError(
         checked="the process that reads a plan's snapshots",
         expected=f"one that starts, with up to {MAX_MEMORY // 1024**2:,} MiB of memory",
         found=found,

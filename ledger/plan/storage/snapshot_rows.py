@@ -49,7 +49,7 @@ def read_rows(path: Path, kind: Kind) -> Iterator[SnapshotRow]:
     Raises:
         PlanArtifactUnreadableError: it must not be read.
         SnapshotCorruptError: it is no snapshot, or a cell is not what its field holds.
-        MachineShortageError: this machine could not start the reading process.
+        ResourceExhaustedError: this machine could not start the reading process.
     """
     (reading,) = read_apart([path])
     if reading.problem:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.core.text import visible
+from ledger.core.text import escape_text
 from ledger.dashboard.pages import events as event_pages
 from ledger.dashboard.pages import inbox as inbox_pages
 from ledger.dashboard.pages import objects as object_pages
@@ -64,8 +64,8 @@ async def test_g06_an_object_page_tells_who_is_behind_each_value(site: Served, n
         assert f'href="/bindings/1/runs/{entry["run_id"]}"' in page
         assert f'href="/bindings/1/runs/{entry["run_id"]}/operations/{entry["ordinal"]}"' in page
         assert entry["recorded_at"][:19].replace("T", " ") + " UTC" in words
-        assert f"{entry['source']} · {visible(entry['actor'][:20])}" in words
-        assert visible(entry["reason"][:60]) in words
+        assert f"{entry['source']} · {escape_text(entry['actor'][:20])}" in words
+        assert escape_text(entry["reason"][:60]) in words
     for attribute in blame["attributes"]:
         assert f'title="{attribute["plan_checksum"]}"' in page
         assert f'title="{attribute["operation_id"]}"' in page or attribute["operation_id"] in words
@@ -73,7 +73,7 @@ async def test_g06_an_object_page_tells_who_is_behind_each_value(site: Served, n
             assert f'href="/bindings/1/events/{earlier["position"]}"' in page
         assert not attribute["earlier"] or f"{attribute['earlier_total']} earlier" in words
     for told in history["items"]:
-        assert not told["message"] or visible(told["message"][:60]) in words
+        assert not told["message"] or escape_text(told["message"][:60]) in words
     assert ("its delete was recorded and not executed" in words) == bool(blame["deletes_recorded"])
 
 

@@ -7,7 +7,7 @@ import uuid
 
 import pytest
 
-from ledger.core.diagnostics import Said, Verdict, run_checks
+from ledger.core.diagnostics import Diagnosis, Verdict, run_checks
 from ledger.store.diagnostics import LedgerCheckup
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PASSWORD, PostgresServer
@@ -15,20 +15,20 @@ from tests.support.servers.postgres import PASSWORD, PostgresServer
 pytestmark = pytest.mark.integration
 
 
-async def _checkup(dsn: str, projector: str | None = None, *, durable: bool = False) -> dict[str, list[Said]]:
+async def _checkup(dsn: str, projector: str | None = None, *, durable: bool = False) -> dict[str, list[Diagnosis]]:
     """What every check said; the password of the logins is nowhere in it."""
     checkup = LedgerCheckup(dsn, projector or dsn, allow_unsafe_fsync=not durable)
-    said: dict[str, list[Said]] = {}
+    said: dict[str, list[Diagnosis]] = {}
     try:
         async for result in run_checks("it", checkup.checks()):
-            assert PASSWORD not in json.dumps(result.record())
-            said.setdefault(result.check, []).append(result.said)
+            assert PASSWORD not in json.dumps(result.to_dict())
+            said.setdefault(result.check, []).append(result.diagnosis)
     finally:
         await checkup.close()
     return said
 
 
-def _verdicts(said: dict[str, list[Said]]) -> dict[str, list[Verdict]]:
+def _verdicts(said: dict[str, list[Diagnosis]]) -> dict[str, list[Verdict]]:
     return {name: [one.verdict for one in looks] for name, looks in said.items()}
 
 

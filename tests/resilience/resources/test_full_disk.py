@@ -145,6 +145,6 @@ async def test_no_room_for_the_embedded_database_is_said_and_leaves_none(cli: Co
         limits = None if disk.mounted else Limits(file_size=65536)
         ended = await call(cli, *apply, limits=limits, APPLY_LEDGER_DATA_DIR=str(folder))
         assert ended.code == 1, ended.stderr
-        assert any(word in ended.stderr for word in ("ServerStartError", "MachineShortageError")), ended.stderr
+        assert any(word in ended.stderr for word in ("ServerStartError", "ResourceExhaustedError")), ended.stderr
         assert not (folder / "data").exists()
     assert cli.mutations() == 0

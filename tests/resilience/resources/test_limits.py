@@ -22,7 +22,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.snapshot_process import read_apart
-from ledger.runtime.resources import MachineShortageError, shortage_of
+from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.store.db.sqlstates import translated
 from tests.resilience.resources.program import Ended, Limits, call, plan
 from tests.support.harness.cli import CommandLine
@@ -47,7 +47,7 @@ def _named(ended: Ended) -> None:
         return
     assert ended.code in (ExitCode.DONE, ExitCode.ERROR), ended.stderr
     if ended.code:
-        assert "MachineShortageError" in ended.stderr, ended.stderr
+        assert "ResourceExhaustedError" in ended.stderr, ended.stderr
 
 
 @pytest.mark.rules("A5", "C32", "G3", "G11")
@@ -89,9 +89,9 @@ async def test_g04_no_memory_in_the_middle_of_an_apply_is_recorded_and_is_no_def
         await bench.drain()
     assert bench.ledger.kinds("run-1")[-2:] == ["operation.unknown", "run.interrupted"]
     body = bench.ledger.log[-2].body.decode()
-    assert "MachineShortageError" in body
+    assert "ResourceExhaustedError" in body
     assert "defect" not in body
-    assert shortage_of(ended.value) is not None
+    assert find_resource_error(ended.value) is not None
 
 
 @pytest.mark.rules("G3", "G10")
@@ -153,7 +153,7 @@ def _alone(run_dir: str, connection: Connection) -> None:
         try:
             attempt()
         except Exception as exc:  # noqa: BLE001 - what it is called is the question
-            shortage = shortage_of(exc)
+            shortage = find_resource_error(exc)
             named.append(repr(exc) if shortage is None else f"{type(shortage).__name__}: {shortage.expected}")
     connection.send(" | ".join(named))
 
@@ -164,7 +164,7 @@ async def test_no_process_and_no_thread_left_is_a_shortage_and_no_verdict_about_
     process = RealProcess(_alone, str(run_dir))
     _, named = await process.ended()
     process.clean_up()
-    assert named == " | ".join(["MachineShortageError: another process or thread"] * 2)
+    assert named == " | ".join(["ResourceExhaustedError: another process or thread"] * 2)
 
 
 def _narrow(paths: list[str], connection: Connection) -> None:
@@ -172,7 +172,7 @@ def _narrow(paths: list[str], connection: Connection) -> None:
     resource.setrlimit(resource.RLIMIT_AS, (600 * MIB, 600 * MIB))
     try:
         connection.send(str([reading.problem for reading in read_apart([Path(path) for path in paths])]))
-    except MachineShortageError as short:
+    except ResourceExhaustedError as short:
         connection.send(f"{type(short).__name__}: {short.found}")
 
 
@@ -190,7 +190,7 @@ async def test_a_snapshot_that_little_memory_cannot_judge_is_no_fault_of_the_pla
         process.clean_up()
         said.append(word)
     assert said[0] == "['']"
-    assert said[1].startswith("MachineShortageError: a limit of 600 MiB")
+    assert said[1].startswith("ResourceExhaustedError: a limit of 600 MiB")
 
 
 # --- what counts as a shortage
@@ -210,12 +210,12 @@ async def test_a_snapshot_that_little_memory_cannot_judge_is_no_fault_of_the_pla
     ids=lambda error: type(error).__name__,
 )
 def test_a_shortage_is_told_from_everything_else_whatever_library_met_it(error: Exception) -> None:
-    shortage = shortage_of(error)
+    shortage = find_resource_error(error)
     assert shortage is not None
     assert shortage.next_action
     refusal = ConfigurationError(checked="a plan", expected="bytes", found="none", next_action="look")
     refusal.__cause__ = error
-    assert shortage_of(refusal) is not None
+    assert find_resource_error(refusal) is not None
 
 
 def _because(error: Exception, cause: Exception) -> Exception:
@@ -226,18 +226,18 @@ def _because(error: Exception, cause: Exception) -> Exception:
 def test_a_connection_that_broke_for_want_of_memory_is_told_from_one_that_the_other_end_broke() -> None:
     """The driver says the same of both; asyncio had closed the connection whose answer found no memory."""
     lost = asyncpg.ConnectionDoesNotExistError("connection was closed in the middle of operation")
-    assert shortage_of(translated(lost, doing="an append")) is None
+    assert find_resource_error(translated(lost, doing="an append")) is None
     refusal = _because(translated(lost, doing="an append"), _because(lost, MemoryError()))
-    assert shortage_of(refusal) is not None
+    assert find_resource_error(refusal) is not None
     circle = RuntimeError("one")
-    assert shortage_of(_because(circle, _because(RuntimeError("two"), circle))) is None
+    assert find_resource_error(_because(circle, _because(RuntimeError("two"), circle))) is None
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
     ("cause", "named", "code"),
     [
-        (MemoryError(), "MachineShortageError", ExitCode.ERROR),
+        (MemoryError(), "ResourceExhaustedError", ExitCode.ERROR),
         (ConnectionResetError(104, "Connection reset by peer"), "LedgerUnavailableError", ExitCode.BUSY),
     ],
     ids=["memory", "the other end"],
@@ -269,6 +269,6 @@ def test_g11_a_command_that_lost_its_ledger_says_whose_fault_that_was(
     ids=lambda error: type(error).__name__,
 )
 def test_a_defect_or_a_refusal_is_never_taken_for_a_shortage(error: Exception) -> None:
-    assert shortage_of(error) is None
+    assert find_resource_error(error) is None
     if not isinstance(error, ApplyLedgerError):
         assert "defect of the program" in str(defect_verdict(error, sent=True).body)

@@ -20,7 +20,7 @@ from ledger.app.commands import Orders
 from ledger.app.tokens import Role, new_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
-from ledger.runtime.http_server import address_of
+from ledger.runtime.http_server import get_listener_url
 from ledger.store.ledger import ServedLedger
 
 BASE = "/api/v1"
@@ -86,7 +86,7 @@ async def listening(served_: Served, *, port: int = 0) -> AsyncIterator[str]:
     stop = asyncio.Event()
     task = asyncio.create_task(serve_until(stop, served_.app, served_.service, listener))
     try:
-        yield address_of(listener)
+        yield get_listener_url(listener)
     finally:
         stop.set()
         await task

@@ -20,7 +20,7 @@ from consumers.infrahub.client.transport import PooledTransport
 from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.kafka.commit_message import encode_commit
 from ledger.runtime import spans
-from ledger.runtime.tracing import exported_spans, is_wanted
+from ledger.runtime.tracing import export_spans, is_tracing_configured
 from ledger.store.queries.records import MessagePlace
 from tests.support.fakes.scripted_destination import refused
 from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
@@ -35,9 +35,9 @@ def exporter() -> Iterator[InMemorySpanExporter]:
     exporter = InMemorySpanExporter()
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    spans.use(provider.get_tracer("tests"))
+    spans.set_tracer(provider.get_tracer("tests"))
     yield exporter
-    spans.use(None)
+    spans.set_tracer(None)
     provider.shutdown()
 
 
@@ -173,7 +173,7 @@ async def test_a_request_carries_its_own_span_and_no_header_without_one(exporter
     context = _context(request)
     assert header == f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
     assert _above(request) == _context(outer).span_id
-    spans.use(None)
+    spans.set_tracer(None)
     assert await _sent(graphql({"data": {}})) is None
 
 
@@ -185,12 +185,12 @@ async def test_a_failed_request_leaves_its_span_ended_and_marked(exporter: InMem
 
 
 def test_a_tracer_that_makes_nothing_adds_nothing_to_a_request() -> None:
-    spans.use(NoOpTracer())
+    spans.set_tracer(NoOpTracer())
     try:
         with spans.span("one") as span:
             assert (span.traceparent, span.headers()) == (None, {})
     finally:
-        spans.use(None)
+        spans.set_tracer(None)
 
 
 async def test_code_of_others_that_breaks_a_span_breaks_nothing_else(bench: Bench) -> None:
@@ -202,12 +202,12 @@ async def test_code_of_others_that_breaks_a_span_breaks_nothing_else(bench: Benc
             return "broken"
 
     provider = TracerProvider(sampler=Broken(), shutdown_on_exit=False)
-    spans.use(provider.get_tracer("tests"))
+    spans.set_tracer(provider.get_tracer("tests"))
     try:
         bench.commit([tag("a")], commit={"traceparent": _COMMIT})
         assert (await bench.drain()).ending == "run.applied"
     finally:
-        spans.use(None)
+        spans.set_tracer(None)
         provider.shutdown()
 
 
@@ -236,7 +236,7 @@ async def test_g04_a_processor_that_raises_ends_no_run(bench: Bench, where: str)
     breaking = _Breaking(where)
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(breaking)
-    spans.use(provider.get_tracer("tests"))
+    spans.set_tracer(provider.get_tracer("tests"))
     try:
         operations = bench.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
         bench.destination.answers[operations[1].operation_id] = [refused()]
@@ -244,7 +244,7 @@ async def test_g04_a_processor_that_raises_ends_no_run(bench: Bench, where: str)
         kinds = bench.ledger.kinds("run-1")
         assert (kinds.count("operation.applied"), kinds.count("operation.failed")) == (1, 1)
     finally:
-        spans.use(None)
+        spans.set_tracer(None)
     assert breaking.raised >= 3
 
 
@@ -257,7 +257,7 @@ async def test_a_span_that_cannot_be_told_or_asked_breaks_nothing(
 
     monkeypatch.setattr(SdkSpan, broken, breaks)
     with pytest.raises(LookupError, match="what is to be told"), spans.span("one") as span:
-        span.tell("number", 1)
+        span.set_attribute("number", 1)
         assert (span.headers() == {}) is (broken == "get_span_context")
         raise LookupError("what is to be told")
     assert broken == "get_span_context" or len(_named(exporter, "one")) == 1
@@ -277,18 +277,18 @@ async def test_a_span_that_cannot_be_told_or_asked_breaks_nothing(
 def test_spans_are_made_where_a_collector_is_named_and_not_switched_off(
     variables: dict[str, str], wanted: bool
 ) -> None:
-    assert is_wanted(variables) is wanted
+    assert is_tracing_configured(variables) is wanted
 
 
 def test_variables_that_name_code_are_taken_away_and_nothing_is_on_without_a_collector() -> None:
     environ = {"OTEL_PROPAGATORS": "no such thing", "OTEL_PYTHON_CONTEXT": "none", "PATH": "/bin"}
-    with exported_spans(environ):
-        assert (environ, spans.is_on()) == ({"PATH": "/bin"}, False)
+    with export_spans(environ):
+        assert (environ, spans.is_enabled()) == ({"PATH": "/bin"}, False)
 
 
 def test_a_span_costs_no_object_where_none_is_made() -> None:
     assert spans.span("one") is spans.span("other", attributes={"number": 1})
     with spans.span("one") as span:
-        span.tell("number", 1)
-        span.failed("why")
+        span.set_attribute("number", 1)
+        span.set_error("why")
         assert (span.traceparent, span.headers()) == (None, {})

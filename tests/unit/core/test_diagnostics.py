@@ -6,21 +6,31 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ledger.core.diagnostics import Check, CheckResult, Said, Verdict, clock_said, failure, good, run_checks, warning
+from ledger.core.diagnostics import (
+    Check,
+    CheckResult,
+    Diagnosis,
+    Verdict,
+    check_clock,
+    failure,
+    good,
+    run_checks,
+    warning,
+)
 from ledger.core.errors import ConfigurationError, ErrorGroup, Finding
 
 NOON = datetime(2026, 11, 30, 12, tzinfo=UTC)
 
 
-def _says(*said: Said) -> Check:
-    async def look() -> list[Said]:
+def _says(*said: Diagnosis) -> Check:
+    async def look() -> list[Diagnosis]:
         return list(said)
 
     return Check(said[0].found, look)
 
 
 def _after(name: str, *needs: str) -> Check:
-    async def look() -> Said:
+    async def look() -> Diagnosis:
         return good("looked")
 
     return Check(name, look, needs=needs)
@@ -32,23 +42,23 @@ async def _run(*checks: Check) -> list[CheckResult]:
 
 async def test_what_needs_a_failed_check_is_not_looked_at_and_names_the_first_cause() -> None:
     results = await _run(_says(failure("one", "mend it")), _after("two", "one"), _after("three", "two"), _after("four"))
-    assert [(result.check, result.said.verdict) for result in results] == [
+    assert [(result.check, result.diagnosis.verdict) for result in results] == [
         ("one", Verdict.FAILURE),
         ("two", Verdict.SKIPPED),
         ("three", Verdict.SKIPPED),
         ("four", Verdict.GOOD),
     ]
-    assert results[2].said.found == "not looked at, because of the one"
+    assert results[2].diagnosis.found == "not looked at, because of the one"
 
 
 async def test_a_warning_holds_nothing_up() -> None:
     results = await _run(_says(warning("one", "look")), _after("two", "one"))
-    assert results[1].said.verdict is Verdict.GOOD
+    assert results[1].diagnosis.verdict is Verdict.GOOD
 
 
 async def test_one_failure_among_several_words_is_a_failure() -> None:
     results = await _run(_says(good("one"), failure("worse", "mend it")), _after("two", "one"))
-    assert [result.said.verdict for result in results] == [Verdict.GOOD, Verdict.FAILURE, Verdict.SKIPPED]
+    assert [result.diagnosis.verdict for result in results] == [Verdict.GOOD, Verdict.FAILURE, Verdict.SKIPPED]
 
 
 @pytest.mark.rules("G11")
@@ -58,22 +68,22 @@ async def test_a_refusal_is_a_failure_with_each_of_its_findings() -> None:
         for name in ("first", "second")
     ]
 
-    async def look() -> Said:
+    async def look() -> Diagnosis:
         raise ErrorGroup(checked="a mapping", findings=findings, next_action="mend both")
 
     results = await _run(Check("mapping", look))
-    assert [(result.said.found, result.said.next_action) for result in results] == [
+    assert [(result.diagnosis.found, result.diagnosis.next_action) for result in results] == [
         ("first: some", "mend first"),
         ("second: some", "mend second"),
     ]
 
 
 async def test_a_refusal_says_what_it_found_and_what_to_do() -> None:
-    async def look() -> Said:
+    async def look() -> Diagnosis:
         raise ConfigurationError(checked="a file", expected="text", found="nothing", next_action="write it")
 
     ((result,),) = [await _run(Check("file", look))]
-    assert result.record() == {
+    assert result.to_dict() == {
         "subject": "it",
         "check": "file",
         "verdict": "failure",
@@ -85,7 +95,7 @@ async def test_a_refusal_says_what_it_found_and_what_to_do() -> None:
 
 @pytest.mark.rules("P140")
 async def test_a_defect_of_a_check_is_no_verdict_about_what_it_looks_at() -> None:
-    async def look() -> Said:
+    async def look() -> Diagnosis:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
@@ -105,9 +115,9 @@ async def test_a_defect_of_a_check_is_no_verdict_about_what_it_looks_at() -> Non
 )
 def test_two_clocks_may_differ_by_what_nobody_minds(off: float, resolution: float, verdict: Verdict) -> None:
     told = NOON + timedelta(seconds=off)
-    assert clock_said(told, NOON, NOON, whose="it", resolution=resolution).verdict is verdict
+    assert check_clock(told, NOON, NOON, label="it", resolution=resolution).verdict is verdict
 
 
 def test_a_slow_answer_is_no_difference_of_clocks() -> None:
-    said = clock_said(NOON, NOON - timedelta(seconds=20), NOON + timedelta(seconds=20), whose="it")
+    said = check_clock(NOON, NOON - timedelta(seconds=20), NOON + timedelta(seconds=20), label="it")
     assert said.verdict is Verdict.GOOD

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consumers.writer.state.errors import LeaseLostError
-from ledger.core.exit_codes import MEANING, ExitCode
+from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
 from scripts.paths import ROOT
 
@@ -13,12 +13,12 @@ README = ROOT / "README.md"
 
 
 def test_every_code_has_a_meaning() -> None:
-    assert set(MEANING) == set(ExitCode)
+    assert set(EXIT_CODE_DESCRIPTIONS) == set(ExitCode)
 
 
 @pytest.mark.parametrize("code", list(ExitCode))
 def test_the_readme_has_every_code(code: ExitCode) -> None:
-    meaning = MEANING[code].replace("plan --detailed-exitcode", "`plan --detailed-exitcode`")
+    meaning = EXIT_CODE_DESCRIPTIONS[code].replace("plan --detailed-exitcode", "`plan --detailed-exitcode`")
     assert f"| {code.value} | {meaning} |" in README.read_text(encoding="utf-8")
 
 

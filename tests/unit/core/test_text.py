@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding
-from ledger.core.text import MAX_WORDS, sanitize_message, visible, visible_json, words
+from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text
 from ledger.plan.format.describe import quoted_name
 
 UNSEEN = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
@@ -24,40 +24,40 @@ def unseen(text: str) -> set[str]:
 @pytest.mark.rules("G11")
 @given(text=ANY_TEXT, times=st.integers(1, 500))
 def test_g11_words_are_printable_bounded_and_stay_what_they_are(text: str, times: int) -> None:
-    told = words(text * times)
+    told = shorten_text(text * times)
     assert not unseen(told)
-    assert len(told) <= MAX_WORDS
-    assert words(told) == told
-    assert words(text * times, limit=100) == words(words(text * times, limit=100), limit=100)
-    assert len(words(text * times, limit=100)) <= 100
+    assert len(told) <= MAX_TEXT_LENGTH
+    assert shorten_text(told) == told
+    assert shorten_text(text * times, limit=100) == shorten_text(shorten_text(text * times, limit=100), limit=100)
+    assert len(shorten_text(text * times, limit=100)) <= 100
 
 
 def test_words_that_are_cut_say_how_long_they_were() -> None:
-    assert words("x" * MAX_WORDS) == "x" * MAX_WORDS
-    assert words("x" * (MAX_WORDS + 1)).endswith("x… (8,001 characters)")
-    assert words("\x1b" * MAX_WORDS).endswith("… (8,000 characters)")
+    assert shorten_text("x" * MAX_TEXT_LENGTH) == "x" * MAX_TEXT_LENGTH
+    assert shorten_text("x" * (MAX_TEXT_LENGTH + 1)).endswith("x… (8,001 characters)")
+    assert shorten_text("\x1b" * MAX_TEXT_LENGTH).endswith("… (8,000 characters)")
 
 
 @pytest.mark.parametrize("limit", [1, 2, 10, 40, 79, 80, 81])
 def test_a_short_cut_still_shows_how_the_text_begins(limit: int) -> None:
-    shown = words("x" * 1000, limit)
+    shown = shorten_text("x" * 1000, limit)
     assert len(shown) <= limit
     assert shown.startswith("x" * (limit // 2))
     assert "…" in shown
-    assert words("x" * limit, limit) == "x" * limit
+    assert shorten_text("x" * limit, limit) == "x" * limit
 
 
 @given(document=st.recursive(ANY_TEXT, lambda inner: st.lists(inner) | st.dictionaries(ANY_TEXT, inner), max_leaves=5))
 def test_a_json_document_says_the_same_and_holds_nothing_active(document: object) -> None:
-    text = visible_json(json.dumps(document, ensure_ascii=False))
+    text = escape_json(json.dumps(document, ensure_ascii=False))
     assert not unseen(text)
     assert json.loads(text) == document
-    assert visible_json(text) == text
+    assert escape_json(text) == text
 
 
 @pytest.mark.parametrize("shown", ["é", "漢", "a b", "👍", "ñ", "—", '"\\'])
 def test_letters_marks_and_signs_stay(shown: str) -> None:
-    assert visible(shown) == visible_json(shown) == words(shown) == shown
+    assert escape_text(shown) == escape_json(shown) == shorten_text(shown) == shown
 
 
 @pytest.mark.rules("G12")
@@ -101,7 +101,7 @@ def test_g11_no_refusal_and_no_finding_can_hold_anything_else(text: str) -> None
     finding = Finding(name="x", checked=text, expected=text, found=text * 400, next_action=text)
     for told in (str(refusal), str(finding), refusal.found, finding.found, *map(str, refusal.findings)):
         assert not unseen(told)
-        assert len(told) <= 4 * MAX_WORDS + 100
+        assert len(told) <= 4 * MAX_TEXT_LENGTH + 100
     assert Finding.model_validate(finding.model_dump()) == finding
 
 

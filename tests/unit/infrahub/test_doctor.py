@@ -13,7 +13,7 @@ import pytest
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.doctor import Identities, destination_checks
 from consumers.infrahub.doctor.kinds import key_of
-from ledger.core.diagnostics import CheckResult, Said, Verdict, run_checks
+from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, run_checks
 from ledger.core.schema import DestinationSchema, parse_schema
 from scripts.paths import ROOT
 from tests.support.fakes.doctor_infrahub import CERTIFICATE, TOKEN, TellingInfrahub, telling_infrahub
@@ -43,20 +43,20 @@ def _identities(_schema: DestinationSchema) -> Mapping[str, Sequence[str]]:
 
 async def _checkup(
     server: TellingInfrahub | str, *, identities: Identities | None = _identities, **changes: Any
-) -> dict[str, list[Said]]:
+) -> dict[str, list[Diagnosis]]:
     """What every check said, by its name; nothing it said holds the token."""
     url = server if isinstance(server, str) else server.url
     values = {"url": url, "branch": "main", "token": TOKEN, "retry_wait": 0, "attempts": 1, "request_timeout": 5}
-    said: dict[str, list[Said]] = {}
+    said: dict[str, list[Diagnosis]] = {}
     async with destination_checks(InfrahubSettings(**{**values, **changes}), identities, keepalive=0.15) as checks:
         async for result in run_checks(url, checks):
             assert isinstance(result, CheckResult)
-            assert TOKEN not in json.dumps(result.record())
-            said.setdefault(result.check, []).append(result.said)
+            assert TOKEN not in json.dumps(result.to_dict())
+            said.setdefault(result.check, []).append(result.diagnosis)
     return said
 
 
-def _verdicts(said: dict[str, list[Said]]) -> dict[str, Verdict]:
+def _verdicts(said: dict[str, list[Diagnosis]]) -> dict[str, Verdict]:
     order = list(Verdict)
     return {name: max((one.verdict for one in looks), key=order.index) for name, looks in said.items()}
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.runtime.cancellation import Outlasted, outlasting
+from ledger.runtime.cancellation import ShieldedResult, run_shielded
 
 pytestmark = pytest.mark.rules("G4")
 
@@ -38,10 +38,10 @@ async def _turns(number: int) -> None:
 async def test_g04_work_that_nobody_disturbs_gives_its_result_or_its_error() -> None:
     work = _Work()
     work.go.set()
-    assert (await outlasting(work.run())).result() == "done"
+    assert (await run_shielded(work.run())).result() == "done"
     failing = _Work(ValueError("no"))
     failing.go.set()
-    outcome = await outlasting(failing.run())
+    outcome = await run_shielded(failing.run())
     with pytest.raises(ValueError, match="no"):
         outcome.result()
     assert outcome.cancelled is None
@@ -50,7 +50,7 @@ async def test_g04_work_that_nobody_disturbs_gives_its_result_or_its_error() -> 
 @pytest.mark.parametrize("times", [1, 2, 3])
 async def test_g04_the_waiter_may_be_cancelled_often_and_the_work_ends_all_the_same(times: int) -> None:
     work = _Work()
-    waiter: asyncio.Task[Outlasted[str]] = asyncio.create_task(outlasting(work.run()))
+    waiter: asyncio.Task[ShieldedResult[str]] = asyncio.create_task(run_shielded(work.run()))
     await work.began.wait()
     for _ in range(times):
         waiter.cancel()
@@ -66,7 +66,7 @@ async def test_g04_the_waiter_may_be_cancelled_often_and_the_work_ends_all_the_s
 @pytest.mark.parametrize("turns", range(5))
 async def test_g04_a_cancellation_in_the_turn_in_which_the_work_ends_loses_neither(turns: int) -> None:
     work = _Work()
-    waiter = asyncio.create_task(outlasting(work.run()))
+    waiter = asyncio.create_task(run_shielded(work.run()))
     await work.began.wait()
     work.go.set()
     await _turns(turns)
@@ -79,7 +79,7 @@ async def test_g04_a_cancellation_in_the_turn_in_which_the_work_ends_loses_neith
 
 async def test_g04_a_cancellation_and_an_error_of_the_work_are_both_told() -> None:
     work = _Work(ValueError("no"))
-    waiter = asyncio.create_task(outlasting(work.run()))
+    waiter = asyncio.create_task(run_shielded(work.run()))
     await work.began.wait()
     waiter.cancel()
     work.go.set()
@@ -92,7 +92,7 @@ def test_g04_an_event_loop_that_ends_takes_its_work_with_it() -> None:
     seen: list[Any] = []
 
     async def waiting() -> None:
-        seen.append(await outlasting(asyncio.sleep(3600)))
+        seen.append(await run_shielded(asyncio.sleep(3600)))
 
     async def leave(turns: int) -> None:
         task = asyncio.create_task(waiting())

@@ -14,7 +14,7 @@ from concurrent.futures import wait
 import pytest
 
 from ledger.runtime import event_loop
-from ledger.runtime.resources import MachineShortageError, shortage_of
+from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from tests.support.waiting import until
 
 
@@ -96,7 +96,7 @@ def test_g10_without_room_no_thread_is_started_and_the_shortage_has_its_name(beg
     pool = event_loop.ThreadPool()
     with pytest.raises(RuntimeError) as found:
         pool.submit(str.upper, "a")
-    assert isinstance(shortage_of(found.value), MachineShortageError)
+    assert isinstance(find_resource_error(found.value), ResourceExhaustedError)
     with pytest.raises(RuntimeError):
         event_loop.start_thread(threading.Thread(target=print))
     assert begun == []

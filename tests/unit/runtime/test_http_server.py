@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.runtime.http_server import address_of, listening, serve_until
+from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
 
 
 async def _says_its_path(scope: Any, receive: Any, send: Any) -> None:
@@ -22,15 +22,15 @@ async def _says_its_path(scope: Any, receive: Any, send: Any) -> None:
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 async def test_it_answers_until_it_is_told_to_stop_and_closes_its_port(host: str) -> None:
     stop, ended = asyncio.Event(), []
-    listener = listening(host, 0)
-    address = address_of(listener)
+    listener = open_listener(host, 0)
+    address = get_listener_url(listener)
     before = signal.getsignal(signal.SIGTERM)
 
     async def before_end() -> None:
         ended.append(serving.done())
 
     serving = asyncio.create_task(
-        serve_until(stop, _says_its_path, listener, name="tests", end_within=1, before_end=before_end)
+        serve_until(stop, _says_its_path, listener, name="tests", shutdown_timeout=1, before_shutdown=before_end)
     )
     async with httpx.AsyncClient(trust_env=False) as client:
         answer = await client.get(f"{address}/a/path")
@@ -44,8 +44,8 @@ async def test_it_answers_until_it_is_told_to_stop_and_closes_its_port(host: str
 
 
 async def test_a_port_that_is_taken_is_an_error_and_leaves_no_socket() -> None:
-    with listening("127.0.0.1", 0) as taken, pytest.raises(OSError, match="in use"):
-        listening("127.0.0.1", taken.getsockname()[1])
+    with open_listener("127.0.0.1", 0) as taken, pytest.raises(OSError, match="in use"):
+        open_listener("127.0.0.1", taken.getsockname()[1])
 
 
 @pytest.mark.parametrize(
@@ -55,4 +55,4 @@ def test_an_address_is_one_that_a_browser_takes(host: str, tls: bool, said: str)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as listener:
         listener.bind((host, 0))
-        assert address_of(listener, tls=tls) == f"{said}{listener.getsockname()[1]}"
+        assert get_listener_url(listener, tls=tls) == f"{said}{listener.getsockname()[1]}"

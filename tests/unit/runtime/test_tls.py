@@ -10,7 +10,7 @@ import pytest
 
 from consumers.infrahub.client.transport import tls_context
 from ledger.kafka.broker import BrokerSecurity
-from ledger.runtime.tls import trusting
+from ledger.runtime.tls import create_tls_context
 from scripts.paths import ROOT
 from tests.support.fakes.scripted_infrahub import lab_settings
 
@@ -40,10 +40,10 @@ def test_g12_no_variable_has_the_keys_of_a_connection_written_down(
 
 @pytest.mark.rules("G12")
 def test_g12_a_file_of_authorities_takes_the_place_of_the_systems() -> None:
-    assert trusting(CERTIFICATE).cert_store_stats()["x509"] == 1
+    assert create_tls_context(CERTIFICATE).cert_store_stats()["x509"] == 1
 
 
 def test_a_context_is_as_the_library_makes_it_but_for_the_keys() -> None:
-    ours, theirs = trusting(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
+    ours, theirs = create_tls_context(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
     for name in ("verify_mode", "check_hostname", "verify_flags", "options", "minimum_version", "protocol"):
         assert getattr(ours, name) == getattr(theirs, name), name

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.plan.storage.snapshot_process import SnapshotReading, read_apart, read_here
-from ledger.runtime.resources import MachineShortageError
+from ledger.runtime.resources import ResourceExhaustedError
 from tests.support.plans.artifacts import GOLDEN
 
 TOO_LARGE = "a table that cannot be read with 2,048 MiB of memory in 300 seconds"
@@ -72,10 +72,10 @@ def test_a_process_that_cannot_begin_is_no_verdict_about_the_plan(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "executable", str(tmp_path / "no python"))
-    with pytest.raises(MachineShortageError, match="No such file"):
+    with pytest.raises(ResourceExhaustedError, match="No such file"):
         read_apart([TAGS])
     monkeypatch.setattr(sys, "executable", "/bin/false")
-    with pytest.raises(MachineShortageError, match="before it had begun"):
+    with pytest.raises(ResourceExhaustedError, match="before it had begun"):
         read_apart([TAGS])
 
 
