@@ -8,7 +8,6 @@ from typing import Any
 from ledger.plan.format.canonical import canonical_value
 from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.format.model import DECODED, PlannedOperation
-from ledger.plan.format.unchanged_line import Selection, UnchangedLine
 from producers.diff.drafts import Draft, get_desired_value, get_observed_values
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping, EntryMapping
@@ -34,7 +33,6 @@ class CoverageBuilder:
         self._providers = providers
         self._kind_tiers = kind_tiers
         self._selected: dict[int, dict[str, Any]] = {}
-        self._unchanged: dict[int, Selection] = {}
 
     def cover_change(self, draft: Draft, operation: PlannedOperation) -> CoverageLine:
         """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
@@ -57,14 +55,16 @@ class CoverageBuilder:
             **self._describe_entry(draft.record.entry),
         )
 
-    def cover_unchanged(self, record: SourceRecord, observed: ObservedRecord) -> UnchangedLine:
+    def cover_unchanged(self, record: SourceRecord, observed: ObservedRecord) -> CoverageLine:
         """Return the line of an unchanged object (H6, H11)."""
-        selection = self._unchanged.get(record.entry.index)
-        if selection is None:
-            selection = self._unchanged[record.entry.index] = Selection(
-                kind=record.kind, tier=self._kind_tiers[record.kind], **self._describe_entry(record.entry)
-            )
-        return UnchangedLine(selection, record.identity or {}, record.identity_text, observed.id)
+        return _build_line(
+            kind=record.kind,
+            identity=record.identity,
+            action="none",
+            tier=self._kind_tiers[record.kind],
+            destination_id=observed.id,
+            **self._describe_entry(record.entry),
+        )
 
     def cover_skip(self, record: SourceRecord, *, unique: bool) -> CoverageLine:
         """Return the line of a skipped row, with the reason (H10, H19)."""

@@ -12,7 +12,6 @@ from ledger.core.errors import Finding
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.format.unchanged_line import UnchangedLine
 from producers.diff.compare import ObjectDiff, Side, compare
 from producers.diff.coverage import CoverageBuilder
 from producers.diff.drafts import (
@@ -45,7 +44,7 @@ class ComputedPlan:
     """A plan before it is written. ``findings`` are the errors of skipped rows."""
 
     operations: list[PlannedOperation] = field(default_factory=list)
-    coverage: list[CoverageLine | UnchangedLine] = field(default_factory=list)
+    coverage: list[CoverageLine] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     delete_operations_computed: bool = True
