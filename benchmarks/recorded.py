@@ -23,7 +23,7 @@ from ledger.plan.format.canonical import canonical_json_bytes, object_key, opera
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Appended, Lease
+from ledger.store.queries.records import AppendResult, Lease
 from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
@@ -153,11 +153,11 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
         last_ordinal=count - 1,
     )
     await writer.append(
-        lease, [run_event("run.applied", ended)], in_flight=None, close_orders=[(order.inbox_id, "done")]
+        lease, [run_event("run.applied", ended)], in_flight=None, close_commands=[(order.inbox_id, "done")]
     )
 
 
-async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: Appended) -> None:
+async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: AppendResult) -> None:
     last = [head.last_position, head.head_hash]
 
     def rows() -> Iterator[tuple[Any, ...]]:
@@ -176,7 +176,7 @@ async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: Appended) 
         )
 
 
-def _outcomes(lease: Lease, plan: _Plan, head: Appended) -> Iterator[StoredEvent]:
+def _outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredEvent]:
     previous = head.head_hash
     for ordinal, (operation, _, _) in enumerate(plan.lines):
         node = hashlib.sha256(operation.encode()).hexdigest()[:32]

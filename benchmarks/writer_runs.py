@@ -64,7 +64,7 @@ class WriterRuns:
         self._rounds += 1
         run_id = f"{self._prefix}-{self._rounds}"
         run_dir = save(self._root, run_id, inventory(run_id, self._count), binding=self._binding)
-        row = await self._ledger.binding(self._binding)
+        row = await self._ledger.get_binding(self._binding)
         position = 0 if row is None else row.head_position
         commit = commit_of(self._root, run_dir, binding=self._binding, ledger_position=position)
         await self._ledger.submit_commit(await self._ledger.register_binding(self._binding), commit)
@@ -79,4 +79,4 @@ class WriterRuns:
 
     async def _times(self, run_id: str) -> Mapping[str, datetime]:
         binding_id = await self._ledger.register_binding(self._binding)
-        return {event.kind: event.recorded_at async for event in self._ledger.events(binding_id, run_id=run_id)}
+        return {event.kind: event.recorded_at async for event in self._ledger.iter_events(binding_id, run_id=run_id)}

@@ -45,7 +45,7 @@ class LoadBearing:
 LINES = (
     LoadBearing(
         "G2 epoch compare",
-        "sql/migrations/0012_append_in_one_function.sql",
+        "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",
         "",
         "tests/integration/store/test_fence.py::test_g02_the_epoch_decides_even_where_the_owner_has_the_same_name",
@@ -136,7 +136,7 @@ LINES = (
     ),
     LoadBearing(
         "G2 epoch compare of a success",
-        "sql/migrations/0015_success_and_next.sql",
+        "sql/migrations/0020_standard_terms.sql",
         "and b.writer_epoch = p_epoch",
         "",
         "tests/integration/store/test_applied_and_next.py",

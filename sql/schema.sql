@@ -96,7 +96,7 @@ ALTER FUNCTION ledger.append_control_v1(p_binding_id bigint, p_event_ids uuid[],
 
 -- Name: append_events(bigint, text, text, bigint, bytea, bigint, uuid[], text[], integer[], text[], text[], bigint[], integer[], text[], text, bigint, integer, timestamp with time zone); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_quiet_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) RETURNS record
+CREATE FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) RETURNS record
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -104,9 +104,9 @@ declare
     v_previous bytea;
     v_recorded timestamptz;
 begin
-    -- With events, a repeat is known by their ids; a mark alone has none.
-    if cardinality(p_event_ids) = 0 and p_mark_run is not null then
-        perform ledger.check_mark_is_ahead(p_binding_id, p_mark_run, p_mark_ordinal, p_mark_attempt);
+    -- Event IDs identify a retry. A call that only sets the marker has none.
+    if cardinality(p_event_ids) = 0 and p_marker_run is not null then
+        perform ledger.check_marker_advances(p_binding_id, p_marker_run, p_marker_ordinal, p_marker_attempt);
     end if;
     last_position := p_head_position;
     head_hash := p_head_hash;
@@ -129,13 +129,13 @@ begin
     end loop;
     update ledger.binding b
     set head_position = append_events.last_position, head_hash = append_events.head_hash,
-        in_flight_run = p_mark_run, in_flight_ordinal = p_mark_ordinal, in_flight_attempt = p_mark_attempt,
-        quiet_until = p_quiet_until
+        in_flight_run = p_marker_run, in_flight_ordinal = p_marker_ordinal, in_flight_attempt = p_marker_attempt,
+        settle_until = p_settle_until
     where b.id = p_binding_id;
 end
 $$;
 
-ALTER FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_quiet_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
 
 -- Name: binding; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -154,7 +154,7 @@ CREATE TABLE ledger.binding (
     in_flight_run text COLLATE pg_catalog."C",
     in_flight_ordinal bigint,
     in_flight_attempt integer,
-    quiet_until timestamp with time zone,
+    settle_until timestamp with time zone,
     CONSTRAINT binding_branch_check CHECK (((octet_length(branch) >= 1) AND (octet_length(branch) <= 255))),
     CONSTRAINT binding_head_hash_check CHECK ((length(head_hash) = 32)),
     CONSTRAINT binding_head_position_check CHECK ((head_position >= 0)),
@@ -171,7 +171,7 @@ ALTER TABLE ledger.binding OWNER TO ledger_owner;
 
 -- Name: TABLE binding; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.binding IS 'One destination (url and branch): head of its chain, lease, operation in flight.';
+COMMENT ON TABLE ledger.binding IS 'One row per destination (URL and branch): chain head, lease and in-flight marker.';
 
 -- Name: append_locked(ledger.binding, bigint, uuid[], text[], integer[], text[], text[], bigint[], integer[], text[], bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -196,7 +196,7 @@ begin
     from ledger.append_events(
         p_binding.id, p_binding.url, p_binding.branch, p_binding.head_position, p_binding.head_hash, p_epoch,
         p_event_ids, p_kinds, p_schema_versions, p_run_ids, p_operation_ids, p_ordinals, p_attempts, p_bodies,
-        p_binding.in_flight_run, p_binding.in_flight_ordinal, p_binding.in_flight_attempt, p_binding.quiet_until) a;
+        p_binding.in_flight_run, p_binding.in_flight_ordinal, p_binding.in_flight_attempt, p_binding.settle_until) a;
 end
 $$;
 
@@ -204,7 +204,7 @@ ALTER FUNCTION ledger.append_locked(p_binding ledger.binding, p_epoch bigint, p_
 
 -- Name: append_v1(bigint, text, bigint, uuid[], text[], integer[], text[], text[], bigint[], integer[], text[], bytea, text, text, bigint, integer, double precision, bigint[], text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_mark text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_settle double precision, p_close_orders bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) RETURNS record
+CREATE FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_marker text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle double precision, p_close_commands bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) RETURNS record
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -218,22 +218,22 @@ declare
     v_run text;
     v_ordinal bigint;
     v_attempt integer;
-    v_quiet_until timestamptz;
+    v_settle_until timestamptz;
     v_appended record;
     v_allowed boolean;
     v_next uuid;
-    v_told boolean := false;
+    v_has_outcome boolean := false;
     v_repeated boolean := false;
 begin
     if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
         perform set_config('synchronous_commit', 'on', true);
     end if;
     select b.url, b.branch, b.head_position, b.head_hash, b.writer_epoch, b.lease_owner, b.lease_host, b.in_flight_run,
-           b.in_flight_ordinal, b.in_flight_attempt, b.quiet_until
+           b.in_flight_ordinal, b.in_flight_attempt, b.settle_until
     into v_url, v_branch, last_position, head_hash, v_epoch, v_owner, v_host, v_run,
-         v_ordinal, v_attempt, v_quiet_until
+         v_ordinal, v_attempt, v_settle_until
     from ledger.binding b where b.id = p_binding_id for update;
-    -- A binding that nobody holds has no owner, and no caller without a name is that one.
+    -- A null owner must not match a free lease.
     if v_owner is null or v_epoch is distinct from p_epoch or v_owner is distinct from p_owner then
         perform ledger.refuse_writer(p_binding_id, p_epoch, v_epoch, v_owner, v_host);
     end if;
@@ -250,68 +250,72 @@ begin
         if v_allowed is not true then
             perform ledger.check_kinds(p_kinds, false);
         end if;
-        -- The entry at or behind its place in the index; an order that only that index has (find_repeat says why).
+        -- The range and sort order force the event ID index, even without statistics.
         select e.event_id into v_next from ledger.event e
         where e.binding_id = p_binding_id and e.event_id >= p_event_ids[i]
         order by e.binding_id, e.event_id limit 1;
         v_repeated := v_repeated or coalesce(v_next = p_event_ids[i], false);
-        v_told := v_told or coalesce(p_ordinals[i] = v_ordinal and p_run_ids[i] = v_run and p_attempts[i] = v_attempt
+        v_has_outcome := v_has_outcome
+            or coalesce(p_ordinals[i] = v_ordinal and p_run_ids[i] = v_run and p_attempts[i] = v_attempt
                                      and p_kinds[i] like 'operation.%', false);
     end loop;
     if v_repeated then
         select r.first_position, r.last_position, r.head_hash into first_position, last_position, head_hash
         from ledger.find_repeat(p_binding_id, p_event_ids, p_kinds, p_schema_versions, p_run_ids, p_operation_ids,
                                 p_ordinals, p_attempts, p_bodies) r;
-        perform ledger.check_repeated_mark(b, p_mark, p_mark_run, p_mark_ordinal, p_mark_attempt)
+        perform ledger.check_repeated_marker(b, p_marker, p_marker_run, p_marker_ordinal, p_marker_attempt)
         from ledger.binding b where b.id = p_binding_id;
     else
         if p_expected_head is not null then
             perform ledger.check_head(last_position, head_hash, p_expected_head);
         end if;
-        if p_mark = 'set' and (p_settle is not null or num_nulls(p_mark_run, p_mark_ordinal, p_mark_attempt) > 0
-                               or v_quiet_until > clock_timestamp())
-           or p_mark is null or p_mark not in ('keep', 'clear', 'set') or p_settle < 0 or p_settle > 86400 then
-            perform ledger.refuse_mark(p_mark, p_mark_run, p_mark_ordinal, p_mark_attempt, p_settle, v_quiet_until);
+        if p_marker = 'set' and (p_settle is not null or num_nulls(p_marker_run, p_marker_ordinal, p_marker_attempt) > 0
+                               or v_settle_until > clock_timestamp())
+           or p_marker is null or p_marker not in ('keep', 'clear', 'set') or p_settle < 0 or p_settle > 86400 then
+            perform ledger.refuse_marker(p_marker, p_marker_run, p_marker_ordinal, p_marker_attempt, p_settle,
+                v_settle_until);
         end if;
-        -- What moves the mark tells the outcome of what was marked, and what tells it moves the mark.
-        if v_run is not null and v_told <> (p_mark <> 'keep' and (p_mark_run, p_mark_ordinal, p_mark_attempt)
+        -- The marker changes if and only if the in-flight operation gets its outcome.
+        if v_run is not null and v_has_outcome <> (p_marker <> 'keep' and (p_marker_run, p_marker_ordinal,
+            p_marker_attempt)
                                             is distinct from (v_run, v_ordinal, v_attempt)) then
             raise exception using errcode = 'LG022',
-                message = 'the operation in flight is left together with its outcome',
-                detail = json_build_object('run', v_run, 'ordinal', v_ordinal, 'attempt', v_attempt, 'told', v_told,
-                                           'mark', p_mark)::text;
+                message = 'the in-flight marker must change together with its outcome',
+                detail = json_build_object('run', v_run, 'ordinal', v_ordinal, 'attempt', v_attempt, 'has_outcome',
+                    v_has_outcome,
+                                           'marker', p_marker)::text;
         end if;
-        if p_mark <> 'keep' then
-            v_run := case p_mark when 'set' then p_mark_run end;
-            v_ordinal := case p_mark when 'set' then p_mark_ordinal end;
-            v_attempt := case p_mark when 'set' then p_mark_attempt end;
+        if p_marker <> 'keep' then
+            v_run := case p_marker when 'set' then p_marker_run end;
+            v_ordinal := case p_marker when 'set' then p_marker_ordinal end;
+            v_attempt := case p_marker when 'set' then p_marker_attempt end;
         end if;
         if p_settle is not null then
-            v_quiet_until := greatest(v_quiet_until, clock_timestamp() + make_interval(secs => p_settle));
+            v_settle_until := greatest(v_settle_until, clock_timestamp() + make_interval(secs => p_settle));
         end if;
         first_position := last_position + 1;
         v_appended := ledger.append_events(
             p_binding_id, v_url, v_branch, last_position, head_hash, p_epoch, p_event_ids, p_kinds, p_schema_versions,
-            p_run_ids, p_operation_ids, p_ordinals, p_attempts, p_bodies, v_run, v_ordinal, v_attempt, v_quiet_until);
+            p_run_ids, p_operation_ids, p_ordinals, p_attempts, p_bodies, v_run, v_ordinal, v_attempt, v_settle_until);
         last_position := v_appended.last_position;
         head_hash := v_appended.head_hash;
     end if;
-    for i in 1 .. cardinality(p_close_orders) loop
-        perform ledger.close_order_locked(p_binding_id, p_close_orders[i], p_close_states[i]);
+    for i in 1 .. cardinality(p_close_commands) loop
+        perform ledger.close_command_locked(p_binding_id, p_close_commands[i], p_close_states[i]);
     end loop;
 end
 $$;
 
-ALTER FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_mark text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_settle double precision, p_close_orders bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_marker text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle double precision, p_close_commands bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
 
 -- Name: applied_and_next_v1(bigint, text, bigint, uuid, integer, text, text, bigint, integer, text, text, bigint, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) RETURNS record
+CREATE FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) RETURNS record
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 declare
-    v_usual boolean;
+    v_fast_path boolean;
     v_url text;
     v_branch text;
     v_previous bytea;
@@ -324,20 +328,20 @@ begin
            b.lease_owner = p_owner
            and b.writer_epoch = p_epoch
            and b.in_flight_run = p_run_id and b.in_flight_ordinal = p_ordinal and b.in_flight_attempt = p_attempt
-           and (p_mark_run <> p_run_id or p_mark_ordinal <> p_ordinal or p_mark_attempt <> p_attempt)
-           and num_nulls(p_mark_run, p_mark_ordinal, p_mark_attempt) = 0
-           and (b.quiet_until is null or b.quiet_until <= clock_timestamp())
+           and (p_marker_run <> p_run_id or p_marker_ordinal <> p_ordinal or p_marker_attempt <> p_attempt)
+           and num_nulls(p_marker_run, p_marker_ordinal, p_marker_attempt) = 0
+           and (b.settle_until is null or b.settle_until <= clock_timestamp())
            and octet_length(p_body) <= 262144
            and (select e.event_id from ledger.event e where e.binding_id = p_binding_id and e.event_id >= p_event_id
                 order by e.binding_id, e.event_id limit 1) is distinct from p_event_id
-    into v_url, v_branch, last_position, v_previous, v_recorded, v_usual
+    into v_url, v_branch, last_position, v_previous, v_recorded, v_fast_path
     from ledger.binding b where b.id = p_binding_id for update;
-    if v_usual is not true then
+    if v_fast_path is not true then
         select a.first_position, a.last_position, a.head_hash into first_position, last_position, head_hash
         from ledger.append_v1(
             p_binding_id, p_owner, p_epoch, array[p_event_id], array['operation.applied'], array[p_schema_version],
             array[p_run_id], array[p_operation_id], array[p_ordinal], array[p_attempt], array[p_body], null,
-            'set', p_mark_run, p_mark_ordinal, p_mark_attempt, null, '{}', '{}') a;
+            'set', p_marker_run, p_marker_ordinal, p_marker_attempt, null, '{}', '{}') a;
         return;
     end if;
     first_position := last_position;
@@ -350,12 +354,12 @@ begin
             p_ordinal, p_attempt, p_epoch, v_recorded, p_body, v_previous, head_hash);
     update ledger.binding b
     set head_position = applied_and_next_v1.last_position, head_hash = applied_and_next_v1.head_hash,
-        in_flight_run = p_mark_run, in_flight_ordinal = p_mark_ordinal, in_flight_attempt = p_mark_attempt
+        in_flight_run = p_marker_run, in_flight_ordinal = p_marker_ordinal, in_flight_attempt = p_marker_attempt
     where b.id = p_binding_id;
 end
 $$;
 
-ALTER FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
 
 -- Name: check_batch(uuid[], text[], text[], integer[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -426,9 +430,9 @@ $$;
 
 ALTER FUNCTION ledger.check_kinds(p_kinds text[], p_control boolean) OWNER TO ledger_owner;
 
--- Name: check_mark_is_ahead(bigint, text, bigint, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: check_marker_advances(bigint, text, bigint, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.check_mark_is_ahead(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) RETURNS void
+CREATE FUNCTION ledger.check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -436,19 +440,19 @@ declare
     v_ordinal bigint;
     v_attempt integer;
 begin
-    -- A range instead of "=" keeps the order one of the run's own index (0005).
+    -- A range instead of "=" forces the run index.
     select e.ordinal, e.attempt into v_ordinal, v_attempt from ledger.event e
     where e.binding_id = p_binding_id and e.run_id between p_run and p_run and e.ordinal is not null
     order by e.run_id desc, e.position desc limit 1;
     if (v_ordinal, v_attempt) >= (p_ordinal, p_attempt) then
-        raise exception using errcode = 'LG004', message = 'an operation was marked whose outcome is recorded',
+        raise exception using errcode = 'LG004', message = 'the in-flight attempt already has an outcome',
             detail = json_build_object('run', p_run, 'ordinal', p_ordinal, 'attempt', p_attempt,
                                        'last', json_build_array(v_ordinal, v_attempt))::text;
     end if;
 end
 $$;
 
-ALTER FUNCTION ledger.check_mark_is_ahead(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) OWNER TO ledger_owner;
 
 -- Name: check_relay_call(text, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -471,7 +475,7 @@ ALTER FUNCTION ledger.check_relay_call(p_owner text, p_ttl double precision) OWN
 CREATE TABLE ledger.inbox (
     binding_id bigint NOT NULL,
     inbox_id bigint NOT NULL,
-    order_id uuid NOT NULL,
+    command_id uuid NOT NULL,
     kind text NOT NULL COLLATE pg_catalog."C",
     run_id text NOT NULL COLLATE pg_catalog."C",
     state text DEFAULT 'open'::text NOT NULL COLLATE pg_catalog."C",
@@ -505,7 +509,7 @@ ALTER TABLE ledger.inbox OWNER TO ledger_owner;
 
 -- Name: TABLE inbox; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.inbox IS 'Orders for the writer of a binding. position: the head when the order came, for a commit its plan.committed.';
+COMMENT ON TABLE ledger.inbox IS 'Commands for the writer. position is the head on arrival, or the plan.committed event of a commit.';
 
 -- Name: check_repeated_commit(ledger.inbox, jsonb, bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -514,20 +518,20 @@ CREATE FUNCTION ledger.check_repeated_commit(p_first ledger.inbox, p_commit json
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 declare
-    v_is_open boolean := ledger.run_goes_on(p_first.binding_id, p_first.run_id);
+    v_is_open boolean := ledger.run_is_open(p_first.binding_id, p_first.run_id);
     v_free text[] := array['committed_at', 'actor', 'reason', 'traceparent', 'policy'];
     v_fields text[];
 begin
     if v_is_open and p_first.body::jsonb -> 'policy' <> p_commit -> 'policy' then
-        raise exception using errcode = 'LG014', message = 'an open run was committed with another policy',
+        raise exception using errcode = 'LG014', message = 'the open run has a different policy',
             detail = json_build_object('run_id', p_first.run_id, 'policy', p_first.body::jsonb -> 'policy',
-                                       'asked', p_commit -> 'policy')::text;
+                                       'requested', p_commit -> 'policy')::text;
     end if;
     select array_agg(key order by key) into v_fields
     from jsonb_each(p_commit - v_free) c
     where p_first.body::jsonb -> c.key is distinct from c.value and (v_is_open or c.key = 'artifact_digest');
     if v_fields is not null or p_first.artifact_digest <> p_artifact_digest then
-        raise exception using errcode = 'LG012', message = 'this commit came before with other content',
+        raise exception using errcode = 'LG012', message = 'the commit exists with different content',
             detail = json_build_object('run_id', p_first.run_id, 'fields', v_fields)::text;
     end if;
 end
@@ -535,52 +539,52 @@ $$;
 
 ALTER FUNCTION ledger.check_repeated_commit(p_first ledger.inbox, p_commit jsonb, p_artifact_digest bytea) OWNER TO ledger_owner;
 
--- Name: check_repeated_mark(ledger.binding, text, text, bigint, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: check_repeated_marker(ledger.binding, text, text, bigint, integer); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.check_repeated_mark(p_binding ledger.binding, p_mark text, p_run text, p_ordinal bigint, p_attempt integer) RETURNS void
+CREATE FUNCTION ledger.check_repeated_marker(p_binding ledger.binding, p_marker text, p_run text, p_ordinal bigint, p_attempt integer) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 begin
-    if p_mark <> 'keep' and (p_binding.in_flight_run, p_binding.in_flight_ordinal, p_binding.in_flight_attempt)
+    if p_marker <> 'keep' and (p_binding.in_flight_run, p_binding.in_flight_ordinal, p_binding.in_flight_attempt)
        is distinct from (p_run, p_ordinal, p_attempt) then
         raise exception using errcode = 'LG004', message = 'an append was repeated with another operation in flight',
             detail = json_build_object('in_flight', json_build_array(p_binding.in_flight_run,
                                            p_binding.in_flight_ordinal, p_binding.in_flight_attempt),
-                                       'asked', json_build_array(p_run, p_ordinal, p_attempt))::text;
+                                       'requested', json_build_array(p_run, p_ordinal, p_attempt))::text;
     end if;
 end
 $$;
 
-ALTER FUNCTION ledger.check_repeated_mark(p_binding ledger.binding, p_mark text, p_run text, p_ordinal bigint, p_attempt integer) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.check_repeated_marker(p_binding ledger.binding, p_marker text, p_run text, p_ordinal bigint, p_attempt integer) OWNER TO ledger_owner;
 
--- Name: check_run_takes(bigint, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: check_run_accepts(bigint, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.check_run_takes(p_binding_id bigint, p_kind text, p_run_id text) RETURNS void
+CREATE FUNCTION ledger.check_run_accepts(p_binding_id bigint, p_kind text, p_run_id text) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 declare
-    v_mark text := ledger.run_mark(p_binding_id, p_run_id);
-    v_is_open boolean := ledger.run_goes_on(p_binding_id, p_run_id);
+    v_last_event text := ledger.last_lifecycle_event(p_binding_id, p_run_id);
+    v_is_open boolean := ledger.run_is_open(p_binding_id, p_run_id);
 begin
     if not exists (select from ledger.inbox i
                    where i.binding_id = p_binding_id and i.kind = 'commit' and i.run_id = p_run_id) then
         raise exception using errcode = 'LG015', message = 'no such run was committed on this binding',
             detail = json_build_object('run_id', p_run_id)::text;
     end if;
-    if v_mark = 'run.applied' or (p_kind = 'stop' and not v_is_open) then
+    if v_last_event = 'run.applied' or (p_kind = 'stop' and not v_is_open) then
         raise exception using errcode = 'LG016', message = 'this run has ended',
-            detail = json_build_object('run_id', p_run_id, 'state', v_mark, 'order', p_kind)::text;
+            detail = json_build_object('run_id', p_run_id, 'state', v_last_event, 'command', p_kind)::text;
     end if;
     if p_kind = 'resume' and v_is_open then
-        raise exception using errcode = 'LG017', message = 'this run is open; its writer goes on by itself',
-            detail = json_build_object('run_id', p_run_id, 'state', v_mark)::text;
+        raise exception using errcode = 'LG017', message = 'the run is still open',
+            detail = json_build_object('run_id', p_run_id, 'state', v_last_event)::text;
     end if;
 end
 $$;
 
-ALTER FUNCTION ledger.check_run_takes(p_binding_id bigint, p_kind text, p_run_id text) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.check_run_accepts(p_binding_id bigint, p_kind text, p_run_id text) OWNER TO ledger_owner;
 
 -- Name: check_runs_are_free(bigint, text[]); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -610,7 +614,7 @@ CREATE FUNCTION ledger.check_seconds(p_seconds double precision) RETURNS void
     AS $$
 begin
     if p_seconds > 86400 then
-        raise exception using errcode = 'LG021', message = 'no lease and no quiet period lasts longer than a day',
+        raise exception using errcode = 'LG021', message = 'a lease or settle period cannot exceed one day',
             detail = json_build_object('seconds', p_seconds::text, 'limit', 86400)::text;
     end if;
 end
@@ -678,7 +682,7 @@ ALTER FUNCTION ledger.claim_relay_v1(p_binding_id bigint, p_topic text, p_owner 
 
 -- Name: claim_v1(bigint, text, double precision, double precision, text, bigint, uuid, integer, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT quiet_for double precision) RETURNS record
+CREATE FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT settle_for double precision) RETURNS record
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -691,7 +695,7 @@ begin
     perform ledger.check_seconds(p_ttl);
     perform ledger.check_seconds(p_settle);
     if not (p_ttl > 0 and p_settle >= 0 and p_owner <> '' and p_host is not null) then
-        raise exception using errcode = 'LG021', message = 'a claim needs an owner, a host and times above zero',
+        raise exception using errcode = 'LG021', message = 'a claim requires an owner, a host and valid durations',
             detail = json_build_object('ttl', p_ttl, 'settle', p_settle)::text;
     end if;
     v_is_repeat := v_binding.writer_epoch = epoch and v_binding.lease_owner is not distinct from p_owner;
@@ -713,21 +717,21 @@ begin
     update ledger.binding b
     set writer_epoch = claim_v1.epoch, lease_owner = p_owner, lease_host = p_host, lease_taken_at = v_now,
         lease_expires_at = v_now + make_interval(secs => p_ttl),
-        quiet_until = case when b.in_flight_run is null then b.quiet_until
-                           else greatest(b.quiet_until, v_now + make_interval(secs => p_settle)) end
+        settle_until = case when b.in_flight_run is null then b.settle_until
+                           else greatest(b.settle_until, v_now + make_interval(secs => p_settle)) end
     where b.id = p_binding_id
     returning b.in_flight_run, b.in_flight_ordinal, b.in_flight_attempt,
-              greatest(extract(epoch from b.quiet_until - v_now), 0)
-    into in_flight_run, in_flight_ordinal, in_flight_attempt, quiet_for;
-    quiet_for := coalesce(quiet_for, 0);
+              greatest(extract(epoch from b.settle_until - v_now), 0)
+    into in_flight_run, in_flight_ordinal, in_flight_attempt, settle_for;
+    settle_for := coalesce(settle_for, 0);
 end
 $$;
 
-ALTER FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT quiet_for double precision) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT settle_for double precision) OWNER TO ledger_owner;
 
--- Name: close_order_locked(bigint, bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: close_command_locked(bigint, bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.close_order_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) RETURNS void
+CREATE FUNCTION ledger.close_command_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -740,29 +744,29 @@ begin
         return;
     end if;
     if v_state is distinct from 'open' or p_state not in ('done', 'refused') then
-        raise exception using errcode = 'LG018', message = 'this order cannot be closed like this',
-            detail = json_build_object('inbox_id', p_inbox_id, 'state', v_state, 'asked', p_state)::text;
+        raise exception using errcode = 'LG018', message = 'the command cannot change to this state',
+            detail = json_build_object('inbox_id', p_inbox_id, 'state', v_state, 'requested', p_state)::text;
     end if;
     update ledger.inbox i set state = p_state, closed_at = clock_timestamp()
     where i.binding_id = p_binding_id and i.inbox_id = p_inbox_id;
 end
 $$;
 
-ALTER FUNCTION ledger.close_order_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.close_command_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) OWNER TO ledger_owner;
 
--- Name: close_order_v1(bigint, text, bigint, bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: close_command_v1(bigint, text, bigint, bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.close_order_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) RETURNS void
+CREATE FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 begin
     perform ledger.lock_as_writer(p_binding_id, p_owner, p_epoch);
-    perform ledger.close_order_locked(p_binding_id, p_inbox_id, p_state);
+    perform ledger.close_command_locked(p_binding_id, p_inbox_id, p_state);
 end
 $$;
 
-ALTER FUNCTION ledger.close_order_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) OWNER TO ledger_owner;
 
 -- Name: create_api_token_v1(text, text, text, bytea, double precision); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -774,15 +778,15 @@ declare
     v_expires timestamptz;
 begin
     if p_seconds is not null and (p_seconds > 0 and p_seconds <= 316224000) is not true then
-        raise exception using errcode = 'LG021', message = 'a token works for a time of up to ten years, or without end',
+        raise exception using errcode = 'LG021', message = 'token lifetime must be positive and at most ten years',
             detail = json_build_object('seconds', p_seconds)::text;
     end if;
     v_expires := clock_timestamp() + make_interval(secs => p_seconds);
-    -- A name is free again once its token is revoked or has run out.
+    -- The name of an expired token can be reused.
     update ledger.api_token t set revoked_at = t.expires_at
     where t.name = p_name and t.revoked_at is null and t.expires_at < clock_timestamp();
     if exists (select from ledger.api_token t where t.name = p_name and t.revoked_at is null) then
-        raise exception using errcode = 'LG030', message = 'a token that works has this name',
+        raise exception using errcode = 'LG030', message = 'an active token has this name',
             detail = json_build_object('name', p_name)::text;
     end if;
     insert into ledger.api_token (token_id, name, role, digest, expires_at)
@@ -838,9 +842,10 @@ begin
                                where e.binding_id = p_binding_id
                                  and e.position between first_position and last_position
                                order by e.position) then
-        raise exception using errcode = 'LG004', message = 'a known event id came with other content or other company',
+        raise exception using errcode = 'LG004', message = 'the event ID exists with different content
+            or in another batch',
             detail = json_build_object('known', v_where -> 0, 'known_count', v_known, 'same', v_same,
-                                       'asked', cardinality(p_event_ids))::text;
+                                       'requested', cardinality(p_event_ids))::text;
     end if;
     select e.hash into head_hash from ledger.event e
     where e.binding_id = p_binding_id and e.position = last_position;
@@ -849,26 +854,78 @@ $$;
 
 ALTER FUNCTION ledger.find_repeat(p_binding_id bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) OWNER TO ledger_owner;
 
--- Name: insert_order(ledger.binding, uuid, text, text, text, bigint, uuid, bytea, bytea, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: insert_command(ledger.binding, uuid, text, text, text, bigint, uuid, bytea, bytea, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.insert_order(p_binding ledger.binding, p_order_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) RETURNS void
+CREATE FUNCTION ledger.insert_command(p_binding ledger.binding, p_command_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 begin
     if octet_length(p_body) > 262144 then
-        raise exception using errcode = 'LG007', message = 'an order is too large',
+        raise exception using errcode = 'LG007', message = 'the command is too large',
             detail = json_build_object('limit', 262144, 'found', octet_length(p_body))::text;
     end if;
-    insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position, commit_id, plan_checksum,
+    insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position, commit_id, plan_checksum,
                               artifact_digest, source)
-    select p_binding.id, coalesce(max(i.inbox_id), 0) + 1, p_order_id, p_kind, p_run_id, p_body, p_position,
+    select p_binding.id, coalesce(max(i.inbox_id), 0) + 1, p_command_id, p_kind, p_run_id, p_body, p_position,
            p_commit_id, p_plan_checksum, p_artifact_digest, p_source
     from ledger.inbox i where i.binding_id = p_binding.id;
 end
 $$;
 
-ALTER FUNCTION ledger.insert_order(p_binding ledger.binding, p_order_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.insert_command(p_binding ledger.binding, p_command_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) OWNER TO ledger_owner;
+
+-- Name: event; Type: TABLE; Schema: ledger; Owner: ledger_owner
+
+CREATE TABLE ledger.event (
+    binding_id bigint NOT NULL,
+    "position" bigint NOT NULL,
+    event_id uuid NOT NULL,
+    kind text NOT NULL COLLATE pg_catalog."C",
+    schema_version integer NOT NULL,
+    run_id text COLLATE pg_catalog."C",
+    operation_id text COLLATE pg_catalog."C",
+    ordinal bigint,
+    attempt integer,
+    writer_epoch bigint,
+    recorded_at timestamp with time zone NOT NULL,
+    body text NOT NULL COLLATE pg_catalog."C",
+    prev_hash bytea NOT NULL,
+    hash bytea NOT NULL,
+    CONSTRAINT event_attempt_check CHECK ((attempt > 0)),
+    CONSTRAINT event_body_is_an_object CHECK ((jsonb_typeof((body)::jsonb) = 'object'::text)),
+    CONSTRAINT event_hash_check CHECK ((length(hash) = 32)),
+    CONSTRAINT event_kind_check CHECK ((kind ~ '^[a-z]+\.[a-z]+$'::text)),
+    CONSTRAINT event_operation_id_check CHECK (((octet_length(operation_id) >= 1) AND (octet_length(operation_id) <= 128))),
+    CONSTRAINT event_ordinal_check CHECK ((ordinal >= 0)),
+    CONSTRAINT event_outcome_is_whole CHECK (((kind !~~ 'operation.%'::text) OR (num_nulls(run_id, operation_id, ordinal, attempt) = 0))),
+    CONSTRAINT event_position_check CHECK (("position" > 0)),
+    CONSTRAINT event_prev_hash_check CHECK ((length(prev_hash) = 32)),
+    CONSTRAINT event_run_id_check CHECK (((octet_length(run_id) >= 1) AND (octet_length(run_id) <= 128))),
+    CONSTRAINT event_run_is_named CHECK (((kind !~~ 'run.%'::text) OR (run_id IS NOT NULL))),
+    CONSTRAINT event_schema_version_check CHECK ((schema_version > 0)),
+    CONSTRAINT event_writer_epoch_check CHECK ((writer_epoch > 0))
+);
+
+ALTER TABLE ledger.event OWNER TO ledger_owner;
+
+-- Name: TABLE event; Type: COMMENT; Schema: ledger; Owner: ledger_owner
+
+COMMENT ON TABLE ledger.event IS 'Append-only event log. Only the append functions write to it.';
+
+-- Name: last_lifecycle_event(bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.last_lifecycle_event(p_binding_id bigint, p_run_id text) RETURNS text
+    LANGUAGE sql STABLE
+    BEGIN ATOMIC
+ SELECT e.kind
+    FROM ledger.event e
+   WHERE ((e.binding_id = last_lifecycle_event.p_binding_id) AND ((e.run_id >= last_lifecycle_event.p_run_id) AND (e.run_id <= last_lifecycle_event.p_run_id)) AND (e.kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text])))
+   ORDER BY e.run_id DESC, e."position" DESC
+  LIMIT 1;
+END;
+
+ALTER FUNCTION ledger.last_lifecycle_event(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
 
 -- Name: lock_as_writer(bigint, text, bigint); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -935,7 +992,7 @@ ALTER TABLE ledger.relay OWNER TO ledger_owner;
 
 -- Name: TABLE relay; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.relay IS 'How far the events of a binding are on a topic, and which relay sees to it now.';
+COMMENT ON TABLE ledger.relay IS 'Relay cursor and claim for each binding and topic.';
 
 -- Name: lock_relay(bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1056,26 +1113,47 @@ $$;
 
 ALTER FUNCTION ledger.refuse_change() OWNER TO ledger_owner;
 
--- Name: refuse_mark(text, text, bigint, integer, double precision, timestamp with time zone); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+-- Name: refuse_command_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.refuse_mark(p_mark text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_quiet_until timestamp with time zone) RETURNS void
+CREATE FUNCTION ledger.refuse_command_change() RETURNS trigger
+    LANGUAGE plpgsql
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+begin
+    if tg_op = 'UPDATE' and old.state = 'open' then
+        old.state := new.state;
+        old.closed_at := new.closed_at;
+        if old is not distinct from new then
+            return new;
+        end if;
+    end if;
+    raise exception using errcode = 'LG011', message = 'a command can only be closed, and only once',
+        detail = json_build_object('table', 'ledger.inbox', 'command', tg_op)::text;
+end
+$$;
+
+ALTER FUNCTION ledger.refuse_command_change() OWNER TO ledger_owner;
+
+-- Name: refuse_marker(text, text, bigint, integer, double precision, timestamp with time zone); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.refuse_marker(p_marker text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_settle_until timestamp with time zone) RETURNS void
     LANGUAGE plpgsql
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
 begin
     perform ledger.check_seconds(p_settle);
-    if p_mark = 'set' and (p_settle is not null or num_nulls(p_run, p_ordinal, p_attempt) > 0)
-       or p_mark is null or p_mark <> all (array['keep', 'clear', 'set']) or p_settle < 0 then
-        raise exception using errcode = 'LG021', message = 'the operation in flight cannot be set like this',
-            detail = json_build_object('mark', p_mark, 'run', p_run, 'ordinal', p_ordinal, 'attempt', p_attempt,
+    if p_marker = 'set' and (p_settle is not null or num_nulls(p_run, p_ordinal, p_attempt) > 0)
+       or p_marker is null or p_marker <> all (array['keep', 'clear', 'set']) or p_settle < 0 then
+        raise exception using errcode = 'LG021', message = 'invalid in-flight marker or settle period',
+            detail = json_build_object('marker', p_marker, 'run', p_run, 'ordinal', p_ordinal, 'attempt', p_attempt,
                                        'settle', p_settle)::text;
     end if;
     raise exception using errcode = 'LG006', message = 'an earlier request may still be running in the destination',
-        detail = json_build_object('seconds', extract(epoch from p_quiet_until - clock_timestamp()))::text;
+        detail = json_build_object('seconds', extract(epoch from p_settle_until - clock_timestamp()))::text;
 end
 $$;
 
-ALTER FUNCTION ledger.refuse_mark(p_mark text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_quiet_until timestamp with time zone) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.refuse_marker(p_marker text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_settle_until timestamp with time zone) OWNER TO ledger_owner;
 
 -- Name: refuse_message_v1(text, integer, bigint, bytea, text, bigint, uuid, integer, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1122,27 +1200,6 @@ end
 $$;
 
 ALTER FUNCTION ledger.refuse_message_v1(p_topic text, p_partition integer, p_offset bigint, p_digest bytea, p_reason text, p_binding_id bigint, p_event_id uuid, p_schema_version integer, p_event_body text, OUT first boolean) OWNER TO ledger_owner;
-
--- Name: refuse_order_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
-
-CREATE FUNCTION ledger.refuse_order_change() RETURNS trigger
-    LANGUAGE plpgsql
-    SET search_path TO 'pg_catalog', 'pg_temp'
-    AS $$
-begin
-    if tg_op = 'UPDATE' and old.state = 'open' then
-        old.state := new.state;
-        old.closed_at := new.closed_at;
-        if old is not distinct from new then
-            return new;
-        end if;
-    end if;
-    raise exception using errcode = 'LG011', message = 'an order only ever changes its state, once',
-        detail = json_build_object('table', 'ledger.inbox', 'command', tg_op)::text;
-end
-$$;
-
-ALTER FUNCTION ledger.refuse_order_change() OWNER TO ledger_owner;
 
 -- Name: refuse_relay_change(); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1331,69 +1388,17 @@ $$;
 
 ALTER FUNCTION ledger.revoke_api_token_v1(p_token_id text) OWNER TO ledger_owner;
 
--- Name: event; Type: TABLE; Schema: ledger; Owner: ledger_owner
+-- Name: run_is_open(bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE TABLE ledger.event (
-    binding_id bigint NOT NULL,
-    "position" bigint NOT NULL,
-    event_id uuid NOT NULL,
-    kind text NOT NULL COLLATE pg_catalog."C",
-    schema_version integer NOT NULL,
-    run_id text COLLATE pg_catalog."C",
-    operation_id text COLLATE pg_catalog."C",
-    ordinal bigint,
-    attempt integer,
-    writer_epoch bigint,
-    recorded_at timestamp with time zone NOT NULL,
-    body text NOT NULL COLLATE pg_catalog."C",
-    prev_hash bytea NOT NULL,
-    hash bytea NOT NULL,
-    CONSTRAINT event_attempt_check CHECK ((attempt > 0)),
-    CONSTRAINT event_body_is_an_object CHECK ((jsonb_typeof((body)::jsonb) = 'object'::text)),
-    CONSTRAINT event_hash_check CHECK ((length(hash) = 32)),
-    CONSTRAINT event_kind_check CHECK ((kind ~ '^[a-z]+\.[a-z]+$'::text)),
-    CONSTRAINT event_operation_id_check CHECK (((octet_length(operation_id) >= 1) AND (octet_length(operation_id) <= 128))),
-    CONSTRAINT event_ordinal_check CHECK ((ordinal >= 0)),
-    CONSTRAINT event_outcome_is_whole CHECK (((kind !~~ 'operation.%'::text) OR (num_nulls(run_id, operation_id, ordinal, attempt) = 0))),
-    CONSTRAINT event_position_check CHECK (("position" > 0)),
-    CONSTRAINT event_prev_hash_check CHECK ((length(prev_hash) = 32)),
-    CONSTRAINT event_run_id_check CHECK (((octet_length(run_id) >= 1) AND (octet_length(run_id) <= 128))),
-    CONSTRAINT event_run_is_named CHECK (((kind !~~ 'run.%'::text) OR (run_id IS NOT NULL))),
-    CONSTRAINT event_schema_version_check CHECK ((schema_version > 0)),
-    CONSTRAINT event_writer_epoch_check CHECK ((writer_epoch > 0))
-);
-
-ALTER TABLE ledger.event OWNER TO ledger_owner;
-
--- Name: TABLE event; Type: COMMENT; Schema: ledger; Owner: ledger_owner
-
-COMMENT ON TABLE ledger.event IS 'What happened, in order, for good. Written by the append functions alone.';
-
--- Name: run_mark(bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
-
-CREATE FUNCTION ledger.run_mark(p_binding_id bigint, p_run_id text) RETURNS text
+CREATE FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) RETURNS boolean
     LANGUAGE sql STABLE
     BEGIN ATOMIC
- SELECT e.kind
-    FROM ledger.event e
-   WHERE ((e.binding_id = run_mark.p_binding_id) AND ((e.run_id >= run_mark.p_run_id) AND (e.run_id <= run_mark.p_run_id)) AND (e.kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text])))
-   ORDER BY e.run_id DESC, e."position" DESC
-  LIMIT 1;
-END;
-
-ALTER FUNCTION ledger.run_mark(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
-
--- Name: run_goes_on(bigint, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
-
-CREATE FUNCTION ledger.run_goes_on(p_binding_id bigint, p_run_id text) RETURNS boolean
-    LANGUAGE sql STABLE
-    BEGIN ATOMIC
- SELECT (COALESCE((ledger.run_mark(p_binding_id, p_run_id) = ANY (ARRAY['plan.committed'::text, 'run.started'::text, 'run.resumed'::text])), false) OR (EXISTS ( SELECT
+ SELECT (COALESCE((ledger.last_lifecycle_event(p_binding_id, p_run_id) = ANY (ARRAY['plan.committed'::text, 'run.started'::text, 'run.resumed'::text])), false) OR (EXISTS ( SELECT
             FROM ledger.inbox i
-           WHERE ((i.binding_id = run_goes_on.p_binding_id) AND (i.run_id = run_goes_on.p_run_id) AND (i.kind = ANY (ARRAY['commit'::text, 'resume'::text])) AND (i.state = 'open'::text)))));
+           WHERE ((i.binding_id = run_is_open.p_binding_id) AND (i.run_id = run_is_open.p_run_id) AND (i.kind = ANY (ARRAY['commit'::text, 'resume'::text])) AND (i.state = 'open'::text)))));
 END;
 
-ALTER FUNCTION ledger.run_goes_on(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) OWNER TO ledger_owner;
 
 -- Name: seal_plan_v1(bytea); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1473,9 +1478,52 @@ $$;
 
 ALTER FUNCTION ledger.store_detail_v1(p_data bytea) OWNER TO ledger_owner;
 
+-- Name: submit_command_v1(bigint, uuid, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
+
+CREATE FUNCTION ledger.submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) RETURNS record
+    LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path TO 'pg_catalog', 'pg_temp'
+    AS $$
+declare
+    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
+    v_known ledger.inbox;
+begin
+    if p_kind not in ('resume', 'stop') or octet_length(p_body) > 262144 then
+        raise exception using errcode = 'LG021', message = 'a command must be a resume or stop of at most 256 KiB',
+            detail = json_build_object('kind', p_kind, 'bytes', octet_length(p_body))::text;
+    end if;
+    select i.* into v_known from ledger.inbox i
+    where i.binding_id = p_binding_id
+      and (i.command_id = p_command_id or (i.run_id = p_run_id and i.kind = p_kind and i.state = 'open'))
+    order by (i.command_id = p_command_id) desc limit 1;
+    first := not found;
+    if first then
+        perform ledger.check_run_accepts(p_binding_id, p_kind, p_run_id);
+        -- Close a stop left over from before the run ended, or it would stop the resumed run.
+        update ledger.inbox i set state = 'done', closed_at = clock_timestamp()
+        where p_kind = 'resume' and i.binding_id = p_binding_id and i.run_id = p_run_id and i.kind = 'stop'
+          and i.state = 'open';
+        perform ledger.insert_command(v_binding, p_command_id, p_kind, p_run_id, p_body, v_binding.head_position,
+                                    null, null, null, null);
+        select i.* into strict v_known from ledger.inbox i
+        where i.binding_id = p_binding_id and i.command_id = p_command_id;
+    elsif (v_known.kind, v_known.run_id) is distinct from (p_kind, p_run_id)
+       or v_known.body::jsonb -> 'policy' is distinct from p_body::jsonb -> 'policy' then
+        raise exception using errcode = 'LG018', message = 'a conflicting command exists',
+            detail = json_build_object('command_id', v_known.command_id, 'kind', v_known.kind, 'run_id', v_known.run_id,
+                                       'state', v_known.state)::text;
+    end if;
+    command_id := v_known.command_id;
+    inbox_id := v_known.inbox_id;
+    "position" := v_known.position;
+end
+$$;
+
+ALTER FUNCTION ledger.submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) OWNER TO ledger_owner;
+
 -- Name: submit_commit_v1(bigint, uuid, text, uuid, integer, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
-CREATE FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_order_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) RETURNS record
+CREATE FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_command_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) RETURNS record
     LANGUAGE plpgsql SECURITY DEFINER
     SET search_path TO 'pg_catalog', 'pg_temp'
     AS $$
@@ -1487,7 +1535,7 @@ declare
     v_first ledger.inbox;
 begin
     if p_event_body::jsonb -> 'commit' is distinct from v_commit then
-        raise exception using errcode = 'LG021', message = 'the commit and its event do not belong together',
+        raise exception using errcode = 'LG021', message = 'the commit does not match its event',
             detail = json_build_object('run_id', v_run_id)::text;
     end if;
     select i.* into v_first from ledger.inbox i
@@ -1498,65 +1546,22 @@ begin
         from ledger.append_locked(v_binding, null, array[p_event_id], array['plan.committed'],
                                   array[p_schema_version], array[v_run_id], array[null::text], array[null::bigint],
                                   array[null::integer], array[p_event_body], null) a;
-        perform ledger.insert_order(v_binding, p_order_id, 'commit', v_run_id, p_body, "position",
+        perform ledger.insert_command(v_binding, p_command_id, 'commit', v_run_id, p_body, "position",
                                     (v_commit ->> 'commit_id')::uuid, decode(v_commit ->> 'plan_checksum', 'hex'),
                                     v_digest, v_commit ->> 'source');
     elsif v_first.plan_checksum <> decode(v_commit ->> 'plan_checksum', 'hex') then
         raise exception using errcode = 'LG013', message = 'this run was committed with another plan',
             detail = json_build_object('run_id', v_run_id, 'checksum', encode(v_first.plan_checksum, 'hex'),
-                                       'asked', v_commit ->> 'plan_checksum')::text;
+                                       'requested', v_commit ->> 'plan_checksum')::text;
     else
         perform ledger.check_repeated_commit(v_first, v_commit, v_digest);
     end if;
-    select i.order_id, i.inbox_id, i.position into strict order_id, inbox_id, "position" from ledger.inbox i
+    select i.command_id, i.inbox_id, i.position into strict command_id, inbox_id, "position" from ledger.inbox i
     where i.binding_id = p_binding_id and i.kind = 'commit' and i.run_id = v_run_id;
 end
 $$;
 
-ALTER FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_order_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) OWNER TO ledger_owner;
-
--- Name: submit_order_v1(bigint, uuid, text, text, text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
-
-CREATE FUNCTION ledger.submit_order_v1(p_binding_id bigint, p_order_id uuid, p_kind text, p_run_id text, p_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) RETURNS record
-    LANGUAGE plpgsql SECURITY DEFINER
-    SET search_path TO 'pg_catalog', 'pg_temp'
-    AS $$
-declare
-    v_binding ledger.binding := ledger.lock_binding(p_binding_id);
-    v_known ledger.inbox;
-begin
-    if p_kind not in ('resume', 'stop') or octet_length(p_body) > 262144 then
-        raise exception using errcode = 'LG021', message = 'an order is a resume or a stop of at most 256 KiB',
-            detail = json_build_object('kind', p_kind, 'bytes', octet_length(p_body))::text;
-    end if;
-    select i.* into v_known from ledger.inbox i
-    where i.binding_id = p_binding_id
-      and (i.order_id = p_order_id or (i.run_id = p_run_id and i.kind = p_kind and i.state = 'open'))
-    order by (i.order_id = p_order_id) desc limit 1;
-    first := not found;
-    if first then
-        perform ledger.check_run_takes(p_binding_id, p_kind, p_run_id);
-        -- A stop that came too late for the run's last end must not end what is ordered now.
-        update ledger.inbox i set state = 'done', closed_at = clock_timestamp()
-        where p_kind = 'resume' and i.binding_id = p_binding_id and i.run_id = p_run_id and i.kind = 'stop'
-          and i.state = 'open';
-        perform ledger.insert_order(v_binding, p_order_id, p_kind, p_run_id, p_body, v_binding.head_position,
-                                    null, null, null, null);
-        select i.* into strict v_known from ledger.inbox i
-        where i.binding_id = p_binding_id and i.order_id = p_order_id;
-    elsif (v_known.kind, v_known.run_id) is distinct from (p_kind, p_run_id)
-       or v_known.body::jsonb -> 'policy' is distinct from p_body::jsonb -> 'policy' then
-        raise exception using errcode = 'LG018', message = 'another order stands in its place',
-            detail = json_build_object('order_id', v_known.order_id, 'kind', v_known.kind, 'run_id', v_known.run_id,
-                                       'state', v_known.state)::text;
-    end if;
-    order_id := v_known.order_id;
-    inbox_id := v_known.inbox_id;
-    "position" := v_known.position;
-end
-$$;
-
-ALTER FUNCTION ledger.submit_order_v1(p_binding_id bigint, p_order_id uuid, p_kind text, p_run_id text, p_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) OWNER TO ledger_owner;
+ALTER FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_command_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) OWNER TO ledger_owner;
 
 -- Name: use_api_token_v1(text); Type: FUNCTION; Schema: ledger; Owner: ledger_owner
 
@@ -1647,7 +1652,7 @@ ALTER TABLE ledger.api_token OWNER TO ledger_owner;
 
 -- Name: TABLE api_token; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.api_token IS 'Tokens of the HTTP API: digests alone. A revoked one stays.';
+COMMENT ON TABLE ledger.api_token IS 'Digests of HTTP API tokens. Revoked tokens are kept.';
 
 -- Name: artifact; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -1689,7 +1694,7 @@ ALTER TABLE ledger.detail OWNER TO ledger_owner;
 
 -- Name: TABLE detail; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.detail IS 'Lists that did not fit an event body, whole; the event names the sha256.';
+COMMENT ON TABLE ledger.detail IS 'Full content of lists that were truncated in an event, by SHA-256.';
 
 -- Name: event_kind; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -1805,7 +1810,7 @@ ALTER TABLE ledger.projection_cursor OWNER TO ledger_owner;
 
 -- Name: TABLE projection_cursor; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.projection_cursor IS 'How far a projection has come: the last event taken, and its hash.';
+COMMENT ON TABLE ledger.projection_cursor IS 'Position and hash of the last event that each projection processed.';
 
 -- Name: projection_document; Type: TABLE; Schema: ledger; Owner: ledger_owner
 
@@ -1865,7 +1870,7 @@ ALTER TABLE ledger.worker OWNER TO ledger_owner;
 
 -- Name: TABLE worker; Type: COMMENT; Schema: ledger; Owner: ledger_owner
 
-COMMENT ON TABLE ledger.worker IS 'Processes that serve bindings, as they said last. For sharing evenly, not for safety.';
+COMMENT ON TABLE ledger.worker IS 'Worker heartbeats. Used only for load balancing.';
 
 -- Name: api_token api_token_digest_key; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
@@ -1912,15 +1917,15 @@ ALTER TABLE ONLY ledger.event_kind
 ALTER TABLE ONLY ledger.event
     ADD CONSTRAINT event_pkey PRIMARY KEY (binding_id, "position");
 
+-- Name: inbox inbox_binding_id_command_id_key; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
+
+ALTER TABLE ONLY ledger.inbox
+    ADD CONSTRAINT inbox_binding_id_command_id_key UNIQUE (binding_id, command_id);
+
 -- Name: inbox inbox_binding_id_commit_id_key; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
 ALTER TABLE ONLY ledger.inbox
     ADD CONSTRAINT inbox_binding_id_commit_id_key UNIQUE (binding_id, commit_id);
-
--- Name: inbox inbox_binding_id_order_id_key; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
-
-ALTER TABLE ONLY ledger.inbox
-    ADD CONSTRAINT inbox_binding_id_order_id_key UNIQUE (binding_id, order_id);
 
 -- Name: inbox inbox_pkey; Type: CONSTRAINT; Schema: ledger; Owner: ledger_owner
 
@@ -2017,9 +2022,9 @@ CREATE UNIQUE INDEX event_one_success ON ledger.event USING btree (binding_id, r
 
 CREATE INDEX event_refusal_by_time ON ledger.event USING btree (recorded_at, ((binding_id + 0)), (("position" + 0))) WHERE (kind = 'plan.refused'::text);
 
--- Name: event_run_mark; Type: INDEX; Schema: ledger; Owner: ledger_owner
+-- Name: event_run_lifecycle; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
-CREATE INDEX event_run_mark ON ledger.event USING btree (binding_id, run_id, "position") WHERE (kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text]));
+CREATE INDEX event_run_lifecycle ON ledger.event USING btree (binding_id, run_id, "position") WHERE (kind = ANY (ARRAY['plan.committed'::text, 'plan.refused'::text, 'run.started'::text, 'run.resumed'::text, 'run.stopped'::text, 'run.applied'::text, 'run.failed'::text, 'run.interrupted'::text]));
 
 -- Name: inbox_by_time; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
@@ -2041,9 +2046,9 @@ CREATE INDEX inbox_of_source ON ledger.inbox USING btree (binding_id, source) WH
 
 CREATE UNIQUE INDEX inbox_one_commit_of_a_run ON ledger.inbox USING btree (binding_id, run_id) WHERE (kind = 'commit'::text);
 
--- Name: inbox_one_open_order_of_a_kind; Type: INDEX; Schema: ledger; Owner: ledger_owner
+-- Name: inbox_one_open_command_per_kind; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
-CREATE UNIQUE INDEX inbox_one_open_order_of_a_kind ON ledger.inbox USING btree (binding_id, run_id, kind) WHERE (state = 'open'::text);
+CREATE UNIQUE INDEX inbox_one_open_command_per_kind ON ledger.inbox USING btree (binding_id, run_id, kind) WHERE (state = 'open'::text);
 
 -- Name: inbox_open; Type: INDEX; Schema: ledger; Owner: ledger_owner
 
@@ -2089,7 +2094,7 @@ ALTER TABLE ledger.event ENABLE ALWAYS TRIGGER refuse_row_change;
 
 -- Name: inbox refuse_row_change; Type: TRIGGER; Schema: ledger; Owner: ledger_owner
 
-CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.inbox FOR EACH ROW EXECUTE FUNCTION ledger.refuse_order_change();
+CREATE TRIGGER refuse_row_change BEFORE DELETE OR UPDATE ON ledger.inbox FOR EACH ROW EXECUTE FUNCTION ledger.refuse_command_change();
 
 ALTER TABLE ledger.inbox ENABLE ALWAYS TRIGGER refuse_row_change;
 
@@ -2262,9 +2267,9 @@ GRANT ALL ON FUNCTION ledger.advance_relay_v1(p_binding_id bigint, p_topic text,
 REVOKE ALL ON FUNCTION ledger.append_control_v1(p_binding_id bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_bodies text[], p_expected_head bytea, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.append_control_v1(p_binding_id bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_bodies text[], p_expected_head bytea, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) TO ledger_writer;
 
--- Name: FUNCTION append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_quiet_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_quiet_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.append_events(p_binding_id bigint, p_url text, p_branch text, p_head_position bigint, p_head_hash bytea, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle_until timestamp with time zone, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
 
 -- Name: TABLE binding; Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2276,15 +2281,15 @@ GRANT SELECT ON TABLE ledger.binding TO ledger_reader;
 
 REVOKE ALL ON FUNCTION ledger.append_locked(p_binding ledger.binding, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea, OUT repeated boolean) FROM PUBLIC;
 
--- Name: FUNCTION append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_mark text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_settle double precision, p_close_orders bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_marker text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle double precision, p_close_commands bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_mark text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_settle double precision, p_close_orders bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_mark text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, p_settle double precision, p_close_orders bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_marker text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle double precision, p_close_commands bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.append_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], p_expected_head bytea, p_marker text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, p_settle double precision, p_close_commands bigint[], p_close_states text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) TO ledger_writer;
 
--- Name: FUNCTION applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_mark_run text, p_mark_ordinal bigint, p_mark_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.applied_and_next_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_event_id uuid, p_schema_version integer, p_run_id text, p_operation_id text, p_ordinal bigint, p_attempt integer, p_body text, p_marker_run text, p_marker_ordinal bigint, p_marker_attempt integer, OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) TO ledger_writer;
 
 -- Name: FUNCTION check_batch(p_event_ids uuid[], p_kinds text[], p_bodies text[], p_lengths integer[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2298,9 +2303,9 @@ REVOKE ALL ON FUNCTION ledger.check_head(p_position bigint, p_head bytea, p_expe
 
 REVOKE ALL ON FUNCTION ledger.check_kinds(p_kinds text[], p_control boolean) FROM PUBLIC;
 
--- Name: FUNCTION check_mark_is_ahead(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.check_mark_is_ahead(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.check_marker_advances(p_binding_id bigint, p_run text, p_ordinal bigint, p_attempt integer) FROM PUBLIC;
 
 -- Name: FUNCTION check_relay_call(p_owner text, p_ttl double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2316,13 +2321,13 @@ GRANT SELECT ON TABLE ledger.inbox TO ledger_reader;
 
 REVOKE ALL ON FUNCTION ledger.check_repeated_commit(p_first ledger.inbox, p_commit jsonb, p_artifact_digest bytea) FROM PUBLIC;
 
--- Name: FUNCTION check_repeated_mark(p_binding ledger.binding, p_mark text, p_run text, p_ordinal bigint, p_attempt integer); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION check_repeated_marker(p_binding ledger.binding, p_marker text, p_run text, p_ordinal bigint, p_attempt integer); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.check_repeated_mark(p_binding ledger.binding, p_mark text, p_run text, p_ordinal bigint, p_attempt integer) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.check_repeated_marker(p_binding ledger.binding, p_marker text, p_run text, p_ordinal bigint, p_attempt integer) FROM PUBLIC;
 
--- Name: FUNCTION check_run_takes(p_binding_id bigint, p_kind text, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION check_run_accepts(p_binding_id bigint, p_kind text, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.check_run_takes(p_binding_id bigint, p_kind text, p_run_id text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.check_run_accepts(p_binding_id bigint, p_kind text, p_run_id text) FROM PUBLIC;
 
 -- Name: FUNCTION check_runs_are_free(p_binding_id bigint, p_run_ids text[]); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2345,19 +2350,19 @@ REVOKE ALL ON FUNCTION ledger.check_writer_opened(p_body text, p_epoch bigint) F
 REVOKE ALL ON FUNCTION ledger.claim_relay_v1(p_binding_id bigint, p_topic text, p_owner text, p_ttl double precision, OUT epoch bigint, OUT "position" bigint, OUT hash bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.claim_relay_v1(p_binding_id bigint, p_topic text, p_owner text, p_ttl double precision, OUT epoch bigint, OUT "position" bigint, OUT hash bytea) TO ledger_writer;
 
--- Name: FUNCTION claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT quiet_for double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT settle_for double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT quiet_for double precision) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT quiet_for double precision) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT settle_for double precision) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.claim_v1(p_binding_id bigint, p_owner text, p_ttl double precision, p_settle double precision, p_host text, p_expected_epoch bigint, p_event_id uuid, p_schema_version integer, p_body text, OUT epoch bigint, OUT in_flight_run text, OUT in_flight_ordinal bigint, OUT in_flight_attempt integer, OUT settle_for double precision) TO ledger_writer;
 
--- Name: FUNCTION close_order_locked(p_binding_id bigint, p_inbox_id bigint, p_state text); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION close_command_locked(p_binding_id bigint, p_inbox_id bigint, p_state text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.close_order_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.close_command_locked(p_binding_id bigint, p_inbox_id bigint, p_state text) FROM PUBLIC;
 
--- Name: FUNCTION close_order_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.close_order_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.close_order_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.close_command_v1(p_binding_id bigint, p_owner text, p_epoch bigint, p_inbox_id bigint, p_state text) TO ledger_writer;
 
 -- Name: FUNCTION create_api_token_v1(p_token_id text, p_name text, p_role text, p_digest bytea, p_seconds double precision); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2372,9 +2377,19 @@ REVOKE ALL ON FUNCTION ledger.event_hash_v1(p_prev_hash bytea, p_url text, p_bra
 
 REVOKE ALL ON FUNCTION ledger.find_repeat(p_binding_id bigint, p_event_ids uuid[], p_kinds text[], p_schema_versions integer[], p_run_ids text[], p_operation_ids text[], p_ordinals bigint[], p_attempts integer[], p_bodies text[], OUT first_position bigint, OUT last_position bigint, OUT head_hash bytea) FROM PUBLIC;
 
--- Name: FUNCTION insert_order(p_binding ledger.binding, p_order_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION insert_command(p_binding ledger.binding, p_command_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.insert_order(p_binding ledger.binding, p_order_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.insert_command(p_binding ledger.binding, p_command_id uuid, p_kind text, p_run_id text, p_body text, p_position bigint, p_commit_id uuid, p_plan_checksum bytea, p_artifact_digest bytea, p_source text) FROM PUBLIC;
+
+-- Name: TABLE event; Type: ACL; Schema: ledger; Owner: ledger_owner
+
+GRANT SELECT ON TABLE ledger.event TO ledger_writer;
+GRANT SELECT ON TABLE ledger.event TO ledger_projector;
+GRANT SELECT ON TABLE ledger.event TO ledger_reader;
+
+-- Name: FUNCTION last_lifecycle_event(p_binding_id bigint, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.last_lifecycle_event(p_binding_id bigint, p_run_id text) FROM PUBLIC;
 
 -- Name: FUNCTION lock_as_writer(p_binding_id bigint, p_owner text, p_epoch bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2415,18 +2430,18 @@ REVOKE ALL ON FUNCTION ledger.refuse_binding_change() FROM PUBLIC;
 
 REVOKE ALL ON FUNCTION ledger.refuse_change() FROM PUBLIC;
 
--- Name: FUNCTION refuse_mark(p_mark text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_quiet_until timestamp with time zone); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION refuse_command_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.refuse_mark(p_mark text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_quiet_until timestamp with time zone) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.refuse_command_change() FROM PUBLIC;
+
+-- Name: FUNCTION refuse_marker(p_marker text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_settle_until timestamp with time zone); Type: ACL; Schema: ledger; Owner: ledger_owner
+
+REVOKE ALL ON FUNCTION ledger.refuse_marker(p_marker text, p_run text, p_ordinal bigint, p_attempt integer, p_settle double precision, p_settle_until timestamp with time zone) FROM PUBLIC;
 
 -- Name: FUNCTION refuse_message_v1(p_topic text, p_partition integer, p_offset bigint, p_digest bytea, p_reason text, p_binding_id bigint, p_event_id uuid, p_schema_version integer, p_event_body text, OUT first boolean); Type: ACL; Schema: ledger; Owner: ledger_owner
 
 REVOKE ALL ON FUNCTION ledger.refuse_message_v1(p_topic text, p_partition integer, p_offset bigint, p_digest bytea, p_reason text, p_binding_id bigint, p_event_id uuid, p_schema_version integer, p_event_body text, OUT first boolean) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.refuse_message_v1(p_topic text, p_partition integer, p_offset bigint, p_digest bytea, p_reason text, p_binding_id bigint, p_event_id uuid, p_schema_version integer, p_event_body text, OUT first boolean) TO ledger_writer;
-
--- Name: FUNCTION refuse_order_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
-
-REVOKE ALL ON FUNCTION ledger.refuse_order_change() FROM PUBLIC;
 
 -- Name: FUNCTION refuse_relay_change(); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2473,19 +2488,9 @@ REVOKE ALL ON FUNCTION ledger.require_open_plan(p_checksum bytea) FROM PUBLIC;
 REVOKE ALL ON FUNCTION ledger.revoke_api_token_v1(p_token_id text) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.revoke_api_token_v1(p_token_id text) TO ledger_writer;
 
--- Name: TABLE event; Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION run_is_open(p_binding_id bigint, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-GRANT SELECT ON TABLE ledger.event TO ledger_writer;
-GRANT SELECT ON TABLE ledger.event TO ledger_projector;
-GRANT SELECT ON TABLE ledger.event TO ledger_reader;
-
--- Name: FUNCTION run_mark(p_binding_id bigint, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
-
-REVOKE ALL ON FUNCTION ledger.run_mark(p_binding_id bigint, p_run_id text) FROM PUBLIC;
-
--- Name: FUNCTION run_goes_on(p_binding_id bigint, p_run_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
-
-REVOKE ALL ON FUNCTION ledger.run_goes_on(p_binding_id bigint, p_run_id text) FROM PUBLIC;
+REVOKE ALL ON FUNCTION ledger.run_is_open(p_binding_id bigint, p_run_id text) FROM PUBLIC;
 
 -- Name: FUNCTION seal_plan_v1(p_checksum bytea); Type: ACL; Schema: ledger; Owner: ledger_owner
 
@@ -2502,15 +2507,15 @@ GRANT ALL ON FUNCTION ledger.store_artifact_v1(p_binding_id bigint, p_run_id tex
 REVOKE ALL ON FUNCTION ledger.store_detail_v1(p_data bytea) FROM PUBLIC;
 GRANT ALL ON FUNCTION ledger.store_detail_v1(p_data bytea) TO ledger_writer;
 
--- Name: FUNCTION submit_commit_v1(p_binding_id bigint, p_order_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_order_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_order_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.submit_command_v1(p_binding_id bigint, p_command_id uuid, p_kind text, p_run_id text, p_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_writer;
 
--- Name: FUNCTION submit_order_v1(p_binding_id bigint, p_order_id uuid, p_kind text, p_run_id text, p_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
+-- Name: FUNCTION submit_commit_v1(p_binding_id bigint, p_command_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint); Type: ACL; Schema: ledger; Owner: ledger_owner
 
-REVOKE ALL ON FUNCTION ledger.submit_order_v1(p_binding_id bigint, p_order_id uuid, p_kind text, p_run_id text, p_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) FROM PUBLIC;
-GRANT ALL ON FUNCTION ledger.submit_order_v1(p_binding_id bigint, p_order_id uuid, p_kind text, p_run_id text, p_body text, OUT order_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_writer;
+REVOKE ALL ON FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_command_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) FROM PUBLIC;
+GRANT ALL ON FUNCTION ledger.submit_commit_v1(p_binding_id bigint, p_command_id uuid, p_body text, p_event_id uuid, p_schema_version integer, p_event_body text, OUT command_id uuid, OUT inbox_id bigint, OUT first boolean, OUT "position" bigint) TO ledger_writer;
 
 -- Name: FUNCTION use_api_token_v1(p_token_id text); Type: ACL; Schema: ledger; Owner: ledger_owner
 

@@ -80,7 +80,7 @@ async def _rate(dsn: str, read: Callable[[str], Awaitable[int]]) -> float:
 async def _signed(dsn: str) -> str:
     """A signed head, as of every ledger that is audited: with it, every event and every line is a leaf of a tree."""
     async with await Ledger.open(dsn) as ledger:
-        (row,) = await ledger.bindings()
+        (row,) = await ledger.list_bindings()
         return (await publish_checkpoint(ledger, row, [_KEY])).note
 
 
@@ -94,7 +94,7 @@ async def _verified(dsn: str, *, note: str) -> int:
 
 async def _folded(dsn: str) -> int:
     async with await Ledger.open(dsn) as ledger:
-        (row,) = await ledger.bindings()
+        (row,) = await ledger.list_bindings()
         async for state in iter_states(ledger, row, until=row.head_position):
             if not state.is_asserted:
                 raise RuntimeError("a state of nothing")

@@ -155,7 +155,7 @@ class _Relaying:
         """Events in a second through the relay."""
         settings, stop = RelaySettings(brokers=self._brokers, topic=await self._topic()), asyncio.Event()
         async with await Ledger.open(self._dsns.writer) as ledger:
-            row = next(row for row in await ledger.bindings() if row.id == self._binding_id)
+            row = next(row for row in await ledger.list_bindings() if row.id == self._binding_id)
 
             def relayed(url: str, branch: str, count: int, position: int) -> None:
                 if (url, branch, position) == (row.url, row.branch, row.head_position):
@@ -178,7 +178,7 @@ class _Relaying:
             await producer.start()
             try:
                 pending = []
-                async for event in ledger.events(self._binding_id):
+                async for event in ledger.iter_events(self._binding_id):
                     message = encode_event(event)
                     pending.append(
                         await producer.send(topic, key=message.key, value=message.value, headers=list(message.headers))
@@ -200,9 +200,9 @@ class _OneBinding:
         self._ledger = ledger
         self._binding_id = binding_id
 
-    async def bindings(self) -> list[Any]:
+    async def list_bindings(self) -> list[Any]:
         """The one."""
-        return [row for row in await self._ledger.bindings() if row.id == self._binding_id]
+        return [row for row in await self._ledger.list_bindings() if row.id == self._binding_id]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._ledger, name)

@@ -33,7 +33,7 @@ async def _measure(setting: Setting) -> Sequence[Figure]:
     return [
         ratio(
             "replay with chain check ÷ reading the rows",
-            Series("ledger.events() into ChainVerifier", "events/s", rates["replay"]),
+            Series("ledger.iter_events() into ChainVerifier", "events/s", rates["replay"]),
             Series("the same pages as rows of asyncpg", "events/s", rates["rows"]),
             Target("at least", 0.5),
         )
@@ -44,7 +44,7 @@ async def _replay(dsns: Dsns, binding_id: int) -> float:
     async with await Ledger.open(dsns.reader) as ledger:
         verifier = ChainVerifier(BINDING.url, BINDING.branch)
         started = time.perf_counter()
-        async for event in ledger.events(binding_id):
+        async for event in ledger.iter_events(binding_id):
             if verifier.feed(event):
                 raise RuntimeError(f"the chain of the bench's own ledger breaks at {event.position}")
         return verifier.events / (time.perf_counter() - started)

@@ -15,7 +15,7 @@ from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.writer.state.ports import StorePorts, WriterStorePort, postgres_connector
 from consumers.writer.state.settings import WriterSettings
 from ledger.events.catalog import NewEvent
-from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 
 
 @dataclass
@@ -84,8 +84,8 @@ class _TimedStore(WriterStorePort):
     async def release(self, lease: Lease) -> None:
         await self._store.release(lease)
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None:
-        await self._store.close_order(lease, inbox_id, state)
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
+        await self._store.close_command(lease, inbox_id, state)
 
     async def append(
         self,
@@ -94,13 +94,13 @@ class _TimedStore(WriterStorePort):
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         kinds = {event.kind for event in events}
         started = time.perf_counter()
         appended = await self._store.append(
-            lease, events, in_flight=in_flight, settle=settle, close_orders=close_orders, meanwhile=meanwhile
+            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
         )
         ended, cpu = time.perf_counter(), time.process_time()
         if "run.started" in kinds:  # the run's time begins with it

@@ -38,7 +38,7 @@ from ledger.kafka.broker import reason_of, told_by_client
 from ledger.kafka.producer import Unreachable
 from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.db.errors import TransientStoreError
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 
 _log = structlog.get_logger(__name__)
 _PASSES = (KafkaTimeoutError, IllegalStateError)
@@ -306,8 +306,8 @@ def _received(record: ConsumerRecord[bytes, bytes]) -> ReceivedMessage:
     return ReceivedMessage(_place(record), record.key, record.value, tuple(record.headers))
 
 
-def _place(record: ConsumerRecord[bytes, bytes]) -> MessagePlace:
-    return MessagePlace(record.topic, record.partition, record.offset)
+def _place(record: ConsumerRecord[bytes, bytes]) -> MessageLocation:
+    return MessageLocation(record.topic, record.partition, record.offset)
 
 
 def _ms(seconds: float) -> int:

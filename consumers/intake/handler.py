@@ -24,7 +24,7 @@ from ledger.store.db.errors import (
     UnknownBindingError,
     UnsafeServerError,
 )
-from ledger.store.queries.records import BindingRow, MessagePlace, Receipt
+from ledger.store.queries.records import BindingRow, MessageLocation, Receipt
 
 _log = structlog.get_logger(__name__)
 
@@ -37,14 +37,14 @@ class InboxPort(Protocol):
 
     async def register_binding(self, binding: DestinationBinding) -> int: ...  # noqa: D102 - see the class
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt: ...  # noqa: D102
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]: ...  # noqa: D102
 
     async def refuse_message(  # noqa: D102
-        self, place: MessagePlace, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
+        self, place: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
     ) -> bool: ...
 
 
@@ -52,7 +52,7 @@ class InboxPort(Protocol):
 class ReceivedMessage:
     """A message as it was read from the topic."""
 
-    place: MessagePlace
+    place: MessageLocation
     key: bytes | None
     value: bytes | None
     headers: Headers
@@ -165,7 +165,7 @@ class MessageTaker:
         where = f"message {message.place} (sha256 {digest.hexdigest()})"
         findings = [finding.model_copy(update={"checked": f"{where}: {finding.checked}"}) for finding in error.findings]
         known = self._declared.get(message.key or b"")
-        binding = None if known is None else await self._ledger.binding(known)
+        binding = None if known is None else await self._ledger.get_binding(known)
         first = await self._ledger.refuse_message(
             message.place, digest=digest.digest(), findings=findings, binding=binding
         )

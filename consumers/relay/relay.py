@@ -42,9 +42,11 @@ _SELDOM = 30
 class RelayedLog(Protocol):
     """What the relay needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
 
-    async def bindings(self) -> list[BindingRow]: ...  # noqa: D102 - see the class
+    async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102 - see the class
 
-    def events(self, binding_id: int, *, after: int = 0, until: int | None = None) -> AsyncIterator[StoredEvent]: ...  # noqa: D102
+    def iter_events(
+        self, binding_id: int, *, after: int = 0, until: int | None = None
+    ) -> AsyncIterator[StoredEvent]: ...  # noqa: D102
 
     async def claim_relay(self, binding_id: int, topic: str, *, owner: str, ttl: float) -> RelayClaim: ...  # noqa: D102
 
@@ -92,7 +94,7 @@ class Relay:
         try:
             while not stop.is_set():
                 with suppress(*_TRANSIENT_ERRORS):
-                    for row in await self._ledger.bindings():
+                    for row in await self._ledger.list_bindings():
                         if row.id not in tasks:
                             name = f"relay of {row.binding}"
                             tasks[row.id] = asyncio.create_task(self._relay_binding(row, stop), name=name)
@@ -166,7 +168,7 @@ class Relay:
 
     async def _batch(self, binding_id: int, position: int) -> list[StoredEvent]:
         last = position + self._settings.batch_events
-        return [event async for event in self._ledger.events(binding_id, after=position, until=last)]
+        return [event async for event in self._ledger.iter_events(binding_id, after=position, until=last)]
 
     async def _release(self, claim: RelayClaim) -> None:
         """A courtesy to the next one; where it cannot be done, the claim runs out."""

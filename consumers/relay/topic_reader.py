@@ -15,9 +15,9 @@ from consumers.relay.settings import RelaySettings
 from ledger.kafka.broker import reason_of, told_by_client
 from ledger.kafka.commit_message import Headers
 from ledger.kafka.producer import Unreachable
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 
-Feed = Callable[[MessagePlace, bytes | None, bytes | None, Headers], None]
+Feed = Callable[[MessageLocation, bytes | None, bytes | None, Headers], None]
 Progress = Callable[[int, int], None]
 """Called with how many messages were read and how many there are."""
 
@@ -82,7 +82,7 @@ async def _read(consumer: Any, settings: RelaySettings, feed: Feed, progress: Pr
         for partition, records in batches.items():
             for record in records:
                 if record.offset < ends[partition]:
-                    place = MessagePlace(record.topic, record.partition, record.offset)
+                    place = MessageLocation(record.topic, record.partition, record.offset)
                     feed(place, record.key, record.value, tuple(record.headers))
                     seen += 1
             if records and records[-1].offset >= ends[partition] - 1:

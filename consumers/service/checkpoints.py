@@ -23,7 +23,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.ledger import Ledger
-from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
 _log = structlog.get_logger(__name__)
@@ -54,11 +54,11 @@ class CheckpointPolicy:
 class HeadLedger(Protocol):
     """What a look needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102 - see the class
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102 - see the class
 
-    async def last_checkpoint(self, binding_id: int) -> CheckpointMark | None: ...  # noqa: D102
+    async def get_last_checkpoint(self, binding_id: int) -> CheckpointEvent | None: ...  # noqa: D102
 
-    async def recorded_at(self, binding_id: int, position: int) -> datetime | None: ...  # noqa: D102
+    async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None: ...  # noqa: D102
 
 
 @dataclass
@@ -84,20 +84,20 @@ class CheckpointKeeper:
         """
         while not stop.is_set():
             for binding in sorted(self.held(), key=str):
-                row = await ledger.binding(binding)
+                row = await ledger.get_binding(binding)
                 if row is not None and await self.is_due(ledger, row):
                     await self._publish(ledger, row)
             await wait_unless_stopped(stop, self.policy.look_every)
 
     async def is_due(self, ledger: HeadLedger, row: BindingRow) -> bool:
         """Whether it is time for the next checkpoint of a binding."""
-        last = await ledger.last_checkpoint(row.id)
+        last = await ledger.get_last_checkpoint(row.id)
         since = count_uncovered_events(row.head_position, last)
         if since == 0:
             return False
         if self.policy.events is not None and since >= self.policy.events:
             return True
-        began = await ledger.recorded_at(row.id, 1) if last is None else last.recorded_at
+        began = await ledger.get_recorded_at(row.id, 1) if last is None else last.recorded_at
         age = 0.0 if began is None else (datetime.now(UTC) - began).total_seconds()
         return self.policy.seconds is not None and age >= self.policy.seconds
 

@@ -9,7 +9,7 @@ from consumers.writer.state.progress import RecordedEvents, WriterObserver, Writ
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.metrics import catalog as table
-from ledger.metrics.catalog import metrics_of
+from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import LedgerStateMetrics
 
@@ -23,7 +23,7 @@ class ServiceMetrics:
     """The metrics of one process, in a registry of their own."""
 
     def __init__(self) -> None:
-        meters = Meters(metrics_of(Process.WORK))
+        meters = Meters(get_metrics(Process.WORK))
         self.registry = meters.registry
         self.ledger_state = LedgerStateMetrics(meters)
         self.messages = meters.counter(table.INTAKE_MESSAGES)

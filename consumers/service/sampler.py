@@ -41,7 +41,7 @@ class SampledLedger:
                     self._dsn,
                     application_name="apply-ledger metrics",
                     connections=1,
-                    ask_again_for=ASK_WITHIN,
+                    retry_for=ASK_WITHIN,
                     allow_unsafe_fsync=self._allow_unsafe_fsync,
                 )
         except (ApplyLedgerError, TimeoutError):

@@ -22,7 +22,7 @@ from consumers.writer.balancing import Share
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.notifications import Doorbell
+from ledger.store.db.notifications import CommandListener
 from ledger.store.ledger import Ledger
 
 _SILENT_LEDGER = 10.0
@@ -50,7 +50,7 @@ class Service:
     declared: Sequence[DestinationBinding] = ()
     writers: Sequence[BindingWriter] = ()
     share: Share | None = None
-    bell: Doorbell | None = None
+    bell: CommandListener | None = None
     intake: IntakeSettings | None = None
     relay: RelaySettings | None = None
     metrics: ServiceMetrics = field(default_factory=ServiceMetrics)

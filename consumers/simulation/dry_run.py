@@ -24,7 +24,7 @@ from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.queries.records import Appended, InFlight, Lease, Order, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease, RunCommand
 
 Outcome = Literal["created", "updated", "unchanged", "refused", "skipped"]
 OUTCOMES: tuple[Outcome, ...] = ("created", "updated", "unchanged", "refused", "skipped")
@@ -192,9 +192,9 @@ class _ForgetfulLedger:
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",  # noqa: ARG002
         settle: float | None = None,  # noqa: ARG002
-        close_orders: Sequence[tuple[int, OrderState]] = (),  # noqa: ARG002
+        close_commands: Sequence[tuple[int, CommandState]] = (),  # noqa: ARG002
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         if meanwhile is not None:
             meanwhile()
         for event in events:
@@ -202,9 +202,9 @@ class _ForgetfulLedger:
                 self.next_ordinal = self.first + event.ordinal + 1
                 if event.kind == "operation.skipped":
                     self._skipped(self._operations[self.first + event.ordinal])
-        return Appended(first_position=1, last_position=0, head_hash=b"")
+        return AppendResult(first_position=1, last_position=0, head_hash=b"")
 
-    async def pending_stop(self, binding_id: int, run_id: str) -> Order | None:  # noqa: ARG002
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:  # noqa: ARG002
         return None
 
     async def claim(
@@ -218,5 +218,5 @@ class _ForgetfulLedger:
     async def release(self, lease: Lease) -> None:
         """Likewise."""
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None:
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
         """There are no orders."""

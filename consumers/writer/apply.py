@@ -42,7 +42,7 @@ from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, Ru
 from ledger.events.commit import Policy
 from ledger.plan.artifact.stored_operations import identifiers_of
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import QuietPeriodError, StoreError
+from ledger.store.db.errors import SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 
 _log = structlog.get_logger(__name__)
@@ -197,7 +197,7 @@ class RunApplication:
             self._dispatch.may_have_left = False
             try:
                 await self._recorder.commit(in_flight=mark, meanwhile=begin)
-            except QuietPeriodError as exc:
+            except SettlePeriodError as exc:
                 self._keeper.extend_quiet(max(float(exc.facts.get("seconds", 0.0)), _LEAST_WAIT))
             else:
                 return None
@@ -218,7 +218,7 @@ class RunApplication:
             ended = await self._asked_to_end(operation_id)
             if ended is not None:
                 return ended
-            left = self._keeper.quiet_for()
+            left = self._keeper.settle_for()
             if left <= 0:
                 return None
             await self._flush()
@@ -307,7 +307,7 @@ class RunApplication:
         orders += [] if stop is None else [stop.inbox_id]
         self._recorder.pending.append(terminal)
         await self._recorder.commit(
-            in_flight=None, settle=settle, close_orders=[(order, "done") for order in orders if order is not None]
+            in_flight=None, settle=settle, close_commands=[(order, "done") for order in orders if order is not None]
         )
         await self._pause.reached(PausePoint.AFTER_TERMINAL)
 

@@ -84,13 +84,13 @@ class SharingTimes(BaseModel):
 class WorkerRegister(Protocol):
     """What sharing needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
 
-    async def worker_beat(  # noqa: D102 - see the class
+    async def send_heartbeat(  # noqa: D102 - see the class
         self, worker_id: str, *, host: str, serves: Sequence[DestinationBinding], held: int, ttl: float
     ) -> list[OtherWorker]: ...
 
-    async def worker_gone(self, worker_id: str) -> None: ...  # noqa: D102
+    async def remove_worker(self, worker_id: str) -> None: ...  # noqa: D102
 
-    async def bindings(self) -> list[BindingRow]: ...  # noqa: D102
+    async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102
 
 
 class Share:
@@ -168,14 +168,14 @@ class Share:
         told = False
         while not stop.is_set():
             try:
-                others = await register.worker_beat(
+                others = await register.send_heartbeat(
                     self.worker_id,
                     host=socket.gethostname()[:255],
                     serves=self._serves,
                     held=len(self.held),
                     ttl=self._times.beat_ttl,
                 )
-                self.hear(others, await register.bindings())
+                self.hear(others, await register.list_bindings())
                 told = False
             except StoreError as exc:
                 self._others, self._leased_until, self._may_yield, self._has_asked = (), {}, False, True
@@ -184,7 +184,7 @@ class Share:
                 told = True
             await wait_unless_stopped(stop, self._times.beat_interval)
         with suppress(StoreError):  # the others forget this worker by themselves
-            await register.worker_gone(self.worker_id)
+            await register.remove_worker(self.worker_id)
 
     def _rivals(self, binding: DestinationBinding) -> Iterator[OtherWorker]:
         return (other for other in self._others if str(binding) in other.serves)

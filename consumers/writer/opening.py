@@ -15,7 +15,7 @@ from consumers.writer.state.control import RunControl
 from consumers.writer.state.errors import DispatchRefusedError, StoppedBeforeItsStartError
 from consumers.writer.state.settings import WriterSettings
 from ledger.destination import DestinationUnavailableError, OpenDestination
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 
 _TRANSIENT_ERRORS = (DestinationUnavailableError, DispatchRefusedError)
 """A destination that does not answer now, or a request that was held back until the lease is renewed."""
@@ -26,7 +26,11 @@ class LeftWhileOpening(Exception):
 
 
 async def open_while_wanted(
-    open_once: Callable[[], Awaitable[OpenDestination]], *, order: Order, control: RunControl, settings: WriterSettings
+    open_once: Callable[[], Awaitable[OpenDestination]],
+    *,
+    order: RunCommand,
+    control: RunControl,
+    settings: WriterSettings,
 ) -> OpenDestination:
     """Open the destination, asking again while it is unreachable; stop if the run or this process is ended.
 
@@ -67,7 +71,7 @@ async def _open_patiently(
     return await retrying(open_once)
 
 
-async def _require_wanted(order: Order, control: RunControl) -> None:
+async def _require_wanted(order: RunCommand, control: RunControl) -> None:
     stop = await control.requested()
     if stop is not None:
         raise StoppedBeforeItsStartError(

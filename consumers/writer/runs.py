@@ -45,7 +45,7 @@ from ledger.plan.storage.private_copy import copy_folder
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.runtime.spans import Attributes, Span, span
 from ledger.store.db.errors import StoreError
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 
 ORDERS_WAIT = (
     WriterNotSetUpError,
@@ -97,7 +97,7 @@ class RunWorker:
     observe: WriterObserver = unobserved
     clock: Clock = suspend_clock
 
-    async def carry_out(self, order: Order, control: RunControl) -> RunOutcome:
+    async def carry_out(self, order: RunCommand, control: RunControl) -> RunOutcome:
         """Bring the ordered run to a terminal event, or leave it open where the process is told to end.
 
         Raises:
@@ -109,7 +109,7 @@ class RunWorker:
         """
         history = await self._history(order.run_id)
         if is_carried_out(order, history):
-            await self.keeper.close_order(order.inbox_id)
+            await self.keeper.close_command(order.inbox_id)
             return _known_outcome(history)
         try:
             commit = await self._commit_of(order)
@@ -135,27 +135,27 @@ class RunWorker:
             raise LookupError(f"nothing is ordered for run {run_id}, and nothing is recorded of it")
         return _known_outcome(history)
 
-    def _span(self, order: Order, commit: PlanCommit) -> AbstractContextManager[Span]:
+    def _span(self, order: RunCommand, commit: PlanCommit) -> AbstractContextManager[Span]:
         """The run below the span of its commit, in whatever process that was; a resumed run as well."""
         told: Attributes = {"apply_ledger.run_id": order.run_id, "apply_ledger.operations": commit.operations_count}
         return span("apply", kind="consumer", parent=commit.traceparent, attributes=told)
 
     async def _history(self, run_id: str) -> RunHistory:
-        return await read_history(run_id, self.ledger.events(self._binding_id, run_id=run_id))
+        return await read_history(run_id, self.ledger.iter_events(self._binding_id, run_id=run_id))
 
     @property
     def _binding_id(self) -> int:
         return self.keeper.lease.binding_id
 
-    async def _commit_of(self, order: Order) -> PlanCommit:
+    async def _commit_of(self, order: RunCommand) -> PlanCommit:
         if order.kind == "commit":
             return commit_of(order)
-        commit = await self.ledger.run_commit(self._binding_id, order.run_id)
+        commit = await self.ledger.get_run_commit(self._binding_id, order.run_id)
         if commit is None:
             raise unusable(order, "a commit of that run", "none")
         return commit
 
-    async def refuse(self, order: Order, recorder: RunRecorder, findings: Sequence[Finding]) -> RunOutcome:
+    async def refuse(self, order: RunCommand, recorder: RunRecorder, findings: Sequence[Finding]) -> RunOutcome:
         """Record everything that is wrong in ``plan.refused`` and close the order with it."""
         recorded = [
             finding.model_copy(update={name: recordable(text) for name, text in finding})  # every field is text
@@ -164,12 +164,12 @@ class RunWorker:
         kept, cut = await fit(self.ledger, recorded)
         refused = PlanRefused(findings=kept, cut=cut, **_words_of(order))
         recorder.pending.append(recorder.run_event("plan.refused", refused))
-        await recorder.commit(in_flight=None, close_orders=[(order.inbox_id, "refused")])
+        await recorder.commit(in_flight=None, close_commands=[(order.inbox_id, "refused")])
         self.observe(WriterProgress("ended", order.run_id, detail="plan.refused"))
         return RunOutcome(order.run_id, "plan.refused", tuple(findings))
 
 
-def _words_of(order: Order) -> dict[str, str]:
+def _words_of(order: RunCommand) -> dict[str, str]:
     """Who had a run go on, and why; nothing where the order is the commit, whose event says it."""
     return {name: str(order.body[name]) for name in ("by", "reason")} if order.kind == "resume" else {}
 
@@ -191,7 +191,7 @@ class _OneRun:
     def __init__(
         self,
         worker: RunWorker,
-        order: Order,
+        order: RunCommand,
         commit: PlanCommit,
         recorder: RunRecorder,
         control: RunControl,

@@ -19,7 +19,7 @@ from consumers.writer.state.recorder import RunRecorder
 from ledger.events.commit import PlanCommit
 from ledger.plan.format.decode import decode_json
 from ledger.store.db.errors import AlarmError
-from ledger.store.queries.records import InFlight, Order, OrderState
+from ledger.store.queries.records import CommandState, InFlight, RunCommand
 
 
 class UnknownMarkError(AlarmError):
@@ -39,11 +39,11 @@ async def record_interrupted_operation(ledger: LedgerPort, keeper: LeaseKeeper, 
         StoreError: the append failed.
     """
     binding_id = keeper.lease.binding_id
-    commit = await ledger.run_commit(binding_id, mark.run_id)
+    commit = await ledger.get_run_commit(binding_id, mark.run_id)
     if commit is None:
         raise _unknown_mark(mark, "no commit of that run")
-    operation_id = await _operation_at(ledger.stored_plan(commit.plan_checksum), mark)
-    history = await read_history(mark.run_id, ledger.events(binding_id, run_id=mark.run_id))
+    operation_id = await _operation_at(ledger.iter_plan_lines(commit.plan_checksum), mark)
+    history = await read_history(mark.run_id, ledger.iter_events(binding_id, run_id=mark.run_id))
     recorder = RunRecorder(keeper, history, operations_count=commit.operations_count)
     verdict = died_verdict()
     recorder.pending.append(
@@ -52,17 +52,19 @@ async def record_interrupted_operation(ledger: LedgerPort, keeper: LeaseKeeper, 
         )
     )
     recorder.pending.append(recorder.ended_event("run.interrupted", failed_operation=operation_id))
-    await recorder.commit(in_flight=None, close_orders=await _orders_to_close(ledger, binding_id, mark.run_id, commit))
+    await recorder.commit(
+        in_flight=None, close_commands=await _orders_to_close(ledger, binding_id, mark.run_id, commit)
+    )
 
 
 async def _orders_to_close(
     ledger: LedgerPort, binding_id: int, run_id: str, commit: PlanCommit
-) -> list[tuple[int, OrderState]]:
-    carried_out = [o for o in await ledger.open_orders(binding_id) if o.run_id == run_id and o.kind != "stop"]
+) -> list[tuple[int, CommandState]]:
+    carried_out = [o for o in await ledger.list_open_commands(binding_id) if o.run_id == run_id and o.kind != "stop"]
     return [(o.inbox_id, "done") for o in carried_out if _stops_on_crash(o, commit)]
 
 
-def _stops_on_crash(order: Order, commit: PlanCommit) -> bool:
+def _stops_on_crash(order: RunCommand, commit: PlanCommit) -> bool:
     try:
         return policy_of(order, commit).on_crash == "stop"
     except UnusableOrderError:

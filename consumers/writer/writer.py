@@ -37,7 +37,7 @@ from ledger.store.db.errors import (
     LeaseHeldError,
     TransientStoreError,
 )
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)
 
@@ -60,7 +60,7 @@ _LONGEST_PAUSE = 60.0
 
 
 class OrderBell(Protocol):
-    """Says when something is ordered. Contract: :class:`ledger.store.db.notifications.Doorbell`."""
+    """Says when something is ordered. Contract: :class:`ledger.store.db.notifications.CommandListener`."""
 
     def of(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
 
@@ -200,10 +200,10 @@ class BindingWriter:
                     return outcome
         return RunOutcome(run_id, "left_open")
 
-    async def _require_files(self, worker: RunWorker, order: Order) -> None:
+    async def _require_files(self, worker: RunWorker, order: RunCommand) -> None:
         """Only `work` may refuse a run whose files are missing; a command that waits for its own run must not."""
         try:
-            commit = await worker.ledger.run_commit(worker.keeper.lease.binding_id, order.run_id)
+            commit = await worker.ledger.get_run_commit(worker.keeper.lease.binding_id, order.run_id)
         except ValidationError:
             return  # an order that nobody can read is judged where it is carried out
         if commit is None or await asyncio.to_thread(self._holds, commit.artifact):
@@ -263,7 +263,7 @@ class BindingWriter:
     async def _require_one_name(self, ledger: LedgerPort) -> None:
         """A lease is held on one binding; under another name the same server could be written beside it (G2)."""
         for alias in self._aliases:
-            if await ledger.binding(alias) is not None:
+            if await ledger.get_binding(alias) is not None:
                 raise AliasRecordedError(self._binding, alias)
 
     async def _take_over(self, ledger: LedgerPort, keeper: LeaseKeeper) -> None:
@@ -271,7 +271,7 @@ class BindingWriter:
         if mark is None:
             return
         await self._pause.reached(PausePoint.AT_TAKE_OVER)
-        self._observe(WriterProgress("taking_over", run_id=mark.run_id, seconds=keeper.quiet_for()))
+        self._observe(WriterProgress("taking_over", run_id=mark.run_id, seconds=keeper.settle_for()))
         await record_interrupted_operation(ledger, keeper, mark)
         await self._pause.reached(PausePoint.AFTER_TAKE_OVER)
 
@@ -324,11 +324,11 @@ class BindingWriter:
         else:
             _log.warning("a run has ended", **told)
 
-    async def _next(self, worker: RunWorker, *, until: str | None = None) -> Order | None:
+    async def _next(self, worker: RunWorker, *, until: str | None = None) -> RunCommand | None:
         """The next order; with ``until`` only as long as something is ordered for that run."""
-        orders = await worker.ledger.open_orders(worker.keeper.lease.binding_id)
+        orders = await worker.ledger.list_open_commands(worker.keeper.lease.binding_id)
         for moot in moot_stops(orders):
-            await worker.keeper.close_order(moot.inbox_id)
+            await worker.keeper.close_command(moot.inbox_id)
         if until is not None and not any(order.run_id == until and order.kind != "stop" for order in orders):
             return None
         return next_order(orders)
@@ -337,7 +337,7 @@ class BindingWriter:
         self,
         ledger: LedgerPort,
         keeper: LeaseKeeper,
-        order: Order,
+        order: RunCommand,
         *,
         leave: asyncio.Event,
         interrupt: StopRequest | None = None,

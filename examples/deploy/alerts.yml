@@ -35,7 +35,7 @@ groups:
           description: The database or the brokers are reachable only some of the time; the log names the error.
 
       - alert: ApplyLedgerOrdersWait
-        expr: max by (url, branch) (apply_ledger_oldest_open_order_age_seconds) > 1800
+        expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
         labels: {severity: warning}
         annotations:
           summary: An order for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
@@ -45,7 +45,7 @@ groups:
 
       - alert: ApplyLedgerNoWriter
         expr: >-
-          max by (url, branch) (apply_ledger_open_orders) > 0
+          max by (url, branch) (apply_ledger_open_commands) > 0
           unless on (url, branch) max by (url, branch) (apply_ledger_lease_held) == 1
         for: 5m
         labels: {severity: critical}

@@ -26,7 +26,7 @@ from ledger.plan.storage.private_copy import copy_folder
 from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
-from ledger.store.ledger import Ledger, ServedLedger
+from ledger.store.ledger import ApiLedger, Ledger
 from ledger.store.projections import ProjectionStore
 
 CONNECTIONS = 8
@@ -86,18 +86,18 @@ async def open_api(
     unsafe = dsns.allow_unsafe_fsync
     await asyncio.to_thread(remove_abandoned, copy_folder())  # what a killed server left of exports
     async with (
-        await ServedLedger.open(
+        await ApiLedger.open(
             dsns.reader,
             application_name="apply-ledger serve",
             connections=CONNECTIONS,
-            ask_again_for=ASK_AGAIN_FOR,
+            retry_for=ASK_AGAIN_FOR,
             allow_unsafe_fsync=unsafe,
         ) as ledger,
-        await ServedLedger.open(
+        await ApiLedger.open(
             dsns.writer,
             application_name="apply-ledger serve tokens",
             connections=2,
-            ask_again_for=ASK_AGAIN_FOR,
+            retry_for=ASK_AGAIN_FOR,
             allow_unsafe_fsync=unsafe,
         ) as tokens,
         await ProjectionStore.open(dsns.reader, allow_unsafe_fsync=unsafe) as projections,
@@ -129,7 +129,7 @@ async def _open_for_audit(dsns: Connections) -> Ledger:
         dsns.reader,
         application_name=AUDITS,
         connections=AUDIT_CONNECTIONS,
-        ask_again_for=ASK_AGAIN_FOR,
+        retry_for=ASK_AGAIN_FOR,
         allow_unsafe_fsync=dsns.allow_unsafe_fsync,
     )
 

@@ -66,18 +66,18 @@ class CommandOrders:
         )
 
     async def _placed(self, placed: PlacedCommit) -> Receipt:
-        row = await self._ledger.binding(placed.commit.binding)
+        row = await self._ledger.get_binding(placed.commit.binding)
         receipt = placed.receipt
         return Receipt(
             run_id=placed.commit.run_id,
             binding_id=None if row is None else row.id,
-            order_id=None if receipt is None else str(receipt.order_id),
+            command_id=None if receipt is None else str(receipt.command_id),
             first=None if receipt is None else receipt.first,
             position=None if receipt is None else receipt.position,
             message=None if placed.place is None else str(placed.place),
         )
 
-    async def resume(self, run: RunName, order: ResumeOrder, *, actor: str, order_id: uuid.UUID | None) -> Receipt:
+    async def resume(self, run: RunName, order: ResumeOrder, *, actor: str, command_id: uuid.UUID | None) -> Receipt:
         """Go on with a run, as ``apply-ledger resume --no-wait`` does."""
         require_reason(self._settings, order.reason)
         await asyncio.to_thread(refuse_secrets, self._settings, reason=order.reason)
@@ -90,27 +90,27 @@ class CommandOrders:
             by=actor,
             reason=order.reason,
             changes=order.policy,
-            order_id=order_id,
+            command_id=command_id,
         )
         wanted = {"by": actor, "policy": policy.model_dump(mode="json"), "reason": order.reason}
-        return await self._answered(run, receipt, order_id, wanted)
+        return await self._answered(run, receipt, command_id, wanted)
 
-    async def stop(self, run: RunName, order: StopOrder, *, actor: str, order_id: uuid.UUID | None) -> Receipt:
+    async def stop(self, run: RunName, order: StopOrder, *, actor: str, command_id: uuid.UUID | None) -> Receipt:
         """Stop a run, as ``apply-ledger stop`` does."""
         require_reason(self._settings, order.reason)
         await asyncio.to_thread(refuse_secrets, self._settings, reason=order.reason)
         row = await self._row(run)
         receipt = await self._ledger.submit_stop(
-            row.id, run_id=run.run_id, by=actor, reason=order.reason, order_id=order_id
+            row.id, run_id=run.run_id, by=actor, reason=order.reason, command_id=command_id
         )
-        return await self._answered(run, receipt, order_id, {"by": actor, "reason": order.reason})
+        return await self._answered(run, receipt, command_id, {"by": actor, "reason": order.reason})
 
     async def _answered(
-        self, run: RunName, receipt: StoredReceipt, order_id: uuid.UUID | None, wanted: Mapping[str, Any]
+        self, run: RunName, receipt: StoredReceipt, command_id: uuid.UUID | None, wanted: Mapping[str, Any]
     ) -> Receipt:
         """A repeat under the same key must be the same request: the answer of another one would be a lie."""
-        if order_id is not None and not receipt.first and receipt.order_id == order_id:
-            known = await self._ledger.order(run.binding_id, order_id)
+        if command_id is not None and not receipt.first and receipt.command_id == command_id:
+            known = await self._ledger.get_command(run.binding_id, command_id)
             if known is not None and dict(known.body) != dict(wanted):
                 raise IdempotencyConflictError(
                     checked="the header Idempotency-Key",
@@ -121,14 +121,14 @@ class CommandOrders:
         return Receipt(
             run_id=run.run_id,
             binding_id=run.binding_id,
-            order_id=str(receipt.order_id),
+            command_id=str(receipt.command_id),
             first=receipt.first,
             position=receipt.position,
             message=None,
         )
 
     async def _row(self, run: RunName) -> BindingRow:
-        for row in await self._ledger.bindings():
+        for row in await self._ledger.list_bindings():
             if row.id == run.binding_id:
                 return row
         raise not_there(f"the binding {run.binding_id}", "list the bindings: GET /api/v1/bindings")

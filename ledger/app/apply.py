@@ -74,12 +74,12 @@ async def carry_out(
         WaitTimeoutError: ``wait_timeout`` seconds have passed.
         ApplyLedgerError: the ledger or the destination's settings.
     """
-    from ledger.store.ledger import ServedLedger
+    from ledger.store.ledger import ApiLedger
 
     say_ledger(settings)
     dsns = await ledger_dsns(settings)
     ends = _Ends(asyncio.Event(), asyncio.Event())
-    async with await ServedLedger.open(dsns.writer) as ledger:
+    async with await ApiLedger.open(dsns.writer) as ledger:
         await _say_what_comes_first(ledger, binding, run_id)
         was_over = not is_new and not await _goes_on(ledger, binding, run_id)
         with progress("operations") as report, _ended_by_signals(ends), _ended_after(ends, wait_timeout) as timed_out:
@@ -95,15 +95,15 @@ async def carry_out(
 
 async def _say_what_comes_first(ledger: Ledger, binding: DestinationBinding, run_id: str) -> None:
     """Orders are carried out in turn: whoever applies one plan is told which runs of others that begins with."""
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     said = {run_id}
-    for order in [] if row is None else await ledger.open_orders(row.id):
+    for order in [] if row is None else await ledger.list_open_commands(row.id):
         if order.run_id == run_id and order.kind != "stop":
             return
         if order.kind == "stop" or order.run_id in said:
             continue
         said.add(order.run_id)
-        commit = None if row is None else await ledger.run_commit(row.id, order.run_id)
+        commit = None if row is None else await ledger.get_run_commit(row.id, order.run_id)
         of = "" if commit is None else f" of {shorten_text(commit.source)}"
         asked = f"its {order.kind} was ordered {order_words(order_document(order))}"
         people.print(Text.assemble(("waiting: ", "yellow"), f"run {order.run_id}{of} comes first: {asked}"))
@@ -111,8 +111,8 @@ async def _say_what_comes_first(ledger: Ledger, binding: DestinationBinding, run
 
 async def _goes_on(ledger: Ledger, binding: DestinationBinding, run_id: str) -> bool:
     """Whether anything is ordered for a run: until then it is not over, whatever its last event is."""
-    row = await ledger.binding(binding)
-    orders = [] if row is None else await ledger.open_orders(row.id)
+    row = await ledger.get_binding(binding)
+    orders = [] if row is None else await ledger.list_open_commands(row.id)
     return any(order.run_id == run_id and order.kind != "stop" for order in orders)
 
 
@@ -146,7 +146,7 @@ async def _write_or_watch(
             if why != said:
                 said = why
                 people.print(Text.assemble(("waiting: ", "yellow"), why, until))
-        row = await ledger.binding(binding)
+        row = await ledger.get_binding(binding)
         if row is None or not await _goes_on(ledger, binding, run_id):
             return
         # not "applying": the rate of what this process does itself later is counted on its own
@@ -171,7 +171,7 @@ class _Watched:
     operations: set[str] = field(default_factory=set)
 
     async def count(self, ledger: Ledger, binding_id: int) -> int:
-        async for event in ledger.events(binding_id, after=self.position, run_id=self.run_id):
+        async for event in ledger.iter_events(binding_id, after=self.position, run_id=self.run_id):
             self.position = event.position
             if event.operation_id is not None:
                 self.operations.add(event.operation_id)

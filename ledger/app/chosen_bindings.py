@@ -11,7 +11,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
 
 if TYPE_CHECKING:
-    from ledger.store.ledger import BindingRow, ServedLedger
+    from ledger.store.ledger import ApiLedger, BindingRow
 
 UrlOption = Annotated[str | None, typer.Option("--url", help="Only the binding with this url.")]
 BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the binding with this branch.")]
@@ -32,7 +32,7 @@ def normalised_url(url: str) -> str:
 
 
 async def chosen_bindings(
-    ledger: ServedLedger, url: str | None, branch: str | None, run_id: str | None = None
+    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
 ) -> list[BindingRow]:
     """The bindings that were asked for: one by its run, or all that match url and branch.
 
@@ -42,7 +42,7 @@ async def chosen_bindings(
     """
     if run_id is not None:
         return [await binding_of_run(ledger, run_id)]
-    rows = await ledger.bindings()
+    rows = await ledger.list_bindings()
     wanted = None if url is None else normalised_url(url)
     chosen = [row for row in rows if wanted in (None, row.url) and branch in (None, row.branch)]
     if not chosen and (url is not None or branch is not None):
@@ -55,9 +55,7 @@ async def chosen_bindings(
     return chosen
 
 
-async def one_binding(
-    ledger: ServedLedger, url: str | None, branch: str | None, run_id: str | None = None
-) -> BindingRow:
+async def one_binding(ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None) -> BindingRow:
     """The one binding that was asked for.
 
     Raises:

@@ -70,10 +70,10 @@ class Orders(Protocol):
     async def commit(self, order: CommitOrder, *, actor: str, traceparent: str | None) -> Receipt:
         """As ``apply-ledger commit``."""
 
-    async def resume(self, run: RunName, order: ResumeOrder, *, actor: str, order_id: uuid.UUID | None) -> Receipt:
+    async def resume(self, run: RunName, order: ResumeOrder, *, actor: str, command_id: uuid.UUID | None) -> Receipt:
         """As ``apply-ledger resume --no-wait``."""
 
-    async def stop(self, run: RunName, order: StopOrder, *, actor: str, order_id: uuid.UUID | None) -> Receipt:
+    async def stop(self, run: RunName, order: StopOrder, *, actor: str, command_id: uuid.UUID | None) -> Receipt:
         """As ``apply-ledger stop``."""
 
 

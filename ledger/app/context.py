@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from consumers.infrahub.adapter.schema import KnownSchemas
     from consumers.infrahub.client.settings import InfrahubSettings
     from ledger.store.embedded.server import Dsns, EmbeddedPostgres
-    from ledger.store.ledger import ServedLedger
+    from ledger.store.ledger import ApiLedger
 
 T = TypeVar("T")
 
@@ -124,12 +124,12 @@ def occupied(folder: Path) -> bool:
 
 
 @asynccontextmanager
-async def open_ledger(settings: Settings) -> AsyncIterator[ServedLedger]:
+async def open_ledger(settings: Settings) -> AsyncIterator[ApiLedger]:
     """The ledger of this installation, open for one command."""
-    from ledger.store.ledger import ServedLedger
+    from ledger.store.ledger import ApiLedger
 
     dsns = await ledger_dsns(settings)
-    async with await ServedLedger.open(dsns.writer) as ledger:
+    async with await ApiLedger.open(dsns.writer) as ledger:
         yield ledger
 
 

@@ -31,7 +31,7 @@ async def current_projections(dsns: Dsns, *, tell: bool = True) -> AsyncIterator
         try:
             await projections.catch_up()
         except LedgerPermissionError:
-            behind = await projections.events_behind()
+            behind = await projections.get_max_lag()
             if behind and tell:
                 note = f"the last {behind:,} events are not counted here yet: this login may only read; `work`, `serve`"
                 people.print(Text.assemble(("note: ", "yellow"), note, " or any command of an operator counts them"))

@@ -21,6 +21,6 @@ async def binding_to_write(settings: Settings, ledger: Ledger, named: Destinatio
 
     destination = settings.declared(named)
     for alias in destination.other_names:
-        if await ledger.binding(alias) is not None:
+        if await ledger.get_binding(alias) is not None:
             raise AliasRecordedError(destination.binding, alias)
     return destination.binding

@@ -13,7 +13,7 @@ from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable
 
 if TYPE_CHECKING:
-    from ledger.store.ledger import BindingRow, ServedLedger
+    from ledger.store.ledger import ApiLedger, BindingRow
 
 NEWEST = 5
 """Saved plans that a refusal names."""
@@ -81,16 +81,16 @@ def plan_command(root: Path, run: str) -> str:
     return fresh_plan(origin)
 
 
-async def binding_of_run(ledger: ServedLedger, run_id: str) -> BindingRow:
+async def binding_of_run(ledger: ApiLedger, run_id: str) -> BindingRow:
     """The binding to which a run was committed.
 
     Raises:
         RunNotFoundError: it was never committed to this ledger.
     """
-    for row in await ledger.bindings():
-        if await ledger.run_commit(row.id, run_id) is not None:
+    for row in await ledger.list_bindings():
+        if await ledger.get_run_commit(row.id, run_id) is not None:
             return row
-    committed = [row.run_id for row in await ledger.runs_page(behind=None, limit=LOOKED_AT)]
+    committed = [row.run_id for row in await ledger.list_runs(behind=None, limit=LOOKED_AT)]
     meant = with_close_match(run_id, committed)
     raise RunNotFoundError(
         checked=f"the run {run_id} in the ledger",

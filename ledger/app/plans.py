@@ -45,10 +45,10 @@ async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: De
     from ledger.review import LastWriter, LedgerWords
 
     async with open_ledger(settings) as ledger:
-        row = await ledger.binding(settings.recorded_as(binding))
+        row = await ledger.get_binding(settings.recorded_as(binding))
         if row is None:
             return LedgerWords(last_writers={})
-        writers = await ledger.last_writers(row.id, None)
+        writers = await ledger.get_last_writers(row.id, None)
         position = _position_of(saved)
         source = saved.manifest.source
         found = (
@@ -62,7 +62,7 @@ async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: De
             },
             overlaps=[item.overlap for item in found],
             stale=await _stale_findings(ledger, row.id, saved, position),
-            committed=await ledger.run_commit(row.id, saved.manifest.run_id) is not None,
+            committed=await ledger.get_run_commit(row.id, saved.manifest.run_id) is not None,
         )
 
 
@@ -92,7 +92,7 @@ async def _stale_findings(ledger: Ledger, binding_id: int, saved: SavedPlan, pos
         ledger_position=position,
         created_at=manifest.created_at,
     )
-    if stale is None or (await ledger.run_state(binding_id, manifest.run_id)).terminal == "run.applied":
+    if stale is None or (await ledger.get_run_snapshot(binding_id, manifest.run_id)).terminal == "run.applied":
         return []
     return list(stale.findings)
 

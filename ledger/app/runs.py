@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 from ledger.app.current_projections import current_projections
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 
 if TYPE_CHECKING:
     from ledger.audit.history.timeline import TimelineEntry
     from ledger.core.binding import DestinationBinding
     from ledger.projections.run_summary import RunSummary
     from ledger.store.embedded.server import Dsns
-    from ledger.store.ledger import BindingRow, Ledger, Order, ServedLedger
+    from ledger.store.ledger import ApiLedger, BindingRow, Ledger, RunCommand
     from ledger.store.projections import ProjectionStore
 
 MOST_STEPS = 1000
@@ -73,15 +73,15 @@ def state_word(state: str, *, running: bool, written: bool) -> str:
     return state
 
 
-async def is_served(ledger: ServedLedger, row: BindingRow) -> bool:
+async def is_served(ledger: ApiLedger, row: BindingRow) -> bool:
     """Whether a process carries out what is ordered for a destination: it holds the lease, or said that it serves it.
 
     A worker names the destinations that it serves a few times a minute; one that was killed counts for a moment more.
     """
-    return row.has_live_lease or any(str(row.binding) in worker.serves for worker in await ledger.live_workers())
+    return row.has_live_lease or any(str(row.binding) in worker.serves for worker in await ledger.list_live_workers())
 
 
-async def are_current(projections: ProjectionStore, ledger: ServedLedger) -> bool:
+async def are_current(projections: ProjectionStore, ledger: ApiLedger) -> bool:
     """Bring the projections up to date; whether they are. A login that only reads, an auditor's, cannot move them."""
     from ledger.store.db.errors import LedgerPermissionError
 
@@ -92,17 +92,17 @@ async def are_current(projections: ProjectionStore, ledger: ServedLedger) -> boo
     return True
 
 
-def order_document(order: Order) -> dict[str, Any]:
+def order_document(order: RunCommand) -> dict[str, Any]:
     """An open order for machines: what, by whom, why, since when."""
     return {
         "kind": order.kind,
         "by": order.body.get("by", order.body.get("actor")),
         "reason": order.body.get("reason"),
-        "received_at": utc_text(order.received_at.astimezone(UTC)),
+        "received_at": format_utc(order.received_at.astimezone(UTC)),
     }
 
 
-async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBinding, run_id: str) -> RunResult:
+async def run_result(dsns: Dsns, ledger: ApiLedger, binding: DestinationBinding, run_id: str) -> RunResult:
     """A run from its projection, brought up to date first, with its orders and the findings of a refusal.
 
     Raises:
@@ -112,17 +112,17 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
     from ledger.audit.history.timeline import build_timeline
     from ledger.projections.run_summary import fold_run
 
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     async with current_projections(dsns, tell=False) as projections:
-        summary = None if row is None else await projections.run_summary(row.id, run_id)
-        if row is not None and await projections.events_behind():  # this login may not move them; the log says it too
-            summary = fold_run([event async for event in ledger.events(row.id, run_id=run_id)], run_id)
+        summary = None if row is None else await projections.get_run_summary(row.id, run_id)
+        if row is not None and await projections.get_max_lag():  # this login may not move them; the log says it too
+            summary = fold_run([event async for event in ledger.iter_events(row.id, run_id=run_id)], run_id)
     if row is None or summary is None:
         raise LookupError(f"run {run_id} has no events on {binding}")
     findings = await _findings(ledger, row.id, run_id) if summary.state == "refused" else []
     rate = summary.operations_per_second
-    commit = await ledger.run_commit(row.id, run_id)
-    marks = await ledger.run_marks(row.id, run_id, limit=MOST_STEPS)
+    commit = await ledger.get_run_commit(row.id, run_id)
+    marks = await ledger.list_lifecycle_events(row.id, run_id, limit=MOST_STEPS)
     document = {
         **summary.document(),
         "operations_per_second": None if rate is None else round(rate, 1),
@@ -132,7 +132,9 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
         "events": _events_of(summary),
         "happened": [_step_document(step) for step in reversed(build_timeline(marks))],
         "attempts": _attempts(summary),
-        "open_orders": [order_document(order) for order in await ledger.open_orders(row.id) if order.run_id == run_id],
+        "open_commands": [
+            order_document(order) for order in await ledger.list_open_commands(row.id) if order.run_id == run_id
+        ],
         "served": await is_served(ledger, row),
         "writer": writer_document(row),
         "in_flight": _in_flight(row, run_id),
@@ -143,7 +145,7 @@ async def run_result(dsns: Dsns, ledger: ServedLedger, binding: DestinationBindi
 
 def _step_document(step: TimelineEntry) -> dict[str, Any]:
     texts = {name: getattr(step, name) or None for name in ("by", "reason", "policy", "detail")}
-    return {"position": step.position, "what": step.label, "at": utc_text(step.at.astimezone(UTC)), **texts}
+    return {"position": step.position, "what": step.label, "at": format_utc(step.at.astimezone(UTC)), **texts}
 
 
 def _events_of(summary: RunSummary) -> int:
@@ -170,7 +172,7 @@ def writer_document(row: BindingRow) -> dict[str, Any] | None:
     """Who holds the lease of a destination now, for machines."""
     if not row.has_live_lease:
         return None
-    since = None if row.lease_taken_at is None else utc_text(row.lease_taken_at.astimezone(UTC))
+    since = None if row.lease_taken_at is None else format_utc(row.lease_taken_at.astimezone(UTC))
     return {"host": row.lease_host, "since": since, "epoch": row.writer_epoch}
 
 
@@ -193,7 +195,7 @@ def _progress(summary: RunSummary, now: datetime) -> dict[str, float] | None:
 async def _failure(ledger: Ledger, binding_id: int, run_id: str) -> dict[str, Any] | None:
     """What the last failed or unknown operation of a run said: the reason a person looks for first."""
     last = None
-    async for event in ledger.events(binding_id, run_id=run_id):
+    async for event in ledger.iter_events(binding_id, run_id=run_id):
         if event.kind in ("operation.failed", "operation.unknown"):
             last = event
     if last is None:
@@ -205,5 +207,5 @@ async def _failure(ledger: Ledger, binding_id: int, run_id: str) -> dict[str, An
 async def _findings(ledger: Ledger, binding_id: int, run_id: str) -> list[Finding]:
     from ledger.events.catalog import PlanRefused
 
-    refusals = [event async for event in ledger.events(binding_id, run_id=run_id) if event.kind == "plan.refused"]
+    refusals = [event async for event in ledger.iter_events(binding_id, run_id=run_id) if event.kind == "plan.refused"]
     return list(PlanRefused.model_validate_json(refusals[-1].body).findings) if refusals else []

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ledger.events.commit import PlanCommit, PolicyChanges
     from ledger.settings.installation import Settings
     from ledger.store.ledger import BindingRow, Ledger, Receipt
-    from ledger.store.queries.records import MessagePlace
+    from ledger.store.queries.records import MessageLocation
 
 _LOOK_EVERY = 0.1
 _SAY_AFTER = 3.0
@@ -51,7 +51,7 @@ class PlacedCommit:
 
     commit: PlanCommit
     receipt: Receipt | None = None
-    place: MessagePlace | None = None
+    place: MessageLocation | None = None
 
     @property
     def is_new(self) -> bool:
@@ -112,7 +112,7 @@ async def order_resume(
     by: str,
     reason: str,
     changes: PolicyChanges,
-    order_id: UUID | None = None,
+    command_id: UUID | None = None,
 ) -> tuple[Receipt, Policy]:
     """Order a run to be resumed under the policy of its commit with these changes, if its destination is declared here.
 
@@ -124,9 +124,11 @@ async def order_resume(
         StoreError: the inbox refused it, or cannot be reached.
     """
     await binding_to_write(settings, ledger, row.binding)
-    commit = await ledger.run_commit(row.id, run_id)  # none, and the order below is refused by name
+    commit = await ledger.get_run_commit(row.id, run_id)  # none, and the order below is refused by name
     policy = changes.over(Policy() if commit is None else commit.policy)
-    receipt = await ledger.submit_resume(row.id, run_id=run_id, by=by, reason=reason, policy=policy, order_id=order_id)
+    receipt = await ledger.submit_resume(
+        row.id, run_id=run_id, by=by, reason=reason, policy=policy, command_id=command_id
+    )
     return receipt, policy
 
 
@@ -142,7 +144,7 @@ async def until_taken(settings: Settings, placed: PlacedCommit) -> None:
     began, said = time.monotonic(), False
     async with open_ledger(settings) as ledger:
         while not await _is_taken(ledger, placed.commit):
-            reason = await ledger.message_refusal(placed.place)
+            reason = await ledger.get_message_refusal(placed.place)
             if reason is not None:
                 raise _refused(placed.commit, placed.place, reason)
             waited = time.monotonic() - began
@@ -164,13 +166,13 @@ async def _to_declared(settings: Settings, ledger: Ledger, commit: PlanCommit) -
 
 
 async def _answered_before(ledger: Ledger, commit: PlanCommit) -> Receipt | None:
-    row = await ledger.binding(commit.binding)
-    if row is None or await ledger.run_commit(row.id, commit.run_id) is None:
+    row = await ledger.get_binding(commit.binding)
+    if row is None or await ledger.get_run_commit(row.id, commit.run_id) is None:
         return None
     return await ledger.submit_commit(row.id, commit)
 
 
-async def _published(settings: Settings, commit: PlanCommit) -> MessagePlace:
+async def _published(settings: Settings, commit: PlanCommit) -> MessageLocation:
     from producers.runs.publish import CommitPublisher
 
     async with CommitPublisher(settings.kafka.publish_settings()) as publisher:
@@ -178,11 +180,11 @@ async def _published(settings: Settings, commit: PlanCommit) -> MessagePlace:
 
 
 async def _is_taken(ledger: Ledger, commit: PlanCommit) -> bool:
-    row = await ledger.binding(commit.binding)
-    return row is not None and await ledger.run_commit(row.id, commit.run_id) is not None
+    row = await ledger.get_binding(commit.binding)
+    return row is not None and await ledger.get_run_commit(row.id, commit.run_id) is not None
 
 
-def _refused(commit: PlanCommit, place: MessagePlace, reason: str) -> PublishedCommitRefusedError:
+def _refused(commit: PlanCommit, place: MessageLocation, reason: str) -> PublishedCommitRefusedError:
     return PublishedCommitRefusedError(
         checked=f"the commit of run {commit.run_id}, message {place}",
         expected="that the intake takes it",
@@ -191,7 +193,7 @@ def _refused(commit: PlanCommit, place: MessagePlace, reason: str) -> PublishedC
     )
 
 
-def _not_taken(commit: PlanCommit, place: MessagePlace, seconds: float) -> CommitNotTakenError:
+def _not_taken(commit: PlanCommit, place: MessageLocation, seconds: float) -> CommitNotTakenError:
     return CommitNotTakenError(
         checked=f"the commit of run {commit.run_id}, message {place}",
         expected="that an intake takes it into the inbox",

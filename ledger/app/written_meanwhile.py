@@ -34,7 +34,7 @@ async def with_the_writer(
         return refusal
     try:
         async with open_ledger(settings) as ledger:
-            row = await ledger.binding(binding)
+            row = await ledger.get_binding(binding)
             told = None if row is None else await _newest_writer(ledger, row, position)
     except ApplyLedgerError:  # the refusal itself is what matters, and it is whole without this
         return refusal
@@ -52,14 +52,14 @@ async def with_the_writer(
 async def _newest_writer(ledger: Ledger, row: BindingRow, position: int) -> tuple[str, str] | None:
     """The run and what is said of it: the one whose operation is in flight, else the last one that wrote since."""
     since = max(position, row.head_position - _LOOKED_AT)
-    outcomes = await ledger.recent_outcomes(row.id, among=row.head_position - since)
+    outcomes = await ledger.list_recent_outcomes(row.id, among=row.head_position - since)
     in_flight = row.in_flight.run_id if row.in_flight is not None and row.has_live_lease else None
     run_id = in_flight or (outcomes[0].run_id if outcomes else None)
     if run_id is None:
         return None
-    commit = await ledger.run_commit(row.id, run_id)
+    commit = await ledger.get_run_commit(row.id, run_id)
     source = "" if commit is None else f" of source {commit.source}"
-    started = await ledger.resumptions(row.id, run_id)
+    started = await ledger.list_resumptions(row.id, run_id)
     if in_flight is None:
         last = outcomes[0].recorded_at.astimezone(UTC)
         return run_id, f"run {run_id}{source} wrote here meanwhile, last at {last:%Y-%m-%dT%H:%M:%SZ}"

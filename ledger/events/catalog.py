@@ -36,7 +36,7 @@ class Body(BaseModel):
         return canonical_json_bytes(self.model_dump(mode="json"))
 
 
-class Cut(BaseModel):
+class Truncation(BaseModel):
     """A list that did not fit: how long it is and the sha256 under which it stands whole in ``ledger.detail``."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -67,7 +67,7 @@ class PlanRefused(Body):
     """
 
     findings: list[Finding]
-    cut: Cut | None = None
+    cut: Truncation | None = None
     by: str | None = None
     reason: str | None = None
 
@@ -98,7 +98,7 @@ class RunStarted(Body):
     policy: Policy
     source: str
     overlaps: list[Overlap]
-    cut: Cut | None = None
+    cut: Truncation | None = None
     by: str | None = None
     reason: str | None = None
 

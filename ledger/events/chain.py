@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ledger.events.catalog import StoredEvent
-from ledger.events.encoding import hashed_bytes
+from ledger.events.encoding import encode_event
 
 GENESIS = bytes(32)
 """What the first event chains to."""
@@ -54,7 +54,7 @@ def event_hash(event: StoredEvent) -> bytes:
     Raises:
         ValueError: ``recorded_at`` has no time zone, or a number does not fit its field.
     """
-    return hashlib.sha256(hashed_bytes(event)).digest()
+    return hashlib.sha256(encode_event(event)).digest()
 
 
 @dataclass(slots=True)

@@ -84,6 +84,6 @@ def commit_id(run_id: str, plan_checksum: str) -> str:
     return str(uuid.uuid5(NAMESPACE, canonical_json_bytes(["commit", run_id, plan_checksum]).decode()))
 
 
-def utc_text(moment: datetime) -> str:
+def format_utc(moment: datetime) -> str:
     """ISO 8601 in UTC with microseconds, the one spelling of times in commits and manifests."""
     return moment.isoformat(timespec="microseconds")

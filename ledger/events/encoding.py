@@ -22,7 +22,7 @@ _PLACE = struct.Struct(">QqQ16s").pack
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def hashed_bytes(event: StoredEvent) -> bytes:
+def encode_event(event: StoredEvent) -> bytes:
     """What the hash of an event is taken over: its fields and its own ``prev_hash``.
 
     Raises:
@@ -52,7 +52,7 @@ def hashed_bytes(event: StoredEvent) -> bytes:
         raise ValueError(f"event {event.position} has a number that does not fit its field: {exc}") from exc
 
 
-def event_of(hashed: bytes, own_hash: bytes) -> StoredEvent:
+def decode_event(hashed: bytes, own_hash: bytes) -> StoredEvent:
     """The event whose hashed bytes these are; ``own_hash`` is the hash that is stored with it.
 
     Raises:
@@ -85,7 +85,7 @@ def event_of(hashed: bytes, own_hash: bytes) -> StoredEvent:
     )
 
 
-def position_of(hashed: bytes) -> int:
+def decode_position(hashed: bytes) -> int:
     """The position of the event whose hashed bytes these are.
 
     Raises:

@@ -39,15 +39,15 @@ DATABASE_UP = Metric(
 HEAD_POSITION = Metric(
     "apply_ledger_head_position", Kind.GAUGE, "Position of the last event of a destination's log.", BOTH, BINDING
 )
-OPEN_ORDERS = Metric(
-    "apply_ledger_open_orders",
+OPEN_COMMANDS = Metric(
+    "apply_ledger_open_commands",
     Kind.GAUGE,
     "Orders (commits, resumptions, stops) that are recorded and not carried out yet.",
     BOTH,
     BINDING,
 )
-OLDEST_OPEN_ORDER = Metric(
-    "apply_ledger_oldest_open_order_age_seconds",
+OLDEST_OPEN_COMMAND = Metric(
+    "apply_ledger_oldest_open_command_age_seconds",
     Kind.GAUGE,
     "Seconds since the oldest open order was recorded; 0 if none is open.",
     BOTH,
@@ -175,8 +175,8 @@ METRICS: tuple[Metric, ...] = (
     BUILD_INFO,
     DATABASE_UP,
     HEAD_POSITION,
-    OPEN_ORDERS,
-    OLDEST_OPEN_ORDER,
+    OPEN_COMMANDS,
+    OLDEST_OPEN_COMMAND,
     CHECKPOINT_POSITION,
     CHECKPOINT_AGE,
     PROJECTION_LAG,
@@ -202,6 +202,6 @@ METRICS: tuple[Metric, ...] = (
 )
 
 
-def metrics_of(process: Process) -> tuple[Metric, ...]:
+def get_metrics(process: Process) -> tuple[Metric, ...]:
     """What a command shows."""
     return tuple(metric for metric in METRICS if process in metric.shown_by)

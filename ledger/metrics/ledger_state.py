@@ -26,9 +26,9 @@ ASK_WITHIN = 3.0
 class StateReader(Protocol):
     """What is asked. Contracts: :class:`ledger.store.ledger.Ledger`."""
 
-    async def binding_states(self) -> list[BindingState]: ...  # noqa: D102 - see the class
+    async def list_binding_states(self) -> list[BindingState]: ...  # noqa: D102 - see the class
 
-    async def projection_lags(self) -> list[ProjectionLag]: ...  # noqa: D102
+    async def list_projection_lags(self) -> list[ProjectionLag]: ...  # noqa: D102
 
 
 class LedgerStateMetrics:
@@ -53,8 +53,8 @@ class LedgerStateMetrics:
         self._asking = asyncio.Lock()
         self._up = meters.gauge(table.DATABASE_UP)
         self._head = meters.gauge(table.HEAD_POSITION)
-        self._orders = meters.gauge(table.OPEN_ORDERS)
-        self._oldest = meters.gauge(table.OLDEST_OPEN_ORDER)
+        self._orders = meters.gauge(table.OPEN_COMMANDS)
+        self._oldest = meters.gauge(table.OLDEST_OPEN_COMMAND)
         self._checkpoint = meters.gauge(table.CHECKPOINT_POSITION)
         self._age = meters.gauge(table.CHECKPOINT_AGE)
         self._lag = meters.gauge(table.PROJECTION_LAG) if with_projections else None
@@ -69,8 +69,8 @@ class LedgerStateMetrics:
                 return
             try:
                 async with asyncio.timeout(ASK_WITHIN):
-                    states = await reader.binding_states()
-                    lags = [] if self._lag is None else await reader.projection_lags()
+                    states = await reader.list_binding_states()
+                    lags = [] if self._lag is None else await reader.list_projection_lags()
             except (ApplyLedgerError, TimeoutError):
                 self.unreadable()
             else:
@@ -88,8 +88,8 @@ class LedgerStateMetrics:
         for state in states:
             names = (state.binding.url, state.binding.branch)
             self._head.labels(*names).set(state.head_position)
-            self._orders.labels(*names).set(state.open_orders)
-            self._oldest.labels(*names).set(state.oldest_open_order)
+            self._orders.labels(*names).set(state.open_commands)
+            self._oldest.labels(*names).set(state.oldest_open_command)
             self._checkpoint.labels(*names).set(state.checkpoint_position)
             if state.checkpoint_age is not None:
                 self._age.labels(*names).set(state.checkpoint_age)

@@ -31,7 +31,7 @@ class Writer(BaseModel):
     position: int
 
 
-class RunMark(BaseModel):
+class LifecycleEvent(BaseModel):
     """Something that happened to a run."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -58,10 +58,10 @@ class BindingStatus(State):
 
     at: str
     writer: Writer | None = None
-    last_commit: RunMark | None = None
-    last_start: RunMark | None = None
-    last_end: RunMark | None = None
-    last_applied: RunMark | None = None
+    last_commit: LifecycleEvent | None = None
+    last_start: LifecycleEvent | None = None
+    last_end: LifecycleEvent | None = None
+    last_applied: LifecycleEvent | None = None
     unrecognised: dict[str, int] = Field(default_factory=dict)
 
 
@@ -82,7 +82,7 @@ def _step(state: BindingStatus | None, event: StoredEvent) -> BindingStatus:
                 epoch=body.epoch, process_id=body.process_id, host=body.host, position=event.position
             )
     elif event.run_id is not None:
-        mark = RunMark(run_id=event.run_id, kind=event.kind, position=event.position, at=moment_of(event))
+        mark = LifecycleEvent(run_id=event.run_id, kind=event.kind, position=event.position, at=moment_of(event))
         changes |= dict.fromkeys(_places(event.kind), mark)
     return before.model_copy(update=changes)
 

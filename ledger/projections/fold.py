@@ -16,8 +16,8 @@ from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, Body, StoredEvent
-from ledger.events.commit import utc_text
-from ledger.events.encoding import event_of
+from ledger.events.commit import format_utc
+from ledger.events.encoding import decode_event
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentError
 
@@ -101,7 +101,7 @@ class AppliedBatch:
 
     def decode(self, index: int) -> StoredEvent:
         """Decode the event at ``index``."""
-        return event_of(self.encoded[index], self.hashes[index])
+        return decode_event(self.encoded[index], self.hashes[index])
 
 
 class BatchTarget(Protocol):
@@ -191,4 +191,4 @@ def body_of(event: StoredEvent) -> Body:
 
 def moment_of(event: StoredEvent) -> str:
     """When it was recorded: UTC with microseconds, by the database's clock."""
-    return utc_text(event.recorded_at.astimezone(UTC))
+    return format_utc(event.recorded_at.astimezone(UTC))

@@ -20,7 +20,7 @@ _NAME = "apply-ledger doctor"
 
 
 @dataclass
-class LedgerCheckup:
+class DatabaseDiagnostics:
     """The checks of one database.
 
     Args:
@@ -100,7 +100,7 @@ class LedgerCheckup:
 
     async def _guarded(self) -> Diagnosis:
         async with await self._ledger() as ledger:
-            unguarded, changed = await ledger.unguarded_tables(), await ledger.changed_functions()
+            unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
         if changed:
             return failure(
                 f"functions of the ledger are not what the migrations made them: {', '.join(changed)}",
@@ -119,7 +119,7 @@ class LedgerCheckup:
 
     async def _keyed(self) -> Diagnosis:
         async with await self._ledger() as ledger:
-            missing = await ledger.missing_keys()
+            missing = await ledger.find_missing_keys()
         if missing:
             tables = sorted({table for table, _ in missing})
             return failure(
@@ -135,7 +135,7 @@ class LedgerCheckup:
             self.dsn,
             application_name=_NAME,
             limits=_LIMITS,
-            ask_again_for=1.0,
+            retry_for=1.0,
             allow_unsafe_fsync=self.allow_unsafe_fsync,
         )
 

@@ -10,7 +10,7 @@ from ledger.store.db.pool import Session
 from ledger.store.db.sql_functions import SqlFunction, defined_functions
 from ledger.store.queries.bindings import StateQueries
 from ledger.store.queries.checkpoints import CheckpointQueries
-from ledger.store.queries.inbox import AuditedOrderQueries, OrderQueries
+from ledger.store.queries.inbox import AuditedOrderQueries, InboxQueries
 from ledger.store.queries.live_projections import LiveProjectionQueries
 from ledger.store.queries.objects import KnownObjectQueries, ObjectHistoryQueries
 from ledger.store.queries.pages import PageQueries
@@ -19,16 +19,16 @@ from ledger.store.queries.records import (
     BindingRow,
     ForeignWrite,
     InFlight,
+    LastOutcome,
     LastWrite,
-    Order,
-    OutcomeFact,
     Receipt,
-    RunFacts,
+    RunCommand,
+    RunSnapshot,
     StoredArtifact,
     StoredPlan,
 )
 from ledger.store.queries.relay import RelayQueries
-from ledger.store.queries.timeline import StoryQueries
+from ledger.store.queries.timeline import TimelineQueries
 from ledger.store.queries.tokens import TokenQueries
 from ledger.store.queries.workers import WorkerQueries
 
@@ -36,19 +36,19 @@ __all__ = [
     "BindingRow",
     "ForeignWrite",
     "InFlight",
+    "LastOutcome",
     "LastWrite",
     "Ledger",
-    "Order",
-    "OutcomeFact",
     "Receipt",
-    "RunFacts",
+    "RunCommand",
+    "RunSnapshot",
     "StoredArtifact",
     "StoredPlan",
 ]
 
 
 class Ledger(
-    OrderQueries,
+    InboxQueries,
     AuditedOrderQueries,
     PlanQueries,
     ObjectHistoryQueries,
@@ -76,7 +76,7 @@ class Ledger(
         application_name: str = "apply-ledger",
         limits: Limits | None = None,
         connections: int = 4,
-        ask_again_for: float = 15.0,
+        retry_for: float = 15.0,
         allow_unsafe_fsync: bool = False,
     ) -> Self:
         """Connect, and look at the server's settings and schema once.
@@ -86,7 +86,7 @@ class Ledger(
             application_name: as shown by the server.
             limits: time limits.
             connections: at most so many.
-            ask_again_for: seconds during which a call is repeated after a lost connection.
+            retry_for: seconds during which a call is repeated after a lost connection.
             allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
 
         Raises:
@@ -99,20 +99,20 @@ class Ledger(
             application_name=application_name,
             limits=limits or Limits(),
             connections=connections,
-            ask_again_for=ask_again_for,
+            retry_for=retry_for,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
         return cls(session)
 
-    async def unguarded_tables(self) -> list[str]:
+    async def find_unguarded_tables(self) -> list[str]:
         """Tables of which a trigger or foreign key is not in force as it must be; an untouched ledger has none (G8)."""
         return [row["name"] for row in await self._session.rows("unguarded_tables")]
 
-    async def rows_of_no_binding(self) -> list[tuple[str, int]]:
+    async def find_orphaned_rows(self) -> list[tuple[str, int]]:
         """Table and id of each binding that has rows and is not registered; an untouched ledger has none (G8)."""
         return [(row["name"], row["id"]) for row in await self._session.rows("rows_of_no_binding")]
 
-    async def changed_functions(self) -> list[str]:
+    async def find_changed_functions(self) -> list[str]:
         """Functions that are not what the migrations made them, or stand there twice; an untouched ledger has none."""
         stored: dict[str, list[SqlFunction]] = {}
         for row in await self._session.rows("stored_functions"):
@@ -120,7 +120,7 @@ class Ledger(
             stored.setdefault(row["name"], []).append(function)
         return sorted(name for name, function in defined_functions().items() if stored.get(name) != [function])
 
-    async def missing_keys(self) -> list[tuple[str, str]]:
+    async def find_missing_keys(self) -> list[tuple[str, str]]:
         """Table and columns of each key that no unique index keeps; an untouched ledger has none (G8)."""
         return [(row["name"], row["columns"]) for row in await self._session.rows("missing_keys")]
 
@@ -137,5 +137,5 @@ class Ledger(
         await self.close()
 
 
-class ServedLedger(Ledger, PageQueries, StoryQueries, TokenQueries):
+class ApiLedger(Ledger, PageQueries, TimelineQueries, TokenQueries):
     """A ledger whose lists are read page by page, by many at once."""

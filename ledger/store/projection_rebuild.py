@@ -14,14 +14,14 @@ from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.connect import HELD_LOCK_SECONDS, Limits, connect
 from ledger.store.db.pool import store_errors, transaction
 from ledger.store.db.sql_files import query
-from ledger.store.projections import PAGE, Cursor, Place, ProjectionStore
+from ledger.store.projections import PAGE, Cursor, ProjectionSlot, ProjectionStore
 
 SHADOW = "rebuild"
 _LIMITS = Limits(statement=600.0, idle_in_transaction=600.0)
 
 
 @dataclass(frozen=True, slots=True)
-class Rebuilt:
+class RebuildResult:
     """What one rebuild found.
 
     Attributes:
@@ -49,7 +49,9 @@ class _Contents:
     digest: str
 
 
-async def rebuild(projector_dsn: str, *, allow_unsafe_fsync: bool = False, page_size: int = PAGE) -> list[Rebuilt]:
+async def rebuild(
+    projector_dsn: str, *, allow_unsafe_fsync: bool = False, page_size: int = PAGE
+) -> list[RebuildResult]:
     """Recompute every projection of every binding, compare, and put the new one in place where they differ.
 
     The log is the truth: a live projection that differs, or is not there, is replaced.
@@ -81,15 +83,15 @@ async def rebuild(projector_dsn: str, *, allow_unsafe_fsync: bool = False, page_
         ]
 
 
-async def _rebuild(store: ProjectionStore, projection: Projection, binding_id: int, page_size: int) -> Rebuilt:
-    live, shadow = Place(projection, binding_id), Place(projection, binding_id, SHADOW)
+async def _rebuild(store: ProjectionStore, projection: Projection, binding_id: int, page_size: int) -> RebuildResult:
+    live, shadow = ProjectionSlot(projection, binding_id), ProjectionSlot(projection, binding_id, SHADOW)
     await store.session.run(lambda connection: _clear(connection, shadow), doing="the start of a rebuild")
     await store.session.run(
         lambda connection: connection.execute(query("ensure_projection_cursor"), *live.arguments),
         doing="the start of a rebuild",
     )
     while True:
-        standing = await store.cursor(live)
+        standing = await store.get_cursor(live)
         # A live projection that has seen nothing gives no position to compare at: then the new one goes to the head.
         until = standing.position if standing and standing.position else None
         reached, _ = await store.follow(shadow, until=until, page_size=page_size)
@@ -102,7 +104,7 @@ async def _rebuild(store: ProjectionStore, projection: Projection, binding_id: i
             return found
 
 
-async def _settle(connection: Any, live: Place, shadow: Place) -> Rebuilt | None:
+async def _settle(connection: Any, live: ProjectionSlot, shadow: ProjectionSlot) -> RebuildResult | None:
     """Compare under the live cursor's lock, so that neither moves; None where the live one has moved on before."""
     async with transaction(connection):
         before = await _locked_cursor(connection, live)
@@ -116,7 +118,7 @@ async def _settle(connection: Any, live: Place, shadow: Place) -> Rebuilt | None
             key = (live.projection.name, live.projection.version, live.binding_id)
             await connection.execute(query("promote_projection_documents"), *key)
             await connection.execute(query("promote_projection_cursor"), *key)
-    return Rebuilt(
+    return RebuildResult(
         projection=f"{live.projection.name}/{live.projection.version}",
         binding_id=live.binding_id,
         position=after.position,
@@ -127,13 +129,13 @@ async def _settle(connection: Any, live: Place, shadow: Place) -> Rebuilt | None
     )
 
 
-async def _can_meet(connection: Any, live: Place, before: Cursor, after: Cursor) -> bool:
+async def _can_meet(connection: Any, live: ProjectionSlot, before: Cursor, after: Cursor) -> bool:
     """Whether the one that is behind can still come to the other: not where the log ends before the live cursor."""
     behind, ahead = sorted((before.position, after.position))
     return bool(await connection.fetch(query("events"), live.binding_id, behind, ahead, 1))
 
 
-async def _locked_cursor(connection: Any, place: Place) -> Cursor:
+async def _locked_cursor(connection: Any, place: ProjectionSlot) -> Cursor:
     row = await connection.fetchrow(query("lock_projection_cursor"), *place.arguments)
     if row is None:
         raise ProjectionCollisionError(
@@ -145,7 +147,7 @@ async def _locked_cursor(connection: Any, place: Place) -> Cursor:
     return Cursor(row["position"], row["hash"])
 
 
-async def _contents(connection: Any, place: Place) -> _Contents:
+async def _contents(connection: Any, place: ProjectionSlot) -> _Contents:
     """Count and digest of all documents, streamed. Each part is length-prefixed, so that none can pass for another."""
     digest, count = hashlib.sha256(), 0
     async for row in connection.cursor(query("all_projection_documents"), *place.arguments, prefetch=5000):
@@ -156,7 +158,7 @@ async def _contents(connection: Any, place: Place) -> _Contents:
     return _Contents(count, digest.hexdigest())
 
 
-async def _clear(connection: Any, place: Place) -> None:
+async def _clear(connection: Any, place: ProjectionSlot) -> None:
     await connection.execute(query("drop_projection_documents"), *place.arguments)
     await connection.execute(query("drop_projection_cursor"), *place.arguments)
 

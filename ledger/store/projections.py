@@ -32,7 +32,7 @@ PAGE = 2000
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ProjectionSlot:
     """One set of documents: which projection, which slot, which binding."""
 
     projection: Projection
@@ -84,7 +84,7 @@ class ProjectionStore:
             application_name=application_name,
             limits=limits or Limits(),
             connections=2,
-            ask_again_for=15.0,
+            retry_for=15.0,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
         return cls(session)
@@ -126,13 +126,15 @@ class ProjectionStore:
     async def _catch_up_binding(self, row: Any, page_size: int) -> int:
         taken = 0
         for projection in PROJECTIONS:
-            place = Place(projection, row["id"])
+            place = ProjectionSlot(projection, row["id"])
             reached, count = await self.follow(place, page_size=page_size)
             taken += count
             _require_same_log(place, reached, row["head_position"], row["head_hash"])
         return taken
 
-    async def follow(self, place: Place, *, until: int | None = None, page_size: int = PAGE) -> tuple[Cursor, int]:
+    async def follow(
+        self, place: ProjectionSlot, *, until: int | None = None, page_size: int = PAGE
+    ) -> tuple[Cursor, int]:
         """Take the events behind the cursor, up to ``until`` or the head, each page in one transaction.
 
         Returns:
@@ -149,7 +151,7 @@ class ProjectionStore:
             if count == 0:
                 return cursor, taken
 
-    async def run_summary(self, binding_id: int, run_id: str) -> RunSummary | None:
+    async def get_run_summary(self, binding_id: int, run_id: str) -> RunSummary | None:
         """The summary of one run, as far as the projection has come; None for a run without events."""
         rows = await self.session.rows("documents_of_subject", RUNS.name, RUNS.version, binding_id, run_id)
         documents = {row["item"]: row["document"] for row in rows}
@@ -162,7 +164,7 @@ class ProjectionStore:
             [OperationState.read(text, binding_id, Key(run_id, item)) for item, text in documents.items()],
         )
 
-    async def runs(self, binding_id: int) -> list[RunOverview]:
+    async def list_runs(self, binding_id: int) -> list[RunOverview]:
         """All runs of a binding with their counts, in the order of their commits."""
         counts = {
             row["subject"]: row
@@ -175,27 +177,27 @@ class ProjectionStore:
         ]
         return sorted(found, key=lambda overview: overview.run.first_position)
 
-    async def binding_statuses(self, binding_ids: Sequence[int]) -> dict[int, BindingStatus]:
+    async def get_binding_statuses(self, binding_ids: Sequence[int]) -> dict[int, BindingStatus]:
         """What the logs of bindings say about them, read at once; one without events is left out."""
         rows = await self.session.rows("documents_of_bindings", BINDINGS.name, BINDINGS.version, list(binding_ids))
         return {row["binding_id"]: BindingStatus.read(row["document"], row["binding_id"], Key("", "")) for row in rows}
 
-    async def cursor(self, place: Place) -> Cursor | None:
+    async def get_cursor(self, place: ProjectionSlot) -> Cursor | None:
         """Where a projection stands."""
         row = await self.session.row("projection_cursor", *place.arguments)
         return Cursor(row["position"], row["hash"]) if row else None
 
-    async def events_behind(self) -> int:
+    async def get_max_lag(self) -> int:
         """How many events the projection that is furthest behind has not taken."""
         behind = 0
         for row in await self.session.rows("bindings", None, None, None):
             for projection in PROJECTIONS:
-                reached = await self.cursor(Place(projection, row["id"]))
+                reached = await self.get_cursor(ProjectionSlot(projection, row["id"]))
                 behind = max(behind, row["head_position"] - (reached.position if reached else 0))
         return behind
 
-    async def _page(self, place: Place, until: int | None, page_size: int) -> tuple[Cursor, int]:
-        cursor = await self.cursor(place)
+    async def _page(self, place: ProjectionSlot, until: int | None, page_size: int) -> tuple[Cursor, int]:
+        cursor = await self.get_cursor(place)
         if cursor is None:
             raise _collision(place)
         rows = await self.session.rows("events", place.binding_id, cursor.position, until, page_size)
@@ -221,7 +223,9 @@ async def _while_others_collide(step: Any, *arguments: Any) -> Any:
     return await again(step, *arguments)
 
 
-async def _take(connection: Any, place: Place, cursor: Cursor, reached: Cursor, events: Sequence[StoredEvent]) -> None:
+async def _take(
+    connection: Any, place: ProjectionSlot, cursor: Cursor, reached: Cursor, events: Sequence[StoredEvent]
+) -> None:
     """Move the cursor, then fold: whoever comes second waits at the cursor's row and finds it moved."""
     async with transaction(connection):
         moved = await connection.fetchval(
@@ -268,7 +272,7 @@ def _overview(run: RunState, row: Any) -> RunOverview:
     return RunOverview(run=run, **{name: row[name] if row else 0 for name in names})
 
 
-def _require_linked(place: Place, cursor: Cursor, events: Sequence[StoredEvent]) -> None:
+def _require_linked(place: ProjectionSlot, cursor: Cursor, events: Sequence[StoredEvent]) -> None:
     """The events must go on exactly where the cursor stands, one by one."""
     position, head = cursor.position, cursor.hash
     for event in events:
@@ -277,13 +281,13 @@ def _require_linked(place: Place, cursor: Cursor, events: Sequence[StoredEvent])
         position, head = event.position, event.hash
 
 
-def _require_same_log(place: Place, reached: Cursor, head_position: int, head_hash: bytes) -> None:
+def _require_same_log(place: ProjectionSlot, reached: Cursor, head_position: int, head_hash: bytes) -> None:
     """The cursor has come at least to the head that was read before; at that head it must have its hash."""
     if reached.position < head_position or (reached.position == head_position and reached.hash != head_hash):
         raise _drifted(place, f"the head {head_position} {head_hash.hex()[:16]}", f"position {reached.position}")
 
 
-def _collision(place: Place) -> ProjectionCollisionError:
+def _collision(place: ProjectionSlot) -> ProjectionCollisionError:
     return ProjectionCollisionError(
         checked=f"the cursor of the projection {place.projection.name} of binding {place.binding_id}",
         expected="that it stands where it was read",
@@ -292,7 +296,7 @@ def _collision(place: Place) -> ProjectionCollisionError:
     )
 
 
-def _drifted(place: Place, expected: str, found: str) -> ProjectionDriftedError:
+def _drifted(place: ProjectionSlot, expected: str, found: str) -> ProjectionDriftedError:
     return ProjectionDriftedError(
         checked=f"the log behind the projection {place.projection.name} of binding {place.binding_id}",
         expected=expected,

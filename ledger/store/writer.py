@@ -26,9 +26,9 @@ from ledger.store.db.errors import EpochMovedError, UnknownBindingError
 from ledger.store.db.pool import ask_again, store_errors, words_of
 from ledger.store.db.sql_files import query
 from ledger.store.queries.bindings import in_flight_of
-from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 
-__all__ = ["Appended", "InFlight", "Lease", "OrderState", "WriterStore"]
+__all__ = ["AppendResult", "CommandState", "InFlight", "Lease", "WriterStore"]
 
 T = TypeVar("T")
 _CLAIM_ATTEMPTS = 5
@@ -40,12 +40,12 @@ class WriterStore:
     """One dedicated connection, reopened where it is lost. Calls from several tasks wait for each other."""
 
     def __init__(
-        self, dsn: str, *, application_name: str, limits: Limits, ask_again_for: float, allow_unsafe_fsync: bool
+        self, dsn: str, *, application_name: str, limits: Limits, retry_for: float, allow_unsafe_fsync: bool
     ) -> None:
         self._dsn = dsn
         self._application_name = application_name
         self._limits = limits
-        self._ask_again_for = ask_again_for
+        self._ask_again_for = retry_for
         self._allow_unsafe_fsync = allow_unsafe_fsync
         self._lock = asyncio.Lock()
         self._connection: Any = None
@@ -57,7 +57,7 @@ class WriterStore:
         *,
         application_name: str = "apply-ledger writer",
         limits: Limits | None = None,
-        ask_again_for: float = 30.0,
+        retry_for: float = 30.0,
         allow_unsafe_fsync: bool = False,
     ) -> Self:
         """Connect, and look at the server's settings and schema.
@@ -66,7 +66,7 @@ class WriterStore:
             dsn: of a role that may execute the functions.
             application_name: as shown by the server.
             limits: time limits; by default a statement has 10 seconds.
-            ask_again_for: seconds during which a call is repeated after a lost connection. Keep it below the lease's
+            retry_for: seconds during which a call is repeated after a lost connection. Keep it below the lease's
                 lifetime.
             allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
 
@@ -79,11 +79,11 @@ class WriterStore:
             dsn,
             application_name=application_name,
             limits=limits or Limits(lock=5.0, statement=10.0),
-            ask_again_for=ask_again_for,
+            retry_for=retry_for,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
         with store_errors("the connection to the ledger's database"):
-            await ask_again(min(ask_again_for, store._limits.open), store._connected)
+            await ask_again(min(retry_for, store._limits.open), store._connected)
         return store
 
     async def close(self) -> None:
@@ -155,10 +155,10 @@ class WriterStore:
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         expected_head: bytes | None = None,
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         """Append events, move the mark of the operation in flight and close orders, in one transaction.
 
         Runs to its end even where the calling task is cancelled; the cancellation is raised afterwards. Asking again
@@ -169,23 +169,23 @@ class WriterStore:
             events: up to 500; none to move the mark alone.
             in_flight: the operation that is dispatched next, None to clear the mark, ``"keep"`` to leave it.
             settle: seconds from now during which no operation may be dispatched.
-            close_orders: inbox rows that these events end.
+            close_commands: inbox rows that these events end.
             expected_head: refuse where the chain has another head.
             meanwhile: called each time that the database was asked, while it works.
 
         Raises:
             FencedWriterError: the lease is another process's now; nothing was appended.
-            QuietPeriodError: ``in_flight`` names an operation before the quiet period has ended.
+            SettlePeriodError: ``in_flight`` names an operation before the quiet period has ended.
             EventConflictError, DuplicateFactError: an event is known with other content.
             HeadMismatchError, KindNotAllowedError, TooManyEventsError, BodyTooLargeError, BodyRefusedError,
-            OrderConflictError: as they say; nothing was appended.
+            CommandConflictError: as they say; nothing was appended.
             TransientStoreError: no answer within the time; the append may have committed.
         """
         mark = in_flight if isinstance(in_flight, InFlight) else None
         lease_of = (lease.binding_id, lease.owner, lease.epoch)
-        if mark is not None and _is_one_success(events) and not close_orders and settle is None is expected_head:
+        if mark is not None and _is_one_success(events) and not close_commands and settle is None is expected_head:
             row = await self._row("applied_and_next", *lease_of, *_success(events[0], mark), meanwhile=meanwhile)
-            return Appended(row["first_position"], row["last_position"], row["head_hash"])
+            return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
         row = await self._row(
             "append",
             *lease_of,
@@ -196,20 +196,20 @@ class WriterStore:
             mark.ordinal if mark else None,
             mark.attempt if mark else None,
             settle,
-            [inbox_id for inbox_id, _ in close_orders],
-            [state for _, state in close_orders],
+            [inbox_id for inbox_id, _ in close_commands],
+            [state for _, state in close_commands],
             meanwhile=meanwhile,
         )
-        return Appended(row["first_position"], row["last_position"], row["head_hash"])
+        return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None:
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
         """Close an inbox row that has no event of its own.
 
         Raises:
             FencedWriterError: the lease is another process's now.
-            OrderConflictError: no such order, or it was closed in another way.
+            CommandConflictError: no such order, or it was closed in another way.
         """
-        await self._value("close_order", lease.binding_id, lease.owner, lease.epoch, inbox_id, state)
+        await self._value("close_command", lease.binding_id, lease.owner, lease.epoch, inbox_id, state)
 
     async def _claim_once(
         self, binding_id: int, owner: str, ttl: float, settle: float, host: str, process_id: str
@@ -250,7 +250,7 @@ class WriterStore:
             owner=owner,
             ttl=ttl,
             in_flight=in_flight_of(row),
-            quiet_for=row["quiet_for"],
+            settle_for=row["settle_for"],
         )
 
     async def _row(self, name: str, *arguments: Any, meanwhile: Callable[[], None] | None = None) -> Any:

@@ -10,7 +10,7 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.commit import PlanCommit, Policy, commit_id, utc_text
+from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
@@ -92,7 +92,7 @@ def build_commit(
             actor=actor,
             reason=reason,
             policy=policy,
-            committed_at=utc_text(clock().astimezone(UTC)),
+            committed_at=format_utc(clock().astimezone(UTC)),
             traceparent=traceparent,
         )
 

@@ -19,7 +19,7 @@ from ledger.events.commit import PlanCommit
 from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, reason_of, told_by_client
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES, Message, encode_commit
 from ledger.kafka.producer import IdempotentProducer, Unreachable
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 
 _OVERHEAD = 16 * 1024
 """Bytes reserved for the key, headers and batch framing."""
@@ -76,7 +76,7 @@ class CommitPublisher:
             max_request_size=MAX_MESSAGE_BYTES + _OVERHEAD,
         )
 
-    async def publish(self, commit: PlanCommit) -> MessagePlace:
+    async def publish(self, commit: PlanCommit) -> MessageLocation:
         """Publish one commit and wait until all replicas have it.
 
         Raises:
@@ -100,11 +100,11 @@ class CommitPublisher:
             raise
         return position
 
-    async def _send(self, producer: Any, message: Message) -> MessagePlace:
+    async def _send(self, producer: Any, message: Message) -> MessageLocation:
         sent = await producer.send_and_wait(
             self._settings.topic, value=message.value, key=message.key, headers=list(message.headers)
         )
-        return MessagePlace(sent.topic, sent.partition, sent.offset)
+        return MessageLocation(sent.topic, sent.partition, sent.offset)
 
     async def _connect(self) -> Any:
         settings = self._settings

@@ -162,7 +162,7 @@ order by e.binding_id, e.writer_epoch;
 
 -- name: orders_of_run
 -- What was ordered for run $2 of binding $1, newest first.
-select inbox_id, order_id, kind, run_id, state, body, position, received_at, closed_at from ledger.inbox
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at from ledger.inbox
 where binding_id + 0 = $1 and run_id || '' between $2 and $2
 order by binding_id + 0 desc, run_id || '' desc, inbox_id + 0 desc limit $3;
 
@@ -188,7 +188,7 @@ where state = 'open' group by binding_id;
 
 -- name: orders_page
 -- Orders for the writer of a binding, newest first, behind inbox row $2.
-select inbox_id, order_id, kind, run_id, state, body, position, received_at, closed_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id between $1 and $1 and inbox_id < $2
 order by binding_id desc, inbox_id desc limit $3;
 

@@ -5,7 +5,7 @@
 -- switches all of them off to edit a row has those of the foreign keys off as well, and may forget to switch them on.
 select t.name
 from (values
-    ('event', 'refuse_change'), ('binding', 'refuse_binding_change'), ('inbox', 'refuse_order_change'),
+    ('event', 'refuse_change'), ('binding', 'refuse_binding_change'), ('inbox', 'refuse_command_change'),
     ('intake_refusal', 'refuse_change'), ('plan', 'refuse_change'), ('plan_seal', 'refuse_change'),
     ('plan_operation', 'refuse_change'), ('plan_coverage', 'refuse_change'), ('artifact', 'refuse_change'),
     ('detail', 'refuse_change'), ('relay', 'refuse_relay_change'), ('api_token', 'refuse_token_change')
@@ -93,7 +93,7 @@ from (values
     ('binding', '(url, branch)'),
     ('inbox', '(binding_id, inbox_id)'),
     ('inbox', '(binding_id, commit_id)'),
-    ('inbox', '(binding_id, order_id)'),
+    ('inbox', '(binding_id, command_id)'),
     ('inbox', '(binding_id, run_id) WHERE (kind = ''commit''::text)'),
     ('inbox', '(binding_id, run_id, kind) WHERE (state = ''open''::text)'),
     ('intake_refusal', '(topic, partition, "offset")'),

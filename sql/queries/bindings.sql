@@ -7,7 +7,7 @@ select ledger.register_binding_v1($1, $2);
 select id, url, branch, head_position, head_hash, writer_epoch, lease_owner, lease_host, lease_taken_at,
        extract(epoch from lease_expires_at - clock_timestamp())::float8 as lease_expires_in,
        in_flight_run, in_flight_ordinal, in_flight_attempt,
-       greatest(coalesce(extract(epoch from quiet_until - clock_timestamp()), 0), 0)::float8 as quiet_for
+       greatest(coalesce(extract(epoch from settle_until - clock_timestamp()), 0), 0)::float8 as settle_for
 from ledger.binding
 where ($1::text is null or (url = $1 and branch = $2)) and ($3::bigint is null or id = $3)
 order by id;

@@ -1,34 +1,34 @@
 -- name: submit_commit
 -- Put a commit into the inbox and its plan.committed into the log.
-select order_id, inbox_id, first, "position" from ledger.submit_commit_v1($1, $2, $3, $4, $5, $6);
+select command_id, inbox_id, first, "position" from ledger.submit_commit_v1($1, $2, $3, $4, $5, $6);
 
 -- name: submit_commits
 -- The same for several of one binding, in their order. One statement: the binding's row is never locked while the
 -- client is waited for.
-select s.order_id, s.inbox_id, s.first, s."position"
+select s.command_id, s.inbox_id, s.first, s."position"
 from unnest($2::uuid[], $3::text[], $4::uuid[], $5::integer[], $6::text[])
-    with ordinality c(order_id, body, event_id, schema_version, event_body, place)
-cross join lateral ledger.submit_commit_v1($1, c.order_id, c.body, c.event_id, c.schema_version, c.event_body) s
+    with ordinality c(command_id, body, event_id, schema_version, event_body, place)
+cross join lateral ledger.submit_commit_v1($1, c.command_id, c.body, c.event_id, c.schema_version, c.event_body) s
 order by c.place;
 
 -- name: submit_order
 -- Put a resume or a stop into the inbox.
-select order_id, inbox_id, first, "position" from ledger.submit_order_v1($1, $2, $3, $4, $5);
+select command_id, inbox_id, first, "position" from ledger.submit_command_v1($1, $2, $3, $4, $5);
 
--- name: open_orders
+-- name: open_commands
 -- What waits on a binding, in the order in which it came.
-select inbox_id, order_id, kind, run_id, state, body, position, received_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at
 from ledger.inbox where binding_id = $1 and state = 'open' order by inbox_id;
 
 -- name: pending_stop
 -- The open stop order of a run.
-select inbox_id, order_id, kind, run_id, state, body, position, received_at
+select inbox_id, command_id, kind, run_id, state, body, position, received_at
 from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'stop' and state = 'open';
 
 -- name: order_by_id
 -- One order, open or closed.
-select inbox_id, order_id, kind, run_id, state, body, position, received_at
-from ledger.inbox where binding_id = $1 and order_id = $2;
+select inbox_id, command_id, kind, run_id, state, body, position, received_at
+from ledger.inbox where binding_id = $1 and command_id = $2;
 
 -- name: run_commit
 -- The commit of a run as it was taken.
@@ -66,5 +66,5 @@ from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 -- name: ring
 -- Tell the writers of these bindings that something was ordered. A hint: it need not outlive a crash of the server.
 select pg_catalog.set_config('synchronous_commit', 'off', true),
-    pg_catalog.count(pg_catalog.pg_notify('apply_ledger_orders', id::text))
+    pg_catalog.count(pg_catalog.pg_notify('apply_ledger_commands', id::text))
 from pg_catalog.unnest($1::bigint[]) as id;

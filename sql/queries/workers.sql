@@ -1,8 +1,8 @@
--- name: worker_beat
+-- name: send_heartbeat
 -- Say that this worker is alive, and ask for the others.
 select worker_id, serves, held from ledger.worker_beat_v1($1, $2, $3, $4, $5);
 
--- name: worker_gone
+-- name: remove_worker
 -- Say that it ends.
 select ledger.worker_gone_v1($1);
 

@@ -1,6 +1,6 @@
 -- name: claim
 -- Take the lease of a binding whose current epoch is $6.
-select epoch, in_flight_run, in_flight_ordinal, in_flight_attempt, quiet_for
+select epoch, in_flight_run, in_flight_ordinal, in_flight_attempt, settle_for
 from ledger.claim_v1($1, $2, $3, $4, $5, $6, $7, $8, $9);
 
 -- name: renew
@@ -21,9 +21,9 @@ from ledger.append_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $1
 select first_position, last_position, head_hash
 from ledger.applied_and_next_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13);
 
--- name: close_order
+-- name: close_command
 -- Close one inbox order under the fence.
-select ledger.close_order_v1($1, $2, $3, $4, $5);
+select ledger.close_command_v1($1, $2, $3, $4, $5);
 
 -- name: claimable
 -- What a claim has to know before it asks: the binding's names, its epoch and who we are to the server.

@@ -162,7 +162,7 @@ def test_truncated_event_keeps_total(cli: CLI) -> None:
 
 def test_commit_stays_pending(cli: CLI) -> None:
     run = cli.query("runs", "show", RUNS["pending"]["run"])
-    assert select(run["open_orders"], "kind") == [("commit",)]
+    assert select(run["open_commands"], "kind") == [("commit",)]
 
 
 def test_token_is_listed(cli: CLI) -> None:

@@ -82,9 +82,11 @@ def _run(server: PostgresServer, count: int, seed: int, folder: Path, told: Call
         async with recorder(dsns) as recording:
             await tell(recording)
             await record_orders(recording)
-            row = (await recording.ledger.bindings())[0]
+            row = (await recording.ledger.list_bindings())[0]
             published = await publish_checkpoint(recording.ledger, row, [KEY])
-            await export_binding(recording.ledger, (await recording.ledger.bindings())[0], exported, row_group_size=10)
+            await export_binding(
+                recording.ledger, (await recording.ledger.list_bindings())[0], exported, row_group_size=10
+            )
         async with await ProjectionStore.open(dsns["projector"], allow_unsafe_fsync=True) as store:
             await store.catch_up()
         kept.append(load_trusted_checkpoint(published.note.encode(), "kept.note", [KEY.public]))

@@ -67,7 +67,7 @@ async def find_overlaps(
         places: dict[bytes, list[int]] = {}
         for key, place in some:
             places.setdefault(key, []).append(place)
-        writes = await ledger.foreign_writes(
+        writes = await ledger.find_foreign_writes(
             binding_id, source=source, after_position=after_position, object_keys=list(places)
         )
         for write in writes:

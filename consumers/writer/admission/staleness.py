@@ -15,11 +15,11 @@ from consumers.writer.state.errors import StalePlanError
 class AppliedPlans(Protocol):
     """What the ledger knows of plans that were applied. Contracts: :class:`ledger.store.ledger.Ledger`."""
 
-    async def newer_apply(  # noqa: D102 - see the class
+    async def find_newer_apply(  # noqa: D102 - see the class
         self, binding_id: int, *, source: str, run_id: str, after_position: int
     ) -> int | None: ...
 
-    async def last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
 
 
 async def stale_plan(
@@ -37,7 +37,7 @@ async def stale_plan(
     """
     if ledger_position is None:
         return await _by_time(ledger, binding_id, source, run_id, created_at)
-    newer = await ledger.newer_apply(binding_id, source=source, run_id=run_id, after_position=ledger_position)
+    newer = await ledger.find_newer_apply(binding_id, source=source, run_id=run_id, after_position=ledger_position)
     if newer is None:
         return None
     return _stale(
@@ -51,7 +51,7 @@ async def _by_time(
     ledger: AppliedPlans, binding_id: int, source: str, run_id: str, created_at: str
 ) -> StalePlanError | None:
     """No ledger was reachable when the plan was made: the manifests' times decide, and the finding says so."""
-    stored = await ledger.last_applied_manifest(binding_id, source)
+    stored = await ledger.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
     last = json.loads(stored)

@@ -99,7 +99,7 @@ class RunControl:
 
     async def _look_for_order(self) -> StopRequest | None:
         try:
-            order = await self._ledger.pending_stop(self._binding_id, self._run_id)
+            order = await self._ledger.get_pending_stop(self._binding_id, self._run_id)
         except StoreError as exc:
             # Not being able to look must not stop a run: the next append tells whether the ledger is there.
             _log.warning("could not look for a stop order", run_id=self._run_id, error=str(exc))

@@ -9,21 +9,21 @@ from pydantic import ValidationError
 from consumers.writer.state.errors import UnusableOrderError
 from consumers.writer.state.history import RunHistory
 from ledger.events.commit import PlanCommit, Policy
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 
 
-def next_order(orders: Sequence[Order]) -> Order | None:
+def next_order(orders: Sequence[RunCommand]) -> RunCommand | None:
     """The first commit or resume, strictly in the order of arrival; a stop is obeyed by the run that it names."""
     return next((order for order in orders if order.kind != "stop"), None)
 
 
-def moot_stops(orders: Sequence[Order]) -> list[Order]:
+def moot_stops(orders: Sequence[RunCommand]) -> list[RunCommand]:
     """Stops of runs for which nothing else is ordered: the run ended before it could obey."""
     ordered = {order.run_id for order in orders if order.kind != "stop"}
     return [order for order in orders if order.kind == "stop" and order.run_id not in ordered]
 
 
-def policy_of(order: Order, commit: PlanCommit) -> Policy:
+def policy_of(order: RunCommand, commit: PlanCommit) -> Policy:
     """The commit's policy, or the one that an order to resume carries.
 
     Raises:
@@ -37,7 +37,7 @@ def policy_of(order: Order, commit: PlanCommit) -> Policy:
         raise unusable(order, "the fields of a policy", _bad_fields(exc)) from exc
 
 
-def commit_of(order: Order) -> PlanCommit:
+def commit_of(order: RunCommand) -> PlanCommit:
     """The commit that an order of that kind is.
 
     Raises:
@@ -49,10 +49,10 @@ def commit_of(order: Order) -> PlanCommit:
         raise unusable(order, "the fields of a plan commit", _bad_fields(exc)) from exc
 
 
-def unusable(order: Order, expected: str, found: str) -> UnusableOrderError:
+def unusable(order: RunCommand, expected: str, found: str) -> UnusableOrderError:
     """The refusal of an order that does not say what its kind says."""
     return UnusableOrderError(
-        checked=f"the order to {order.kind} run {order.run_id} ({order.order_id})",
+        checked=f"the order to {order.kind} run {order.run_id} ({order.command_id})",
         expected=expected,
         found=found,
         next_action="order it again with this program",
@@ -64,7 +64,7 @@ def _bad_fields(exc: ValidationError) -> str:
     return "unusable: " + ", ".join(sorted({".".join(map(str, error["loc"])) for error in exc.errors()}))
 
 
-def is_carried_out(order: Order, history: RunHistory) -> bool:
+def is_carried_out(order: RunCommand, history: RunHistory) -> bool:
     """Whether nothing is left to do: the run is applied, or this commit led to an end that only a resume continues.
 
     A commit delivered twice ends here (G7). A run that its writer's death interrupted is still being carried out.

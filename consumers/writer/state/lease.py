@@ -26,7 +26,7 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.events.catalog import NewEvent
 from ledger.runtime.cancellation import run_shielded
 from ledger.store.db.errors import FencedWriterError, StoreError, TransientStoreError
-from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 
 Clock = Callable[[], float]
 _T = TypeVar("_T")
@@ -79,7 +79,7 @@ class LeaseKeeper:
         self._lost: LeaseLostError | None = None
         self.lease = lease
         self.deadline = claim_sent_at + settings.lease_ttl
-        self._quiet_until = clock() + lease.quiet_for
+        self._quiet_until = clock() + lease.settle_for
 
     @property
     def is_lost(self) -> bool:
@@ -109,9 +109,9 @@ class LeaseKeeper:
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         """Append through the lease's connection. Callers run it to its end (:func:`to_its_end`).
 
         ``meanwhile`` is called when the append is on its way to the database, once for each time that it is asked.
@@ -124,12 +124,12 @@ class LeaseKeeper:
         if self._lost is not None:
             raise self._lost
         async with self._connection:
-            sent: Awaitable[Appended] = self._store.append(
+            sent: Awaitable[AppendResult] = self._store.append(
                 self.lease,
                 events,
                 in_flight=in_flight,
                 settle=settle,
-                close_orders=close_orders,
+                close_commands=close_commands,
                 meanwhile=meanwhile,
             )
             if not isinstance(self._pause, NoPause):  # only then something happens while it is under way
@@ -161,7 +161,7 @@ class LeaseKeeper:
                 raise
             self.deadline = sent_at + self._settings.lease_ttl
 
-    async def close_order(self, inbox_id: int, state: OrderState = "done") -> None:
+    async def close_command(self, inbox_id: int, state: CommandState = "done") -> None:
         """Close an order that nothing is to be recorded for.
 
         Raises:
@@ -169,7 +169,7 @@ class LeaseKeeper:
         """
         self.require_known_held()
         async with self._connection:
-            await to_its_end(self._store.close_order(self.lease, inbox_id, state))
+            await to_its_end(self._store.close_command(self.lease, inbox_id, state))
 
     async def make_room(self) -> None:
         """Renew where what is left of the lease is short for a request, or will be soon.
@@ -195,7 +195,7 @@ class LeaseKeeper:
     def _left(self) -> float:
         return self.deadline - self._clock()
 
-    def quiet_for(self) -> float:
+    def settle_for(self) -> float:
         """Seconds until the destination may be written again after an unknown outcome; 0 or less: now."""
         return self._quiet_until - self._clock()
 

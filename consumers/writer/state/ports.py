@@ -12,14 +12,22 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
 from ledger.events.commit import PlanCommit
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Appended, BindingRow, ForeignWrite, InFlight, Lease, Order, OrderState
+from ledger.store.queries.records import (
+    AppendResult,
+    BindingRow,
+    CommandState,
+    ForeignWrite,
+    InFlight,
+    Lease,
+    RunCommand,
+)
 from ledger.store.writer import WriterStore
 
 
 class StopOrderPort(Protocol):
     """Where orders to stop a run are looked for."""
 
-    async def pending_stop(self, binding_id: int, run_id: str) -> Order | None: ...  # noqa: D102 - see LedgerPort
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None: ...  # noqa: D102 - see LedgerPort
 
 
 class LedgerPort(Protocol):
@@ -27,17 +35,17 @@ class LedgerPort(Protocol):
 
     async def register_binding(self, binding: DestinationBinding) -> int: ...  # noqa: D102 - see the class
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102
 
-    async def open_orders(self, binding_id: int) -> list[Order]: ...  # noqa: D102
+    async def list_open_commands(self, binding_id: int) -> list[RunCommand]: ...  # noqa: D102
 
-    async def pending_stop(self, binding_id: int, run_id: str) -> Order | None: ...  # noqa: D102
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None: ...  # noqa: D102
 
-    def events(  # noqa: D102
+    def iter_events(  # noqa: D102
         self, binding_id: int, *, after: int = 0, until: int | None = None, run_id: str | None = None
     ) -> AsyncIterator[StoredEvent]: ...
 
-    async def run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None: ...  # noqa: D102
+    async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None: ...  # noqa: D102
 
     async def store_plan(  # noqa: D102
         self,
@@ -53,17 +61,17 @@ class LedgerPort(Protocol):
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
     ) -> None: ...
 
-    def stored_plan(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102
+    def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102
 
-    async def foreign_writes(  # noqa: D102
+    async def find_foreign_writes(  # noqa: D102
         self, binding_id: int, *, source: str, after_position: int, object_keys: Sequence[bytes]
     ) -> list[ForeignWrite]: ...
 
-    async def newer_apply(  # noqa: D102
+    async def find_newer_apply(  # noqa: D102
         self, binding_id: int, *, source: str, run_id: str, after_position: int
     ) -> int | None: ...
 
-    async def last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
 
     async def store_detail(self, data: bytes) -> str: ...  # noqa: D102
 
@@ -86,11 +94,11 @@ class WriterStorePort(Protocol):
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended: ...
+    ) -> AppendResult: ...
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None: ...  # noqa: D102
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None: ...  # noqa: D102
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,13 +131,13 @@ def postgres_connector(settings: WriterSettings, *, allow_unsafe_fsync: bool = F
         settings: the writer's times.
         allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
     """
-    ask_again_for = settings.lease_ttl / 2
+    retry_for = settings.lease_ttl / 2
 
     @asynccontextmanager
     async def connected(dsn: str) -> AsyncIterator[StorePorts]:
-        ledger = await Ledger.open(dsn, ask_again_for=ask_again_for, allow_unsafe_fsync=allow_unsafe_fsync)
+        ledger = await Ledger.open(dsn, retry_for=retry_for, allow_unsafe_fsync=allow_unsafe_fsync)
         async with ledger:
-            writer = await WriterStore.open(dsn, ask_again_for=ask_again_for, allow_unsafe_fsync=allow_unsafe_fsync)
+            writer = await WriterStore.open(dsn, retry_for=retry_for, allow_unsafe_fsync=allow_unsafe_fsync)
             async with writer:
                 yield StorePorts(ledger=ledger, writer=writer)
 

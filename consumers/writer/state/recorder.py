@@ -18,15 +18,15 @@ from ledger.events.catalog import (
     MAX_BODY_BYTES,
     MAX_DETAIL_BYTES,
     Body,
-    Cut,
     NewEvent,
     OperationSkipped,
     RunEnded,
+    Truncation,
     new_event,
 )
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.queries.records import Appended, InFlight, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight
 
 RECORDED_DELETE = "recorded delete"
 
@@ -114,9 +114,9 @@ class RunRecorder:
         *,
         in_flight: InFlight | None,
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         """Append what is pending and set or clear the mark, to its end even when this task is cancelled.
 
         ``meanwhile`` is called while the database works.
@@ -124,17 +124,17 @@ class RunRecorder:
         Raises:
             StoreError, LeaseLostError: see :meth:`consumers.writer.state.lease.LeaseKeeper.append`.
         """
-        return await to_its_end(self._commit(in_flight, settle, close_orders, meanwhile))
+        return await to_its_end(self._commit(in_flight, settle, close_commands, meanwhile))
 
     async def _commit(
         self,
         in_flight: InFlight | None,
         settle: float | None,
-        close_orders: Sequence[tuple[int, OrderState]],
+        close_commands: Sequence[tuple[int, CommandState]],
         meanwhile: Callable[[], None] | None,
-    ) -> Appended:
+    ) -> AppendResult:
         appended = await self.keeper.append(
-            tuple(self.pending), in_flight=in_flight, settle=settle, close_orders=close_orders, meanwhile=meanwhile
+            tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
         )
         for event in self.pending:
             self.history.take(event)
@@ -155,7 +155,7 @@ _BUDGET = MAX_BODY_BYTES // 2
 _Item = TypeVar("_Item", bound=BaseModel)
 
 
-async def fit(ledger: LedgerPort, items: Sequence[_Item]) -> tuple[list[_Item], Cut | None]:
+async def fit(ledger: LedgerPort, items: Sequence[_Item]) -> tuple[list[_Item], Truncation | None]:
     """The first items that fit into half a body; where that is not all, the list is stored in ``detail``.
 
     What even ``detail`` cannot hold is cut there too; ``total`` then says how many there were. A list that is too long
@@ -166,7 +166,7 @@ async def fit(ledger: LedgerPort, items: Sequence[_Item]) -> tuple[list[_Item], 
     if kept == len(items):
         return list(items), None
     stored = b"[" + b",".join(encoded[: _how_many(encoded, MAX_DETAIL_BYTES - 1)]) + b"]"
-    return list(items[:kept]), Cut(total=len(items), sha256=await ledger.store_detail(stored))
+    return list(items[:kept]), Truncation(total=len(items), sha256=await ledger.store_detail(stored))
 
 
 def _how_many(encoded: Sequence[bytes], budget: int) -> int:

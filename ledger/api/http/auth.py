@@ -92,7 +92,7 @@ class Callers:
             TooManyRequestsError: of one token, or of an address whose tokens do not work.
         """
         token_id = token_id_of(text)
-        stored = None if token_id is None or self.tokens is None else await self.tokens.token(token_id)
+        stored = None if token_id is None or self.tokens is None else await self.tokens.get_token(token_id)
         if stored is None or not belongs(text, stored):
             self.failures.take(address)
             self.metrics.refused_tokens.inc()
@@ -111,19 +111,19 @@ class Callers:
             return True
         if "authorization" not in headers and self._session(scope, headers) is None:
             return False
-        stored = await self.tokens.token(caller.token_id)
+        stored = await self.tokens.get_token(caller.token_id)
         return stored is not None and stored.works
 
     async def _by_id(self, token_id: str | None) -> Caller | None:
         """The bearer of the token that a session began with, as long as that works."""
-        stored = None if token_id is None or self.tokens is None else await self.tokens.token(token_id)
+        stored = None if token_id is None or self.tokens is None else await self.tokens.get_token(token_id)
         return await self._taken(stored) if stored is not None and stored.works else None
 
     async def _taken(self, stored: StoredToken) -> Caller:
         self.rates.take(stored.token_id)
         if self.tokens is not None:
             with suppress(LedgerPermissionError):  # a login role that only reads, for a server that only reads
-                await self.tokens.note_token_used(stored.token_id)
+                await self.tokens.record_token_use(stored.token_id)
         return Caller(stored.name, Role(stored.role), stored.token_id)
 
     def _session(self, scope: Scope, headers: Headers) -> Session | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib.metadata import version
 
 from ledger.metrics import catalog as table
-from ledger.metrics.catalog import metrics_of
+from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import LedgerStateMetrics
 
@@ -14,7 +14,7 @@ class ApiMetrics:
     """The metrics of one process, in a registry of their own."""
 
     def __init__(self) -> None:
-        meters = Meters(metrics_of(Process.SERVE))
+        meters = Meters(get_metrics(Process.SERVE))
         self.registry = meters.registry
         self.ledger_state = LedgerStateMetrics(meters, with_projections=True)
         self.requests = meters.counter(table.HTTP_REQUESTS)

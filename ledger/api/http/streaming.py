@@ -21,7 +21,7 @@ from ledger.api.http.metrics import ApiMetrics
 from ledger.app.queries import views
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 
 PAGE = 100
 KEEP_ALIVE = 15.0
@@ -39,7 +39,7 @@ StillWorks = Callable[[], Awaitable[bool]]
 class HeadWatch:
     """Asks for the heads of all watched bindings at once, however many streams wait for them."""
 
-    def __init__(self, ledger: ServedLedger, every: float) -> None:
+    def __init__(self, ledger: ApiLedger, every: float) -> None:
         """``every`` in seconds."""
         self._ledger = ledger
         self._every = every
@@ -86,7 +86,7 @@ class HeadWatch:
             idle = 0 if self._watchers else idle + 1
             if self._watchers:
                 with suppress(ApplyLedgerError):  # the streams go on waiting; what is wrong shows in /readyz
-                    self._heads.update(await self._ledger.heads(list(self._watchers)))
+                    self._heads.update(await self._ledger.get_head_positions(list(self._watchers)))
                 async with self._moved:
                     self._moved.notify_all()
             with suppress(TimeoutError):
@@ -99,7 +99,7 @@ class EventStream:
 
     def __init__(
         self,
-        ledger: ServedLedger,
+        ledger: ApiLedger,
         watch: HeadWatch,
         metrics: ApiMetrics,
         *,
@@ -153,10 +153,10 @@ class EventStream:
     async def _page(self) -> Sequence[StoredEvent]:
         """The next events. ``_seen`` moves to the head that was read before a page that is not full: what a run's page
         leaves out up to there is of other runs."""
-        head = (await self._ledger.heads([self._binding_id])).get(self._binding_id, 0)
+        head = (await self._ledger.get_head_positions([self._binding_id])).get(self._binding_id, 0)
         if head <= self._seen:
             return ()
-        events = await self._ledger.events_page(
+        events = await self._ledger.list_events(
             self._binding_id, after=self._sent, until=head, limit=PAGE, run_id=self._run
         )
         if events:

@@ -57,7 +57,7 @@ class AuditReader:
 
     async def decided_by(self, row: BindingRow, what: str, position: int) -> list[bytes]:
         """Everything that decides a state as of a position: the hash of the event there covers all before it."""
-        events = await self.reader.ledger.events_page(row.id, after=position - 1, until=position, limit=1)
+        events = await self.reader.ledger.list_events(row.id, after=position - 1, until=position, limit=1)
         last = events[0].hash if events else b""
         return [version("apply-ledger").encode(), what.encode(), str(row.id).encode(), str(position).encode(), last]
 
@@ -116,7 +116,7 @@ class AuditReader:
             NotThereError: there is no such binding, and no checkpoint that can be read in this event.
         """
         row = await self.binding_row(binding_id)
-        marks = await self.reader.ledger.checkpoints_page(row.id, before=event + 1, limit=1)
+        marks = await self.reader.ledger.list_checkpoints(row.id, before=event + 1, limit=1)
         found = [decode_checkpoint(mark) for mark in marks if mark.position == event]
         if not found or found[0].body is None:
             raise not_there(

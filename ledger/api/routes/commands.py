@@ -47,8 +47,8 @@ async def resume(
     idempotency_key: IdempotencyKey = None,
 ) -> Response:
     """The same as `apply-ledger resume --no-wait`: from the first operation without a success."""
-    run, order_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
-    return _taken(await service.require_orders().resume(run, order, actor=caller.actor, order_id=order_id))
+    run, command_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
+    return _taken(await service.require_orders().resume(run, order, actor=caller.actor, command_id=command_id))
 
 
 @router.post("/bindings/{binding_id}/runs/{run_id}/stop", status_code=202, response_model=Receipt, summary="Stop a run")
@@ -61,8 +61,8 @@ async def stop(
     idempotency_key: IdempotencyKey = None,
 ) -> Response:
     """The same as `apply-ledger stop`: after the operation in flight. What was written stays."""
-    run, order_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
-    return _taken(await service.require_orders().stop(run, order, actor=caller.actor, order_id=order_id))
+    run, command_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
+    return _taken(await service.require_orders().stop(run, order, actor=caller.actor, command_id=command_id))
 
 
 def _taken(receipt: Receipt) -> Response:

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.catalog import Overlap
 from ledger.events.commit import Policy
-from ledger.projections.binding_status import RunMark
+from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
@@ -62,13 +62,13 @@ class BindingView(View):
     projected_position: Position = Field(description="Up to which event lists and counts have come.")
     writer: WriterView
     in_flight: InFlightView | None
-    quiet_for: float = Field(description="Seconds for which nothing is sent, after an answer was lost.")
-    open_orders: int = Field(description="How many orders wait for the writer or are being carried out.")
+    settle_for: float = Field(description="Seconds for which nothing is sent, after an answer was lost.")
+    open_commands: int = Field(description="How many orders wait for the writer or are being carried out.")
     oldest_open_order_at: datetime | None = Field(description="When the oldest of them came; null where none waits.")
-    last_commit: RunMark | None
-    last_start: RunMark | None
-    last_end: RunMark | None
-    last_applied: RunMark | None
+    last_commit: LifecycleEvent | None
+    last_start: LifecycleEvent | None
+    last_end: LifecycleEvent | None
+    last_applied: LifecycleEvent | None
 
 
 class RunView(View):
@@ -81,7 +81,7 @@ class RunView(View):
     reason: str | None = Field(description="The beginning of why, as claimed: at most 300 characters.")
     state: RunStateName = Field(description="Its last end, also while it goes on again; open before the first.")
     running: bool
-    order_state: Literal["open", "done", "refused"] = Field(description="What became of the order to carry it out.")
+    command_state: Literal["open", "done", "refused"] = Field(description="What became of the order to carry it out.")
     plan_checksum: Sha256 | None
     planned: int | None
     applied: int
@@ -217,7 +217,7 @@ class OrderView(View):
     """One order for the writer of a binding."""
 
     inbox_id: int
-    order_id: str
+    command_id: str
     kind: Literal["commit", "resume", "stop"]
     run_id: str
     state: Literal["open", "done", "refused"]
@@ -253,7 +253,7 @@ class Receipt(View):
 
     run_id: str
     binding_id: int | None
-    order_id: str | None = Field(description="null where it was published to Kafka and no intake has taken it yet.")
+    command_id: str | None = Field(description="null where it was published to Kafka and no intake has taken it yet.")
     first: bool | None = Field(description="false where it had come before; nothing changed then.")
     position: int | None
     message: str | None = Field(description="topic/partition/offset, where it was published.")

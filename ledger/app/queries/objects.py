@@ -14,7 +14,7 @@ from ledger.audit.history.lookup import find_partial_matches
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import get_outcome_name
 from ledger.audit.model.records import try_parse_object
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import object_key
 from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
 
@@ -57,7 +57,7 @@ class ObjectReader:
         return []
 
     async def _known(self, rows: Sequence[BindingRow], key: bytes) -> list[models.ObjectView]:
-        found = [(row, await self._ledger.object_outcomes(row.id, key, newest=1)) for row in rows]
+        found = [(row, await self._ledger.list_object_outcomes(row.id, key, newest=1)) for row in rows]
         return [_object(row, outcomes[0], key) for row, outcomes in found if outcomes]
 
     async def recent(self, binding_id: int, *, limit: int) -> list[models.ObjectView]:
@@ -68,7 +68,7 @@ class ObjectReader:
         """
         row = await self._reader.binding_row(binding_id)
         found: dict[bytes, models.ObjectView] = {}
-        for outcome in await self._ledger.recent_outcomes(row.id, among=RECENT):
+        for outcome in await self._ledger.list_recent_outcomes(row.id, among=RECENT):
             if len(found) < limit and outcome.object_key not in found:
                 found[outcome.object_key] = _object(row, outcome, outcome.object_key)
         return list(found.values())
@@ -112,7 +112,7 @@ class ObjectReader:
     async def _rows(self, binding_id: int | None) -> list[BindingRow]:
         if binding_id is not None:
             return [await self._reader.binding_row(binding_id)]
-        return await self._ledger.bindings()
+        return await self._ledger.list_bindings()
 
 
 def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes) -> models.ObjectView:
@@ -126,7 +126,7 @@ def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes)
         outcome=get_outcome_name(outcome.kind),
         run_id=outcome.run_id,
         position=outcome.position,
-        recorded_at=utc_text(outcome.recorded_at.astimezone(UTC)),
+        recorded_at=format_utc(outcome.recorded_at.astimezone(UTC)),
     )
 
 

@@ -20,9 +20,9 @@ from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import observed_values
 from ledger.projections.run_lines import RunLine
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
-from ledger.store.queries.pages import CommittedRun, OperationRow, TimePlace
+from ledger.store.queries.pages import CommittedRun, OperationRow, PageKey
 from ledger.store.queries.records import BindingRow
 
 SCAN = 1000
@@ -36,7 +36,7 @@ T = TypeVar("T")
 class LedgerReader:
     """Reads for any number of requests at once. Every method may raise ``StoreError``."""
 
-    def __init__(self, ledger: ServedLedger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
+    def __init__(self, ledger: ApiLedger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
         """``ledger`` and ``projections`` need the reader's rights, ``follower`` brings the projections up to date."""
         self.ledger = ledger
         self._projections = projections
@@ -55,7 +55,7 @@ class LedgerReader:
             limit: how many at most; None is all.
         """
         await self._fresh()
-        rows = [row for row in await self.ledger.bindings() if row.id > after][:limit]
+        rows = [row for row in await self.ledger.list_bindings() if row.id > after][:limit]
         return await self._bindings(rows)
 
     async def binding(self, binding_id: int) -> models.BindingView:
@@ -70,14 +70,14 @@ class LedgerReader:
 
     async def binding_row(self, binding_id: int) -> BindingRow:
         """A binding as the store has it; raises as :meth:`binding`."""
-        row = await self.ledger.binding_by_id(binding_id)
+        row = await self.ledger.get_binding_by_id(binding_id)
         if row is not None:
             return row
         raise not_there(f"the binding {binding_id}", _BINDINGS_URL)
 
     async def _bindings(self, rows: Sequence[BindingRow]) -> list[models.BindingView]:
-        projected, waiting = await self.ledger.projected_positions(), await self.ledger.waiting_orders()
-        statuses = await self._projections.binding_statuses([row.id for row in rows])
+        projected, waiting = await self.ledger.get_projected_positions(), await self.ledger.get_command_backlogs()
+        statuses = await self._projections.get_binding_statuses([row.id for row in rows])
         return [
             views.binding_view(row, statuses.get(row.id), projected.get(row.id, 0), waiting.get(row.id)) for row in rows
         ]
@@ -94,13 +94,13 @@ class LedgerReader:
         if wanted.binding_id is not None:
             await self.binding_row(wanted.binding_id)
         if wanted.binding_id is None or wanted.by_time:
-            place: TimePlace | None = None if wanted.until is None else (wanted.until, 0, 0)
+            place: PageKey | None = None if wanted.until is None else (wanted.until, 0, 0)
             if cursor is not None:
                 place = read_cursor(cursor, scope, (datetime, int, int))
-            rows = await self.ledger.runs_page(behind=place, limit=scan)
+            rows = await self.ledger.list_runs(behind=place, limit=scan)
         else:
             behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-            rows = await self.ledger.runs_page_of_binding(wanted.binding_id, behind=behind, limit=scan)
+            rows = await self.ledger.list_binding_runs(wanted.binding_id, behind=behind, limit=scan)
         shown = [row for row in rows if wanted.takes(row)][:limit]
         last = _last_seen(rows, shown, limit, scan)
         if last is not None and wanted.is_behind(rows[-1]) and not any(map(wanted.takes, _behind(rows, last))):
@@ -118,20 +118,20 @@ class LedgerReader:
         """
         await self._fresh()
         run = await self._committed(binding_id, run_id)
-        document = await self.ledger.run_document(binding_id, run_id)
+        document = await self.ledger.get_run_document(binding_id, run_id)
         return views.run_detail(
             run,
-            await self.ledger.run_end(binding_id, run_id),
+            await self.ledger.get_run_end(binding_id, run_id),
             document.overlaps if document else (),
             document.overlaps_total if document else 0,
-            plan_stored=await self.ledger.plan(run.commit.plan_checksum) is not None,
+            plan_stored=await self.ledger.get_plan(run.commit.plan_checksum) is not None,
         )
 
     async def summary(self, binding_id: int, run_id: str) -> models.SummaryView:
         """The six keys of a run's summary; raises as :meth:`run`."""
         await self._fresh()
         line = (await self._committed(binding_id, run_id)).row.line
-        applied, skipped = await self.ledger.succeeded_operations(binding_id, run_id)
+        applied, skipped = await self.ledger.list_succeeded_operations(binding_id, run_id)
         return models.SummaryView(
             applied_operations=applied,
             skipped_delete_operations=skipped,
@@ -159,7 +159,7 @@ class LedgerReader:
         elif wanted.outcome in ("failed", "unknown"):
             rows = await self._unsettled(run, wanted.outcome, behind)
         else:
-            rows = await self.ledger.operations_page(
+            rows = await self.ledger.list_operations(
                 binding_id, run_id, run.commit.plan_checksum, behind=behind, limit=scan
             )
         shown = [row for row in rows if wanted.takes(row)][:limit]
@@ -177,7 +177,7 @@ class LedgerReader:
         await self._fresh()
         run = await self._committed(binding_id, run_id)
         checksum = run.commit.plan_checksum
-        rows = await self.ledger.operations_at(binding_id, run_id, checksum, [ordinal])
+        rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, [ordinal])
         if not rows:
             raise not_there(
                 f"the operation {ordinal} of run {run_id}",
@@ -200,7 +200,7 @@ class LedgerReader:
         scope = ["events", binding_id, *of]
         behind = after if cursor is None else max(after, read_cursor(cursor, scope, (int,))[0])
         run_id, operation_id = [*of, None, None][:2]
-        found = await self.ledger.events_page(
+        found = await self.ledger.list_events(
             binding_id, after=behind, until=None, limit=limit + 1, run_id=run_id, operation_id=operation_id
         )
         shown = found[:limit]
@@ -213,7 +213,7 @@ class LedgerReader:
             NotThereError: the binding, or its log has not come to this position.
         """
         await self.binding_row(binding_id)
-        found = await self.ledger.events_page(binding_id, after=position - 1, until=position, limit=1)
+        found = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
         if not found:
             raise not_there(f"the event {position} of binding {binding_id}", "read the binding for its head")
         return found[0]
@@ -223,7 +223,7 @@ class LedgerReader:
         await self.binding_row(binding_id)
         scope = ["orders", binding_id]
         behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        rows = await self.ledger.orders_page(binding_id, behind=behind, limit=limit + 1)
+        rows = await self.ledger.list_commands(binding_id, behind=behind, limit=limit + 1)
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
             items=[views.order_view(row) for row in rows[:limit]],
@@ -233,17 +233,17 @@ class LedgerReader:
     async def run_lines(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], RunLine]:
         """What is known of each of these runs, by binding and run id; one that the projection has not is left out."""
         await self._fresh()
-        return await self.ledger.run_lines(runs)
+        return await self.ledger.get_run_lines(runs)
 
     async def orders_of_run(self, binding_id: int, run_id: str, *, limit: int) -> list[models.OrderView]:
         """The newest orders for a run: its commit, resumptions and stops."""
-        return [views.order_view(row) for row in await self.ledger.orders_of_run(binding_id, run_id, limit=limit)]
+        return [views.order_view(row) for row in await self.ledger.list_run_commands(binding_id, run_id, limit=limit)]
 
     async def refused_messages(self, *, cursor: str | None, limit: int) -> models.Page[models.RefusedMessageView]:
         """Messages that could not become an order, newest first; raises InvalidCursorError."""
         scope = ["refused-messages"]
         place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, str, int, int))
-        rows = await self.ledger.refused_messages_page(behind=place, limit=limit + 1)
+        rows = await self.ledger.list_refused_messages(behind=place, limit=limit + 1)
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
             items=[views.refused_message_view(row) for row in rows[:limit]], next=last and new_cursor(scope, last.place)
@@ -254,9 +254,9 @@ class LedgerReader:
         await self._fresh()
         scope = ["plan-refusals"]
         place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, int, int))
-        marks = await self.ledger.refusals_page(behind=place, limit=limit + 1)
+        marks = await self.ledger.list_refusals(behind=place, limit=limit + 1)
         last = _last_seen(marks, marks[:limit], limit, limit + 1)
-        runs = [(mark, await self.ledger.committed_run(mark.binding_id, mark.run_id)) for mark in marks[:limit]]
+        runs = [(mark, await self.ledger.get_committed_run(mark.binding_id, mark.run_id)) for mark in marks[:limit]]
         return models.Page(
             items=[views.plan_refusal_view(mark, run.row if run else None) for mark, run in runs],
             next=last and new_cursor(scope, last.place),
@@ -264,10 +264,10 @@ class LedgerReader:
 
     async def workers(self) -> list[models.WorkerView]:
         """Processes that said lately that they serve bindings."""
-        return [views.worker_view(row) for row in await self.ledger.live_workers()]
+        return [views.worker_view(row) for row in await self.ledger.list_live_workers()]
 
     async def _committed(self, binding_id: int, run_id: str) -> CommittedRun:
-        run = await self.ledger.committed_run(binding_id, run_id)
+        run = await self.ledger.get_committed_run(binding_id, run_id)
         if run is None:
             raise not_there(f"the run {run_id} of binding {binding_id}", _RUNS_URL)
         return run
@@ -277,7 +277,7 @@ class LedgerReader:
         row = run.row
         named = row.line.unsettled if row.line else ()
         ordinals = [item.ordinal for item in named if item.outcome == outcome and item.ordinal > behind]
-        return await self.ledger.operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
+        return await self.ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
 
     async def _attempted(self, run: CommittedRun, outcome: str, behind: int, limit: int) -> list[OperationRow]:
         """They are few, too: a run stops at each of them, and only the log still tells of those that were applied."""
@@ -285,10 +285,10 @@ class LedgerReader:
         if line is None:
             return []
         since = line.commitment.position if line.commitment else 0
-        ordinals = await self.ledger.attempted_ordinals(
+        ordinals = await self.ledger.list_attempted_ordinals(
             row.binding_id, row.run_id, outcome, since=since, until=line.position, behind=behind, limit=limit
         )
-        return await self.ledger.operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
+        return await self.ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
 
 
 def _behind(rows: Sequence[T], row: T) -> Sequence[T]:

@@ -10,25 +10,25 @@ from typing import Any, cast
 from ledger.app.queries import models
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.projections.binding_status import BindingStatus
 from ledger.projections.run_lines import RunLine
 from ledger.store.queries.pages import (
-    ClosedOrder,
+    CommandBacklog,
+    CommandRow,
     CommittedRun,
+    LifecycleEvent,
     LiveWorker,
     OperationRow,
     RefusedMessage,
-    RunMark,
     RunRow,
-    WaitingOrders,
 )
 from ledger.store.queries.records import BindingRow
-from ledger.store.queries.timeline import RefusalMark
+from ledger.store.queries.timeline import RefusalEvent
 
 
 def binding_view(
-    row: BindingRow, status: BindingStatus | None, projected: int, waiting: WaitingOrders | None
+    row: BindingRow, status: BindingStatus | None, projected: int, waiting: CommandBacklog | None
 ) -> models.BindingView:
     """A binding. The owner of its lease stays inside: with the epoch it would be the right to write."""
     mark = row.in_flight
@@ -47,8 +47,8 @@ def binding_view(
             live=row.has_live_lease,
         ),
         in_flight=mark and models.InFlightView(run_id=mark.run_id, ordinal=mark.ordinal, attempt=mark.attempt),
-        quiet_for=row.quiet_for,
-        open_orders=waiting.orders if waiting else 0,
+        settle_for=row.settle_for,
+        open_commands=waiting.orders if waiting else 0,
         oldest_open_order_at=waiting and waiting.since,
         last_commit=status and status.last_commit,
         last_start=status and status.last_start,
@@ -73,7 +73,7 @@ def _run_fields(row: RunRow) -> dict[str, Any]:
         "reason": row.reason,
         "state": line.state,
         "running": line.is_running,
-        "order_state": row.order_state,
+        "command_state": row.command_state,
         "plan_checksum": commitment and commitment.plan_checksum,
         "planned": line.planned,
         "applied": line.applied,
@@ -95,7 +95,7 @@ def _run_fields(row: RunRow) -> dict[str, Any]:
 
 
 def run_detail(
-    run: CommittedRun, end: RunMark | None, overlaps: tuple[Any, ...], overlaps_total: int, *, plan_stored: bool
+    run: CommittedRun, end: LifecycleEvent | None, overlaps: tuple[Any, ...], overlaps_total: int, *, plan_stored: bool
 ) -> models.RunDetail:
     """One run, whole but for its operations."""
     line, commit = run.row.line, run.commit
@@ -125,7 +125,7 @@ def run_detail(
     )
 
 
-def plan_refusal_view(mark: RefusalMark, run: RunRow | None) -> models.PlanRefusalView:
+def plan_refusal_view(mark: RefusalEvent, run: RunRow | None) -> models.PlanRefusalView:
     """A refusal with its run."""
     return models.PlanRefusalView(
         binding_id=mark.binding_id,
@@ -187,7 +187,7 @@ def event_json(event: StoredEvent) -> str:
         "ordinal": event.ordinal,
         "attempt": event.attempt,
         "writer_epoch": event.writer_epoch,
-        "recorded_at": utc_text(event.recorded_at.astimezone(UTC)),
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
         "prev_hash": event.prev_hash.hex(),
         "hash": event.hash.hex(),
     }
@@ -200,12 +200,12 @@ def _one_line(body: str) -> str:
     return body if "\n" not in body and "\r" not in body else json.dumps(json.loads(body), separators=(",", ":"))
 
 
-def order_view(row: ClosedOrder) -> models.OrderView:
+def order_view(row: CommandRow) -> models.OrderView:
     """An order."""
     order = row.order
     return models.OrderView(
         inbox_id=order.inbox_id,
-        order_id=str(order.order_id),
+        command_id=str(order.command_id),
         kind=order.kind,
         run_id=order.run_id,
         state=order.state,

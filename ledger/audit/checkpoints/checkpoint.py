@@ -20,7 +20,7 @@ from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, Verifyi
 from ledger.audit.model.errors import NoteUnreadableError
 from ledger.audit.model.records import try_parse_json
 from ledger.events.catalog import CheckpointPublished
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import canonical_json_text
 
 _ORIGIN = "apply-ledger/chain/v1 "
@@ -55,7 +55,7 @@ class Checkpoint:
             f"{self.position}\n"
             f"{base64.b64encode(self.tree_root).decode()}\n"
             f"{_HEAD}{base64.b64encode(self.head_hash).decode()}\n"
-            f"{_TIME}{utc_text(self.signed_at)}\n"
+            f"{_TIME}{format_utc(self.signed_at)}\n"
         )
 
     def sign(self, keys: list[SigningKey]) -> str:

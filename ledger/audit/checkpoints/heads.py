@@ -29,7 +29,7 @@ from ledger.audit.model.report import COMPARE_COPIES, LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.events.catalog import CheckpointPublished, PlanSealed, StoredEvent
 from ledger.events.chain import GENESIS
-from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
 _ASK_AGAIN = "have note and public key given to you again by whoever keeps them; this one says nothing of the ledger"
@@ -271,7 +271,7 @@ async def create_checkpoint_verifier(
     after = 0 if resume_from is None else resume_from.position
     heads = CheckpointVerifier(report, {}, row.head_position)
     frontier: Frontier | None = Frontier() if after == 0 else None
-    async for mark in ledger.checkpoint_marks(row.id, until=row.head_position):
+    async for mark in ledger.iter_checkpoint_events(row.id, until=row.head_position):
         if mark.kind == "plan.sealed":
             _take_seal(heads, mark.body)
         elif (body := _recorded_body(mark, row, heads, keys)) is not None:
@@ -320,7 +320,7 @@ async def _hash_at(ledger: AuditSource, row: BindingRow, position: int) -> bytes
         return GENESIS
     found = None
     try:
-        async for event in ledger.events(row.id, after=position - 1, until=position):
+        async for event in ledger.iter_events(row.id, after=position - 1, until=position):
             found = event.hash
     except (OverflowError, ValueError):
         return None
@@ -347,7 +347,7 @@ def _require_signed(trusted: TrustedCheckpoint, report: LevelReport) -> None:
 
 
 def _recorded_body(
-    mark: CheckpointMark, row: BindingRow, heads: CheckpointVerifier, keys: Sequence[VerifyingKey]
+    mark: CheckpointEvent, row: BindingRow, heads: CheckpointVerifier, keys: Sequence[VerifyingKey]
 ) -> CheckpointPublished | None:
     """What an event of the log says of a signed head; None where it is no such event."""
     report, body = heads.report, parse_checkpoint_body(mark.body)

@@ -64,7 +64,7 @@ async def prove_operation(ledger: Ledger, row: BindingRow, run_id: str, operatio
     line = await _line(ledger, row, run_id, operation_id)
     events = await _events(ledger, row, run_id, operation_id)
     note, size, seal = await _checkpoint(ledger, row, line.checksum, max(event.position for event in events))
-    async for event in ledger.events(row.id, after=seal - 1, until=seal):
+    async for event in ledger.iter_events(row.id, after=seal - 1, until=seal):
         events.append(event)
     events.sort(key=lambda event: event.position)
     paths = await _paths(ledger, row, [event.position for event in events], size)
@@ -96,19 +96,19 @@ def encode_proof(proof: Mapping[str, Any]) -> bytes:
 
 
 async def _line(ledger: Ledger, row: BindingRow, run_id: str, operation_id: str) -> _Line:
-    artifact = await ledger.stored_artifact(row.id, run_id)
+    artifact = await ledger.get_artifact(row.id, run_id)
     if artifact is None:
         raise _not_provable(run_id, operation_id, "a run whose plan is stored", "no stored plan")
     found: tuple[int, bytes] | None = None
     size = 0
-    async for stored in ledger.stored_operations(artifact.checksum):
+    async for stored in ledger.iter_plan_operations(artifact.checksum):
         if stored.operation_id == operation_id:
             found = (size, stored.line)
         size += 1
     if found is None:
         raise _not_provable(run_id, operation_id, "an operation of this plan", "none with this id")
     proof = InclusionProof(found[0], size)
-    async for line in ledger.stored_plan(artifact.checksum):
+    async for line in ledger.iter_plan_lines(artifact.checksum):
         proof.feed(line)
     return _Line(artifact.checksum, found[0], found[1], size, proof.path)
 
@@ -121,7 +121,7 @@ async def _events(ledger: Ledger, row: BindingRow, run_id: str, operation_id: st
     """
     events = [
         event
-        async for event in ledger.events(row.id, until=row.head_position, run_id=run_id)
+        async for event in ledger.iter_events(row.id, until=row.head_position, run_id=run_id)
         if event.kind in _OF_THE_RUN
         or (event.kind in OUTCOME_KINDS and event.operation_id == operation_id)
         or _is_start_on_somebodys_word(event)
@@ -141,7 +141,7 @@ def _is_start_on_somebodys_word(event: StoredEvent) -> bool:
 async def _checkpoint(ledger: Ledger, row: BindingRow, checksum: str, last: int) -> tuple[str, int, int]:
     """The first note that covers both the plan's seal and everything up to a position; its size, and the seal's."""
     seal: int | None = None
-    async for mark in ledger.checkpoint_marks(row.id, until=row.head_position):
+    async for mark in ledger.iter_checkpoint_events(row.id, until=row.head_position):
         body = try_parse_object(mark.body) or {}
         if mark.kind == "plan.sealed" and body.get("plan_checksum") == checksum and seal is None:
             seal = mark.position
@@ -169,7 +169,7 @@ async def _paths(ledger: Ledger, row: BindingRow, positions: Sequence[int], size
 
 
 async def _hashes(ledger: Ledger, row: BindingRow, size: int) -> AsyncIterator[bytes]:
-    async for _, value in ledger.event_hashes(row.id, until=size):
+    async for _, value in ledger.iter_event_hashes(row.id, until=size):
         yield value
 
 

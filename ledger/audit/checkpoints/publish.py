@@ -120,7 +120,7 @@ async def _last_own(ledger: Ledger, row: BindingRow, known: Sequence[VerifyingKe
     Others may be true, but who signed them is not known here, so nothing is built on them.
     """
     before: int | None = None
-    while marks := await ledger.checkpoints_page(row.id, before=before, limit=1 if before is None else _BATCH):
+    while marks := await ledger.list_checkpoints(row.id, before=before, limit=1 if before is None else _BATCH):
         for mark in marks:
             body = parse_checkpoint_body(mark.body)
             if body is None:
@@ -160,7 +160,7 @@ async def _require_extended(ledger: Ledger, row: BindingRow, kept: TrustedCheckp
     if kept is None:
         return
     found = "no such event" if kept.position else GENESIS.hex()
-    async for event in ledger.events(row.id, after=max(kept.position - 1, 0), until=kept.position):
+    async for event in ledger.iter_events(row.id, after=max(kept.position - 1, 0), until=kept.position):
         found = event.hash.hex()
     if found != kept.head_hash.hex():
         what = f"event {kept.position}, which {kept.name} was signed for,"
@@ -197,7 +197,7 @@ async def _checked(ledger: Ledger, row: BindingRow, start: _Start) -> Frontier:
     """The frontier at the head, over events that chain to the last checkpoint."""
     verifier = ChainVerifier(row.url, row.branch, start.position, start.head)
     frontier = start.frontier
-    async for event in ledger.events(row.id, after=start.position, until=row.head_position):
+    async for event in ledger.iter_events(row.id, after=start.position, until=row.head_position):
         for found in verifier.feed(event):
             raise _refused(row, f"the {found.kind} of event {found.position}", found.expected, found.found)
         frontier.append(event.hash)
@@ -213,10 +213,10 @@ async def _seal_plans(ledger: Ledger, row: BindingRow) -> int:
     """Seal every plan of the binding that is not sealed yet; returns how many."""
     sealed = {
         str((try_parse_object(mark.body) or {}).get("plan_checksum"))
-        async for mark in ledger.checkpoint_marks(row.id, until=row.head_position)
+        async for mark in ledger.iter_checkpoint_events(row.id, until=row.head_position)
         if mark.kind == "plan.sealed"
     }
-    wanted = [checksum for checksum in await ledger.verified_plans(row.id) if checksum not in sealed]
+    wanted = [checksum for checksum in await ledger.list_verified_plans(row.id) if checksum not in sealed]
     for first in range(0, len(wanted), _BATCH):
         events = [
             _event(row, "plan.sealed", await compute_seal(ledger, checksum), checksum)
@@ -233,13 +233,13 @@ async def compute_seal(ledger: Ledger, checksum: str) -> PlanSealed:
         PlanNotStoredError: no plan has this checksum.
     """
     tree = Frontier()
-    async for line in ledger.stored_plan(checksum):
+    async for line in ledger.iter_plan_lines(checksum):
         tree.append(line)
     return PlanSealed(plan_checksum=checksum, operations_count=tree.size, lines_root=tree.root().hex())
 
 
 async def _fresh(ledger: Ledger, row: BindingRow) -> BindingRow:
-    return await ledger.binding_by_id(row.id) or row
+    return await ledger.get_binding_by_id(row.id) or row
 
 
 def _event(row: BindingRow, kind: str, body: Body, n: str) -> NewEvent:

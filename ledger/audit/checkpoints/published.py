@@ -9,7 +9,7 @@ from typing import Any
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import CheckpointPublished
 from ledger.store.ledger import Ledger
-from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
 _PAGE = 500
@@ -32,7 +32,7 @@ class RecordedCheckpoint:
     body: CheckpointPublished | None
 
 
-def decode_checkpoint(mark: CheckpointMark) -> RecordedCheckpoint:
+def decode_checkpoint(mark: CheckpointEvent) -> RecordedCheckpoint:
     """What an event of the kind ``checkpoint.published`` says."""
     said = try_parse_object(mark.body) or {}
     try:
@@ -56,7 +56,7 @@ async def list_checkpoints(
     Raises:
         StoreError: the database cannot be read.
     """
-    return [decode_checkpoint(mark) for mark in await ledger.checkpoints_page(row.id, before=before, limit=limit)]
+    return [decode_checkpoint(mark) for mark in await ledger.list_checkpoints(row.id, before=before, limit=limit)]
 
 
 async def list_all_checkpoints(ledger: Ledger, row: BindingRow) -> list[RecordedCheckpoint]:
@@ -85,7 +85,7 @@ def count_events_after_checkpoint(head_position: int, signed_position: int, even
     return max(0, head_position - signed_position - (1 if own else 0))
 
 
-def count_uncovered_events(head_position: int, last: CheckpointMark | None) -> int:
+def count_uncovered_events(head_position: int, last: CheckpointEvent | None) -> int:
     """How many events up to the head the last checkpoint of a log does not cover; all, where it is none of ours."""
     if last is None:
         return head_position

@@ -7,7 +7,7 @@ from typing import Any
 
 from ledger.audit.export.reading import ExportedLedger
 from ledger.audit.model.records import try_parse_object
-from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
+from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent, Truncation
 from ledger.plan.format.canonical import canonical_json_text
 
 _SAID = ("source", "actor", "reason", "committed_at", "commit_id", "operations_count", "plan_checksum")
@@ -37,7 +37,7 @@ class LoggedRuns:
 
     def _take_cut(self, event: StoredEvent) -> None:
         try:
-            cut: Cut | None = _CUTS[event.kind].model_validate_json(event.body).cut
+            cut: Truncation | None = _CUTS[event.kind].model_validate_json(event.body).cut
         except ValueError:
             return  # the catalogue names it
         if cut is not None:

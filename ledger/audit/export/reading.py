@@ -26,11 +26,11 @@ from ledger.events.catalog import StoredEvent
 from ledger.plan.format.canonical import object_key
 from ledger.plan.storage.files import read_regular
 from ledger.plan.storage.plan_table import file_lines
-from ledger.store.queries.checkpoints import CheckpointMark
-from ledger.store.queries.inbox import AuditedOrder, UnorderedMark
+from ledger.store.queries.checkpoints import CheckpointEvent
+from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
 from ledger.store.queries.records import (
     BindingRow,
-    CommittedOrder,
+    CommitRow,
     PlanRows,
     StoredArtifact,
     StoredOperation,
@@ -72,13 +72,13 @@ class ExportedLedger:
         """Close the files."""
         self._opened.close()
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None:
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         """The binding of this export, whatever spelling asks for it; None for another one."""
         normalised = binding.normalised()
         same = (normalised.url, normalised.branch) == (self.manifest.url, self.manifest.branch)
-        return (await self.bindings())[0] if same else None
+        return (await self.list_bindings())[0] if same else None
 
-    async def bindings(self) -> list[BindingRow]:
+    async def list_bindings(self) -> list[BindingRow]:
         """The one binding."""
         return [
             BindingRow(
@@ -93,11 +93,11 @@ class ExportedLedger:
                 lease_taken_at=None,
                 lease_expires_in=None,
                 in_flight=None,
-                quiet_for=0.0,
+                settle_for=0.0,
             )
         ]
 
-    async def events(
+    async def iter_events(
         self,
         binding_id: int,  # noqa: ARG002 - an export has one binding
         *,
@@ -132,13 +132,15 @@ class ExportedLedger:
             count += sum(1 for position in positions if after < position <= until or position <= 0)
         return count
 
-    async def checkpoint_marks(self, binding_id: int, *, after: int = 0, until: int) -> AsyncIterator[CheckpointMark]:
+    async def iter_checkpoint_events(
+        self, binding_id: int, *, after: int = 0, until: int
+    ) -> AsyncIterator[CheckpointEvent]:
         """Seals and checkpoints in order."""
-        async for event in self.events(binding_id, after=after, until=until):
+        async for event in self.iter_events(binding_id, after=after, until=until):
             if event.kind in _MARKS:
-                yield CheckpointMark(event.position, event.event_id, event.kind, event.recorded_at, event.body)
+                yield CheckpointEvent(event.position, event.event_id, event.kind, event.recorded_at, event.body)
 
-    async def stored_artifact(
+    async def get_artifact(
         self,
         binding_id: int,  # noqa: ARG002 - an export has one binding
         run_id: str,
@@ -156,7 +158,7 @@ class ExportedLedger:
             stored_at=datetime.fromtimestamp(0, UTC),
         )
 
-    async def plan(self, checksum: str) -> StoredPlan | None:
+    async def get_plan(self, checksum: str) -> StoredPlan | None:
         """The head of a plan; the counts are those of its files."""
         path = plan_file(self.root, checksum, layout.PLAN_BODY)
         body = None if path is None else read_regular(path, at_most=MAX_PLAN_BODY)
@@ -170,31 +172,31 @@ class ExportedLedger:
         digest = None if coverage is None else _digest(coverage)
         return StoredPlan(checksum, body, operations if isinstance(operations, int) else -1, count, digest)
 
-    async def stored_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
+    async def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
         """The lines of a plan. What stands beside a line is looked up nowhere here, so it is what the line says."""
         for line in plan_lines(self.root, checksum, layout.PLAN_OPERATIONS):
             record = try_parse_object(line) or {}
             yield StoredOperation(line, str(record.get("operation_id")), _key(record))
 
-    async def stored_coverage(self, checksum: str) -> AsyncIterator[bytes]:
+    async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """The coverage lines of a plan."""
         for line in plan_lines(self.root, checksum, layout.PLAN_COVERAGE):
             yield line
 
-    async def plan_rows(self, checksum: str) -> PlanRows | None:  # noqa: ARG002 - the same of every plan
+    async def count_plan_rows(self, checksum: str) -> PlanRows | None:  # noqa: ARG002 - the same of every plan
         """Lines of a file have no ordinals beside them."""
         return None
 
-    async def committed_order(
+    async def get_commit_row(
         self,
         binding_id: int,  # noqa: ARG002 - an export has one binding
         run_id: str,
-    ) -> CommittedOrder | None:
+    ) -> CommitRow | None:
         """The inbox's row of a run's commit."""
         row = self.runs.row(run_id)
         if row is None or row["commit"] is None:
             return None
-        return CommittedOrder(
+        return CommitRow(
             body=row["commit"].encode(),
             commit_id=str(row["commit_id"]),
             plan_checksum=str(row["plan_checksum"]),
@@ -203,12 +205,12 @@ class ExportedLedger:
             position=row["committed_position"] or 0,
         )
 
-    async def detail(self, sha256: str) -> bytes | None:
+    async def get_detail(self, sha256: str) -> bytes | None:
         """A list that stands apart."""
         path = regular_file(self.root, layout.DETAILS, digest_name(sha256))
         return None if path is None else path.read_bytes()
 
-    async def live_cursor(
+    async def get_live_cursor(
         self,
         projection: str,  # noqa: ARG002 - an export has no projections: they are made of events at any time
         version: int,  # noqa: ARG002
@@ -226,7 +228,7 @@ class ExportedLedger:
         """There are none."""
         return 0
 
-    async def live_documents(
+    async def iter_live_documents(
         self,
         projection: str,  # noqa: ARG002 - as above
         version: int,  # noqa: ARG002
@@ -237,27 +239,27 @@ class ExportedLedger:
         for document in nothing:
             yield document
 
-    def audited_orders(self, binding_id: int) -> AsyncIterator[AuditedOrder] | None:  # noqa: ARG002 - as above
+    def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:  # noqa: ARG002 - as above
         """There is no inbox in an export; the commits in it stand with its runs."""
         return None
 
-    async def unordered_marks(self, binding_id: int) -> list[UnorderedMark]:  # noqa: ARG002 - as above
+    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:  # noqa: ARG002 - as above
         """There is no inbox."""
         return []
 
-    async def unguarded_tables(self) -> list[str] | None:
+    async def find_unguarded_tables(self) -> list[str] | None:
         """There is no database whose triggers could be looked at."""
         return None
 
-    async def rows_of_no_binding(self) -> list[tuple[str, int]] | None:
+    async def find_orphaned_rows(self) -> list[tuple[str, int]] | None:
         """There is no database that could have others."""
         return None
 
-    async def changed_functions(self) -> list[str] | None:
+    async def find_changed_functions(self) -> list[str] | None:
         """There is no database whose functions could be looked at."""
         return None
 
-    async def missing_keys(self) -> list[tuple[str, str]] | None:
+    async def find_missing_keys(self) -> list[tuple[str, str]] | None:
         """There is no database whose keys could be looked at."""
         return None
 

@@ -62,7 +62,7 @@ async def verify_export(
     exported = ExportedLedger(root)
     try:
         binding = DestinationBinding(url=exported.manifest.url, branch=exported.manifest.branch)
-        row = await exported.binding(binding)
+        row = await exported.get_binding(binding)
         own, note = _own_checkpoint(root, keys)
         require_known_bindings([*own, *checkpoints], [] if row is None else [row])
         report = await verify_binding(

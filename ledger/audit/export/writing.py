@@ -28,8 +28,8 @@ from ledger.audit.export.runs_table import RUNS_IN_A_GROUP
 from ledger.audit.export.tables import event_columns, write_operations_table
 from ledger.audit.model.errors import ExportExistsError
 from ledger.audit.model.records import event_to_dict, try_parse_object
-from ledger.events.catalog import Cut, PlanRefused, RunStarted, StoredEvent
-from ledger.events.commit import utc_text
+from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent, Truncation
+from ledger.events.commit import format_utc
 from ledger.plan.storage.files import DurableFile, write_durably, write_failures_of
 from ledger.plan.storage.plan_table import write_plan_table, write_table
 from ledger.store.ledger import Ledger
@@ -87,7 +87,7 @@ async def export_binding(
         program=program or f"apply-ledger {version('apply-ledger')}",
         url=row.url,
         branch=row.branch,
-        exported_at=utc_text(datetime.now(UTC)),
+        exported_at=format_utc(datetime.now(UTC)),
         events=row.head_position,
         head_position=row.head_position,
         head_hash=row.head_hash.hex(),
@@ -127,7 +127,7 @@ async def _events(
     known: set[str] = set()
     with DurableFile(root / layout.EVENTS_TABLE) as table, DurableFile(root / layout.EVENTS_LINES) as text:
         with pq.ParquetWriter(table.file, EVENTS, compression="zstd") as writer:
-            async for events in _groups(ledger.events(row.id, until=row.head_position), group):
+            async for events in _groups(ledger.iter_events(row.id, until=row.head_position), group):
                 writer.write_table(pa.Table.from_pydict(event_columns(events), schema=EVENTS), row_group_size=group)
                 for event in events:
                     _look(event, seen, known)
@@ -164,7 +164,7 @@ def _look(event: StoredEvent, seen: _Seen, known: set[str]) -> None:
     if event.kind in ("plan.refused", "run.started"):
         model = PlanRefused if event.kind == "plan.refused" else RunStarted
         try:
-            cut: Cut | None = model.model_validate_json(event.body).cut
+            cut: Truncation | None = model.model_validate_json(event.body).cut
         except ValueError:
             return  # an export carries whatever is there; verifying it says so
         if cut is not None and cut.sha256 not in seen.details:
@@ -184,8 +184,8 @@ async def _runs(ledger: Ledger, row: BindingRow, root: Path, runs: Sequence[str]
 
 
 async def _run(ledger: Ledger, row: BindingRow, run_id: str) -> dict[str, Any]:
-    order = await ledger.committed_order(row.id, run_id)
-    artifact = await ledger.stored_artifact(row.id, run_id)
+    order = await ledger.get_commit_row(row.id, run_id)
+    artifact = await ledger.get_artifact(row.id, run_id)
     commit = {} if order is None else (try_parse_object(order.body) or {})
     return {
         "run_id": run_id,
@@ -207,13 +207,13 @@ async def _plan(ledger: Ledger, root: Path, checksum: str, tell: Callable[[], No
     folder = root / layout.PLANS / checksum
     with write_failures_of(folder):
         folder.mkdir(parents=True)
-    plan = await ledger.plan(checksum)
+    plan = await ledger.get_plan(checksum)
     if plan is None:
         return  # verifying the export says so
     write_durably(folder / layout.PLAN_BODY, plan.body)
-    await _lines(folder / layout.PLAN_OPERATIONS, ledger.stored_plan(checksum))
+    await _lines(folder / layout.PLAN_OPERATIONS, ledger.iter_plan_lines(checksum))
     if plan.coverage_count is not None:
-        await _lines(folder / layout.PLAN_COVERAGE, ledger.stored_coverage(checksum))
+        await _lines(folder / layout.PLAN_COVERAGE, ledger.iter_coverage_lines(checksum))
     tell()
     write_plan_table(folder, folder / layout.PLAN_OPERATIONS, folder / layout.PLAN_COVERAGE, tell=tell)
 
@@ -227,7 +227,7 @@ async def _lines(path: Path, lines: AsyncIterator[bytes]) -> None:
 
 
 async def _detail(ledger: Ledger, root: Path, sha256: str) -> None:
-    data = await ledger.detail(sha256)
+    data = await ledger.get_detail(sha256)
     if data is not None:
         folder = root / layout.DETAILS
         with write_failures_of(folder):
@@ -237,7 +237,7 @@ async def _detail(ledger: Ledger, root: Path, sha256: str) -> None:
 
 async def _checkpoint(ledger: Ledger, row: BindingRow, root: Path) -> None:
     """The newest note that this export extends."""
-    last = await ledger.last_checkpoint(row.id)
+    last = await ledger.get_last_checkpoint(row.id)
     note = None if last is None else (try_parse_object(last.body) or {}).get("note")
     if last is not None and last.position <= row.head_position and isinstance(note, str):
         write_durably(root / layout.CHECKPOINT, note.encode())

@@ -29,7 +29,7 @@ async def find_coverage(
     Returns:
         The record; None where the plan recorded no coverage, or none that is ordered and says what this one asks for.
     """
-    plan = await ledger.plan(checksum)
+    plan = await ledger.get_plan(checksum)
     wanted = coverage_order(operation)
     if plan is None or not plan.coverage_count or wanted is None:
         return None
@@ -48,5 +48,5 @@ async def find_coverage(
 
 
 async def _record(ledger: Ledger, checksum: str, ordinal: int) -> dict[str, Any] | None:
-    line = await ledger.coverage_line(checksum, ordinal)
+    line = await ledger.get_coverage_line(checksum, ordinal)
     return None if line is None else try_parse_object(line)

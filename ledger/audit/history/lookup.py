@@ -62,7 +62,7 @@ _LINES_FOR_OBJECTS = 5_000
 
 async def list_known_kinds(ledger: Ledger, rows: Sequence[BindingRow]) -> list[str]:
     """The kinds of the plans that were committed last on these bindings, by name."""
-    return sorted({kind for row in rows for kind in await ledger.known_kinds(row.id, among=_LINES_FOR_KINDS)})
+    return sorted({kind for row in rows for kind in await ledger.list_known_kinds(row.id, among=_LINES_FOR_KINDS)})
 
 
 async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: str) -> None:
@@ -98,7 +98,7 @@ async def find_partial_matches(
     texts = [value for value in identity.values() if isinstance(value, str)]
     found: dict[str, dict[str, Any]] = {}
     for row in rows:
-        for line in await ledger.known_lines(row.id, kind, most=_LINES_FOR_OBJECTS, holding=texts):
+        for line in await ledger.search_plan_lines(row.id, kind, most=_LINES_FOR_OBJECTS, holding=texts):
             named = _identity(line, kind)
             if named is not None and all(_is_meant(named, path, value) for path, value in identity.items()):
                 found.setdefault(identity_text(kind, named), named)
@@ -145,7 +145,7 @@ async def describe_near_matches(
     kinds = await list_known_kinds(ledger, rows)
     if kind not in kinds:
         return f"no object of the kind {with_close_match(kind, kinds)}" if kinds else "none: no plan was committed"
-    lines = [line for row in rows for line in await ledger.known_lines(row.id, kind, most=_LINES_FOR_OBJECTS)]
+    lines = [line for row in rows for line in await ledger.search_plan_lines(row.id, kind, most=_LINES_FOR_OBJECTS)]
     identities = [named for line in lines if (named := _identity(line, kind)) is not None]
     alike = [named for named in identities if set(named) == set(identity)]
     if not alike and identities:

@@ -33,7 +33,7 @@ async def load_history_page(
     Returns:
         The history; None if there is none before this position.
     """
-    outcomes = await ledger.object_outcomes(row.id, key, before=before, newest=limit)
+    outcomes = await ledger.list_object_outcomes(row.id, key, before=before, newest=limit)
     return _history(row, outcomes, await load_assertions(ledger, row.id, outcomes)) if outcomes else None
 
 
@@ -49,7 +49,7 @@ async def load_blame_summary(ledger: Ledger, row: BindingRow, key: bytes, *, lim
     Returns:
         The document; None where no operation on such an object has an outcome on this binding.
     """
-    outcomes = await ledger.object_outcomes(row.id, key)
+    outcomes = await ledger.list_object_outcomes(row.id, key)
     if not outcomes:
         return None
     history = _history(row, outcomes, list(_unexplained(outcomes)))

@@ -17,7 +17,7 @@ from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import try_parse_object
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import asserted_fields, observed_values
 from ledger.plan.format.canonical import canonical_identity, object_key
 from ledger.plan.format.describe import object_text
@@ -76,7 +76,7 @@ class Assertion:
         commit = try_parse_object(outcome.commit) or {}
         return {
             "position": outcome.position,
-            "recorded_at": utc_text(outcome.recorded_at.astimezone(UTC)),
+            "recorded_at": format_utc(outcome.recorded_at.astimezone(UTC)),
             "event_id": str(outcome.event_id),
             "outcome": self.result,
             "action": self.action,
@@ -237,7 +237,7 @@ async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Map
         UnserializablePayloadValueError: the identity has a value that no plan can have.
         StoreError: the database cannot be read.
     """
-    outcomes = await ledger.object_outcomes(row.id, object_key(kind, identity))
+    outcomes = await ledger.list_object_outcomes(row.id, object_key(kind, identity))
     if not outcomes:
         return None
     assertions = await load_assertions(ledger, row.id, outcomes)
@@ -252,7 +252,7 @@ async def load_assertions(ledger: Ledger, binding_id: int, outcomes: Sequence[Ob
     coverages = await _side_by_side(
         [partial(find_coverage, ledger, at[0], records[at], ordinal=ordinals[at]) for at in records]
     )
-    resumptions = await _side_by_side([partial(ledger.resumptions, binding_id, run_id) for run_id in runs])
+    resumptions = await _side_by_side([partial(ledger.list_resumptions, binding_id, run_id) for run_id in runs])
     coverage_at, resumed_in = dict(zip(records, coverages, strict=True)), dict(zip(runs, resumptions, strict=True))
     return [
         _assertion(outcome, records[_place(outcome)], coverage_at[_place(outcome)], resumed_in[outcome.run_id])

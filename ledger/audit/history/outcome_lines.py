@@ -55,13 +55,13 @@ async def outcome_lines(
         StoreError: the database cannot be read.
     """
     checksums: dict[str, str] = {}
-    async for page in ledger.outcome_pages(row.id, until=until):
+    async for page in ledger.iter_outcome_pages(row.id, until=until):
         for outcomes in _by_run(page):
             run_id = outcomes[0].run_id or ""
             if run_id not in checksums:
                 checksums[run_id] = await checksum_of_run(ledger, row, run_id)
             ordinals = [outcome.ordinal or 0 for outcome in outcomes]
-            lines = await ledger.lines_between(checksums[run_id], min(ordinals), max(ordinals))
+            lines = await ledger.get_plan_lines(checksums[run_id], min(ordinals), max(ordinals))
             for outcome, ordinal in zip(outcomes, ordinals, strict=True):
                 if ordinal in lines:
                     object_key, line = lines[ordinal]
@@ -90,7 +90,7 @@ async def checksum_of_run(ledger: Ledger, row: BindingRow, run_id: str) -> str:
     Raises:
         PlanOfRunMissingError: it has none.
     """
-    artifact = await ledger.stored_artifact(row.id, run_id)
+    artifact = await ledger.get_artifact(row.id, run_id)
     if artifact is None:
         raise PlanOfRunMissingError(
             checked=f"the stored plan of run {run_id}, which has outcomes",

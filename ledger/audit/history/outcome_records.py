@@ -16,7 +16,7 @@ from typing import Any
 
 from ledger.audit.history.outcome_lines import checksum_of_run
 from ledger.audit.model.records import try_parse_json
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeHeads
 
@@ -44,12 +44,12 @@ async def outcome_records(
         StoreError: the database cannot be read.
     """
     checksums: dict[str, str] = {}
-    async with aclosing(ledger.outcome_heads(row.id, until=until)) as pages:
+    async with aclosing(ledger.iter_outcome_heads(row.id, until=until)) as pages:
         async for page in pages:
             for run_id, ordinals, positions, heads in _by_run(page):
                 if run_id not in checksums:
                     checksums[run_id] = await checksum_of_run(ledger, row, run_id)
-                planned = await ledger.planned_between(checksums[run_id], min(ordinals), max(ordinals))
+                planned = await ledger.get_plan_columns(checksums[run_id], min(ordinals), max(ordinals))
                 yield _joined(ordinals, positions, heads, *planned)
             if progress:
                 progress(page.positions[-1], until)
@@ -68,7 +68,7 @@ def run_and_time(record: bytes) -> tuple[str, str]:
     """The run of a record, and when it was recorded."""
     run_id = record[_RUN_AT : _RUN_AT + _SIZE(record, _RUN_AT - 4)[0]].decode()
     (moment,) = _TIME(record)
-    return run_id, utc_text(_EPOCH + timedelta(microseconds=min(moment, _LAST_MOMENT)))
+    return run_id, format_utc(_EPOCH + timedelta(microseconds=min(moment, _LAST_MOMENT)))
 
 
 def parsed_line(record: bytes) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from ledger.audit.model.records import try_parse_object
-from ledger.store.queries.pages import RunMark
+from ledger.store.queries.pages import LifecycleEvent
 
 
 class TimelineEntry(NamedTuple):
@@ -44,7 +44,7 @@ _STEPS: Mapping[str, str] = {
 }
 
 
-def build_timeline(marks: Sequence[RunMark]) -> list[TimelineEntry]:
+def build_timeline(marks: Sequence[LifecycleEvent]) -> list[TimelineEntry]:
     """What happened to a run, in the order of the marks; the bodies may be of a program that is newer than this one."""
     found = []
     for mark in marks:

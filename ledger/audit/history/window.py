@@ -77,7 +77,7 @@ async def _count(ledger: Ledger, row: BindingRow, moment: datetime, *, inclusive
     low, high = 0, row.head_position
     while low < high:
         middle = (low + high + 1) // 2
-        recorded = await ledger.recorded_at(row.id, middle)
+        recorded = await ledger.get_recorded_at(row.id, middle)
         if recorded is not None and (recorded <= moment if inclusive else recorded < moment):
             low = middle
         else:

@@ -7,7 +7,7 @@ from datetime import UTC
 from typing import Any
 
 from ledger.events.catalog import StoredEvent
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import canonical_json_bytes
 
 
@@ -49,7 +49,7 @@ def event_to_dict(event: StoredEvent) -> dict[str, Any]:
         "url": event.url,
         "branch": event.branch,
         "position": event.position,
-        "recorded_at": utc_text(event.recorded_at.astimezone(UTC)),
+        "recorded_at": format_utc(event.recorded_at.astimezone(UTC)),
         "kind": event.kind,
         "schema_version": event.schema_version,
         "run_id": event.run_id,

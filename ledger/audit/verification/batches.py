@@ -17,7 +17,7 @@ from itertools import repeat
 
 from ledger.events.catalog import SCHEMA_VERSION, StoredEvent
 from ledger.events.chain import ChainVerifier
-from ledger.events.encoding import FORMAT, event_of, prefixed
+from ledger.events.encoding import FORMAT, decode_event, prefixed
 
 _BODY = re.compile(
     rb'\{"duration_ms":(?:0|[1-9][0-9]{0,17}),"node_id":"[ !#-\[\]-~]*","note":null,"sent_ms":(?:0|[1-9][0-9]{0,17})\}'
@@ -73,7 +73,7 @@ class Stretch:
 
     def event(self, number: int) -> StoredEvent:
         """One of its events."""
-        return event_of(self.hashed[number], self.hashes[number])
+        return decode_event(self.hashed[number], self.hashes[number])
 
 
 class PlainEvents:

@@ -142,7 +142,7 @@ async def compare_copies(here: AuditSource, row: BindingRow, there: AuditSource,
         other: the binding in that.
     """
     found = Comparison()
-    ours, theirs = _Side("here", here.events(row.id)), _Side("there", there.events(other.id))
+    ours, theirs = _Side("here", here.iter_events(row.id)), _Side("there", there.iter_events(other.id))
     while True:
         await ours.fill(1)
         await theirs.fill(1)

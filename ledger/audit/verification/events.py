@@ -16,7 +16,7 @@ from ledger.audit.verification.projections import FoldedProjection
 from ledger.audit.verification.run_traces import RunTrace, body_of
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, StoredEvent
 from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier
-from ledger.events.encoding import event_of
+from ledger.events.encoding import decode_event
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.queries.records import BindingRow
 
@@ -94,7 +94,7 @@ class EventPass:
     async def _run_by_pages(self, ledger: HashedSource, progress: Progress | None) -> None:
         """The same by pages of hashed bytes, as far as they can be read; what stops here is looked at one by one."""
         plain = PlainEvents(self.row.url, self.row.branch)
-        pages = ledger.hashed_pages(self.row.id, after=self.verifier.position, until=self.row.head_position)
+        pages = ledger.iter_encoded_events(self.row.id, after=self.verifier.position, until=self.row.head_position)
         async with aclosing(pages):
             while (page := await _next_page(pages)) is not None and await self._take_page(ledger, plain, *page):
                 self._tell(progress)
@@ -156,7 +156,7 @@ class EventPass:
     async def _earlier(self, ledger: AuditSource, run_id: str) -> None:
         """What is known of a run that began among the events that are trusted."""
         self.runs[run_id] = RunTrace(run_id)
-        async for event in ledger.events(self.row.id, until=self.after, run_id=run_id):
+        async for event in ledger.iter_events(self.row.id, until=self.after, run_id=run_id):
             self._trace(run_id, event, body_of(event))
 
     async def _readable(self, ledger: AuditSource) -> AsyncIterator[StoredEvent]:
@@ -165,7 +165,7 @@ class EventPass:
         while True:
             after = self.verifier.position
             try:
-                async for event in ledger.events(
+                async for event in ledger.iter_events(
                     self.row.id, after=after, until=self.row.head_position, page_size=page
                 ):
                     yield event
@@ -291,9 +291,9 @@ class EventPass:
     async def _behind_head(self, ledger: AuditSource) -> None:
         """An event behind the head may have been appended meanwhile; then the head has moved by now as well."""
         last = 0
-        async for event in ledger.events(self.row.id, after=self.row.head_position):
+        async for event in ledger.iter_events(self.row.id, after=self.row.head_position):
             last = event.position
-        rows = [row for row in await ledger.bindings() if row.id == self.row.id]
+        rows = [row for row in await ledger.list_bindings() if row.id == self.row.id]
         head = rows[0].head_position if rows else 0
         if last > head:
             self.reports[Level.HEAD].add(
@@ -320,7 +320,7 @@ def _events_of(hashed: Sequence[bytes], hashes: Sequence[bytes]) -> list[StoredE
     events: list[StoredEvent] = []
     try:
         for data, own_hash in zip(hashed, hashes, strict=True):
-            events.append(event_of(data, own_hash))
+            events.append(decode_event(data, own_hash))
     except (OverflowError, ValueError):
         pass  # it is looked at by itself
     return events

@@ -14,12 +14,12 @@ from ledger.audit.model.records import try_parse_object
 from ledger.audit.model.report import LevelReport
 from ledger.events.catalog import BY_WRITER, CRASH_ERRORS
 from ledger.events.commit import Policy
-from ledger.store.queries.inbox import AuditedOrder, UnorderedMark
+from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
 
 _OPEN, _DONE, _REFUSED = frozenset({"open"}), frozenset({"done"}), frozenset({"refused"})
 
 
-async def check_orders(orders: AsyncIterator[AuditedOrder] | None, report: LevelReport) -> None:
+async def check_orders(orders: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
     """Compare every order of a binding with the log."""
     if orders is None:
         report.unchecked.append("the inbox of the database that this was exported from")
@@ -32,7 +32,7 @@ async def check_orders(orders: AsyncIterator[AuditedOrder] | None, report: Level
     report.finish()
 
 
-def check_marks(marks: Sequence[UnorderedMark], report: LevelReport) -> None:
+def check_marks(marks: Sequence[UnmatchedEvent], report: LevelReport) -> None:
     """Note what the log has of orders that are not there any more.
 
     A writer resumes a run whose writer died, and may then refuse it, on the order that stood open: it says so itself.
@@ -50,7 +50,7 @@ def check_marks(marks: Sequence[UnorderedMark], report: LevelReport) -> None:
         )
 
 
-def _check_place(order: AuditedOrder, report: LevelReport) -> None:
+def _check_place(order: AuditedCommand, report: LevelReport) -> None:
     """Orders are numbered without a gap and never removed, and nothing is ordered for a run before its commit."""
     if order.inbox_id != order.turn:
         _differs(order, report, "the number", str(order.turn), str(order.inbox_id))
@@ -60,13 +60,13 @@ def _check_place(order: AuditedOrder, report: LevelReport) -> None:
         _differs(order, report, "what the log has of it", expected, "none" if commit is None else f"one at {commit}")
 
 
-def _check_state(order: AuditedOrder, report: LevelReport) -> None:
+def _check_state(order: AuditedCommand, report: LevelReport) -> None:
     expected = _states(order)
     if order.state not in expected:
         _differs(order, report, "the state", " or ".join(sorted(expected)), order.state)
 
 
-def _states(order: AuditedOrder) -> frozenset[str]:
+def _states(order: AuditedCommand) -> frozenset[str]:
     """The states that the log allows."""
     end = order.ended
     if order.kind == "stop":
@@ -80,7 +80,7 @@ def _states(order: AuditedOrder) -> frozenset[str]:
     return _after_crash(order) if str(_object(order.ended_with).get("error")) in CRASH_ERRORS else _DONE
 
 
-def _after_crash(order: AuditedOrder) -> frozenset[str]:
+def _after_crash(order: AuditedCommand) -> frozenset[str]:
     try:
         policy = Policy.model_validate(_object(order.body).get("policy", {}))
     except ValueError:
@@ -88,7 +88,7 @@ def _after_crash(order: AuditedOrder) -> frozenset[str]:
     return _DONE if policy.on_crash == "stop" else _OPEN
 
 
-def _check_words(order: AuditedOrder, report: LevelReport) -> None:
+def _check_words(order: AuditedCommand, report: LevelReport) -> None:
     """What an order to resume says is recorded with the resumption to which it led, where it led to one."""
     began = order.began
     if order.kind != "resume" or began not in ("run.started", "run.resumed"):
@@ -112,7 +112,7 @@ def _within(said: Any, recorded: Any) -> bool:
     return isinstance(said, dict) and isinstance(recorded, dict) and said.items() <= recorded.items()
 
 
-def _differs(order: AuditedOrder, report: LevelReport, what: str, expected: str, found: str) -> None:
+def _differs(order: AuditedCommand, report: LevelReport, what: str, expected: str, found: str) -> None:
     report.add(
         "OrderMismatch",
         checked=f"order {order.inbox_id}, to {order.kind} run {order.run_id}: {what}",

@@ -106,12 +106,12 @@ async def planned_pages(source: AuditSource, checksum: str) -> AsyncIterator[Pag
         PlanNotStoredError: no plan has this checksum.
     """
     if isinstance(source, HashedSource):
-        async with aclosing(source.planned_pages(checksum)) as pages:
+        async with aclosing(source.iter_plan_batches(checksum)) as pages:
             async for found in pages:
                 yield found
         return
     page: list[tuple[bytes, bytes, bytes]] = []
-    async for stored in source.stored_operations(checksum):
+    async for stored in source.iter_plan_operations(checksum):
         page.append((stored.line, stored.operation_id.encode(), stored.object_key))
         if len(page) == _PAGE:
             yield _columns(page)

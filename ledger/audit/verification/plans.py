@@ -51,7 +51,7 @@ class RunAudit:
         """Check the plan's bytes and walk the outcomes along its lines; returns the checksum that is stored for it."""
         await self._details()
         await self._order()
-        artifact = await self.ledger.stored_artifact(self.binding_id, self.trace.run_id)
+        artifact = await self.ledger.get_artifact(self.binding_id, self.trace.run_id)
         if artifact is None:
             self._without_artifact()
             return None
@@ -60,7 +60,7 @@ class RunAudit:
 
     async def _plan(self, artifact: StoredArtifact) -> None:
         document = try_parse_object(artifact.manifest)
-        stored = await self.ledger.plan(artifact.checksum)
+        stored = await self.ledger.get_plan(artifact.checksum)
         if document is None or stored is None:
             self._wrong_plan("whether its plan is stored", "a plan", "none" if stored is None else "no manifest")
             return
@@ -112,8 +112,8 @@ class RunAudit:
             self.outcomes.checked += order.count
             self.require_whole(order.count, count, applied)
             return
-        walk = _Walk(self, self.ledger.stored_operations(artifact.checksum))
-        async for event in self.ledger.events(self.binding_id, until=self.head_position, run_id=self.trace.run_id):
+        walk = _Walk(self, self.ledger.iter_plan_operations(artifact.checksum))
+        async for event in self.ledger.iter_events(self.binding_id, until=self.head_position, run_id=self.trace.run_id):
             if event.kind in OUTCOME_KINDS:
                 await walk.take(event)
         await walk.finish(applied)
@@ -135,7 +135,7 @@ class RunAudit:
         if recorded is None and count is None and stored.coverage_digest is None:
             return 0
         digest, seen = hashlib.sha256(), 0
-        async for line in self.ledger.stored_coverage(checksum):
+        async for line in self.ledger.iter_coverage_lines(checksum):
             digest.update(line)
             seen += 1
         expected = recorded.get("digest") if isinstance(recorded, dict) else "no coverage"
@@ -146,7 +146,7 @@ class RunAudit:
 
     async def _places(self, checksum: str, lines: int, coverage: int) -> None:
         """Outcomes find their lines by ordinal: each is its line's turn, and no row hides behind the end of a page."""
-        rows = await self.ledger.plan_rows(checksum)
+        rows = await self.ledger.count_plan_rows(checksum)
         if rows is None:
             return
         self._same("the rows of its lines", str(lines), str(rows.operations))
@@ -167,7 +167,7 @@ class RunAudit:
         commit = self.trace.commit
         if commit is None:
             return
-        order = await self.ledger.committed_order(self.binding_id, self.trace.run_id)
+        order = await self.ledger.get_commit_row(self.binding_id, self.trace.run_id)
         if order is None:
             self._wrong_plan("the inbox's row of its commit", "one", "none")
             return
@@ -187,7 +187,7 @@ class RunAudit:
 
     async def _details(self) -> None:
         for cut in self.trace.cuts:
-            data = await self.ledger.detail(cut.sha256)
+            data = await self.ledger.get_detail(cut.sha256)
             found = "none" if data is None else hashlib.sha256(data).hexdigest()
             self._same("a list that stands apart", cut.sha256, found)
 

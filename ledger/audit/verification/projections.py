@@ -232,12 +232,12 @@ async def _live(ledger: AuditSource, row: BindingRow, projection: Projection, ke
     """Documents and cursor move together; what was read while they moved is read again."""
     place = (projection.name, projection.version, row.id)
     for _ in range(_TRIES):
-        cursor = await ledger.live_cursor(*place)
+        cursor = await ledger.get_live_cursor(*place)
         position, last = cursor or (0, b"")
         folded = FoldedProjection(projection, position, last, Sum(key))
         await _add_live(ledger, place, folded.live)
         folded.rows = await ledger.count_live_documents(*place)
-        if await ledger.live_cursor(*place) == cursor:
+        if await ledger.get_live_cursor(*place) == cursor:
             return folded
     folded.broken = ""
     return folded
@@ -245,10 +245,10 @@ async def _live(ledger: AuditSource, row: BindingRow, projection: Projection, ke
 
 async def _add_live(ledger: AuditSource, place: tuple[str, int, int], live: Sum) -> None:
     if not isinstance(ledger, HashedSource):
-        async for subject, item, document in ledger.live_documents(*place):
+        async for subject, item, document in ledger.iter_live_documents(*place):
             live.add(Key(subject, item), document.encode())
         return
-    async with aclosing(ledger.hashed_documents(*place)) as pages:
+    async with aclosing(ledger.iter_encoded_documents(*place)) as pages:
         async for documents in pages:
             live.add_hashed(documents)
 

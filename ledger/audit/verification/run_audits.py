@@ -47,7 +47,7 @@ class RunAudits:
         """A plan is sealed once a run was verified with it, so a seal without either is a plan that was taken out."""
         for checksum in sorted(self._unexplained):
             expected = "the plan, and a run that was verified with it"
-            if await self.ledger.plan(checksum) is None:
+            if await self.ledger.get_plan(checksum) is None:
                 self._missing(checksum, expected, "no such plan")
             elif not resumed:
                 self._missing(checksum, expected, "no such run")

@@ -8,7 +8,7 @@ from hashlib import sha256
 from ledger.audit.model.records import try_parse_object
 from ledger.audit.verification.log_order import RunPlace
 from ledger.audit.verification.plan_lines import OutcomeOrder
-from ledger.events.catalog import BODIES, OUTCOME_KINDS, Cut, PlanCommitted, PlanRefused, RunStarted, StoredEvent
+from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, RunStarted, StoredEvent, Truncation
 from ledger.plan.format.canonical import canonical_json_bytes
 
 
@@ -39,7 +39,7 @@ class RunTrace:
     outcomes: int = 0
     order: OutcomeOrder = field(default_factory=OutcomeOrder)
     last_end: str | None = None
-    cuts: list[Cut] = field(default_factory=list)
+    cuts: list[Truncation] = field(default_factory=list)
     place: RunPlace = field(default_factory=RunPlace)
 
     def take(self, event: StoredEvent, body: object) -> None:

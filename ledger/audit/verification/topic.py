@@ -15,7 +15,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.events.chain import BreakKind, ChainVerifier, event_hash
 from ledger.kafka.commit_message import Headers
 from ledger.kafka.event_message import UnreadableEventMessageError, decode_event
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 
 MAX_BREAKS = 100
 """So many are kept in full for each binding; the rest is counted."""
@@ -32,7 +32,7 @@ class TopicBreak:
     kind: str
     expected: str
     found: str
-    place: MessagePlace
+    place: MessageLocation
 
     @property
     def finding(self) -> Finding:
@@ -57,7 +57,7 @@ class TopicChain:
     breaks: list[TopicBreak] = field(default_factory=list)
     total_breaks: int = 0
 
-    def feed(self, event: StoredEvent, place: MessagePlace) -> None:
+    def feed(self, event: StoredEvent, place: MessageLocation) -> None:
         """Take the next message of this binding."""
         if event.position <= self.verifier.position:
             self._again(event, place)
@@ -69,7 +69,7 @@ class TopicChain:
         else:
             self.apart[event.position] = event.hash
 
-    def _again(self, event: StoredEvent, place: MessagePlace) -> None:
+    def _again(self, event: StoredEvent, place: MessageLocation) -> None:
         end = event.position * _HASH
         known = self.apart.get(event.position) or bytes(self.hashes[end - _HASH : end])
         if not known:
@@ -126,7 +126,7 @@ class TopicAudit:
     total_unreadable: int = 0
     messages: int = 0
 
-    def feed(self, place: MessagePlace, key: bytes | None, value: bytes | None, headers: Headers) -> None:
+    def feed(self, place: MessageLocation, key: bytes | None, value: bytes | None, headers: Headers) -> None:
         """Take the next message."""
         self.messages += 1
         try:

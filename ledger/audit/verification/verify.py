@@ -54,13 +54,13 @@ async def verify_binding(
         UnknownBindingToVerifyError: this ledger has no such binding.
         StoreError: the database cannot be read.
     """
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     if resume_from is not None and resume_from.position == 0:
         # Nothing is taken for the truth by it: it is compared, as any other one.
         checkpoints, resume_from = [*checkpoints, resume_from], None
     folded = [] if row is None or resume_from is not None else await live_projections(ledger, row)
     # Read anew behind the projections: they have taken no event that this head does not cover.
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     if row is None:
         raise UnknownBindingToVerifyError(
             checked=f"the binding {binding}",
@@ -83,8 +83,8 @@ async def verify_binding(
         heads.finish()
         report_projections(folded, reports[Level.PROJECTIONS], resumed=resume_from is not None)
     await runs.finish(resumed=resume_from is not None)
-    await check_orders(ledger.audited_orders(row.id), reports[Level.COMMANDS])
-    check_marks(await ledger.unordered_marks(row.id), reports[Level.COMMANDS])
+    await check_orders(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
+    check_marks(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
     await _check_guards(ledger, reports[Level.GUARDS])
     return VerifyReport(
         url=row.url,
@@ -116,7 +116,7 @@ def _tell_skipped(start: TrustedCheckpoint, reports: Mapping[Level, LevelReport]
 
 async def _check_bindings(ledger: AuditSource, strangers: Sequence[tuple[str, int]], report: LevelReport) -> None:
     """Each destination has one log: a second one in another spelling is shown to readers, and verified by nobody."""
-    for row in await ledger.bindings():
+    for row in await ledger.list_bindings():
         if not is_normalised(row):
             report.add(
                 "BindingSpelledOtherwise",
@@ -135,8 +135,8 @@ async def _check_bindings(ledger: AuditSource, strangers: Sequence[tuple[str, in
 
 async def _check_guards(ledger: AuditSource, report: LevelReport) -> None:
     """Only an administrator can take a trigger or a key away; without it anybody's next mistake would go through."""
-    unguarded, changed = await ledger.unguarded_tables(), await ledger.changed_functions()
-    missing, strangers = await ledger.missing_keys(), await ledger.rows_of_no_binding()
+    unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
+    missing, strangers = await ledger.find_missing_keys(), await ledger.find_orphaned_rows()
     if unguarded is None or changed is None or missing is None or strangers is None:
         report.unchecked.append("the triggers, functions and keys of the database that this was exported from")
         return

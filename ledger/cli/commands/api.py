@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from ledger.settings.installation import Settings
     from ledger.store.embedded.server import Dsns
-    from ledger.store.ledger import ServedLedger
+    from ledger.store.ledger import ApiLedger
     from ledger.store.queries.tokens import StoredToken
 
 DEFAULT_PORT = 8400
@@ -98,7 +98,7 @@ async def _serve(
                 people.print(f"the ledger at {address}/api/v1")
                 people.print(f"its pages at {address}/")
                 _warn_of_plain_http(host, settings, tls)
-                _say_who_may_ask(local=local, any_works=any(item.works for item in await ledger.tokens()))
+                _say_who_may_ask(local=local, any_works=any(item.works for item in await ledger.list_tokens()))
                 await serve_until(stop, app, service, listener, certificate=tls and Certificate(*tls))
     finally:
         listener.close()
@@ -126,10 +126,10 @@ def _say_who_may_ask(*, local: bool, any_works: bool) -> None:
         next_command("apply-ledger token create NAME --role reader")
 
 
-async def _opened(dsns: Dsns) -> ServedLedger:
-    from ledger.store.ledger import ServedLedger
+async def _opened(dsns: Dsns) -> ApiLedger:
+    from ledger.store.ledger import ApiLedger
 
-    return await ServedLedger.open(dsns.writer)
+    return await ApiLedger.open(dsns.writer)
 
 
 @token.command("create", short_help="Create a token; it is shown once.")
@@ -203,7 +203,7 @@ def revoke(
 
     async def work() -> StoredToken | None:
         async with await _opened(await ledger_dsns(settings)) as ledger:
-            found = _named(await ledger.tokens(), which)
+            found = _named(await ledger.list_tokens(), which)
             return found if found is not None and await ledger.revoke_token(found.token_id) else None
 
     found = run_async(work())
@@ -220,7 +220,7 @@ def revoke(
 
 async def _tokens(settings: Settings) -> list[StoredToken]:
     async with await _opened(await ledger_dsns(settings)) as ledger:
-        return await ledger.tokens()
+        return await ledger.list_tokens()
 
 
 def _named(tokens: list[StoredToken], which: str) -> StoredToken | None:

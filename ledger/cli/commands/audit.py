@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from ledger.audit.checkpoints.heads import TrustedCheckpoint
     from ledger.audit.checkpoints.signed_note import VerifyingKey
     from ledger.settings.installation import Settings
-    from ledger.store.projection_rebuild import Rebuilt
+    from ledger.store.projection_rebuild import RebuildResult
 
 REBUILD_COLUMNS = ("projection", "binding", "position", "documents", "equal", "digest")
 
@@ -247,7 +247,7 @@ def rebuild(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> 
     return ExitCode.ERROR if differing else ExitCode.DONE
 
 
-async def _rebuild(settings: Settings) -> tuple[list[Rebuilt], dict[int, str]]:
+async def _rebuild(settings: Settings) -> tuple[list[RebuildResult], dict[int, str]]:
     from ledger.projections.errors import ProjectionDriftedError
     from ledger.store.ledger import Ledger
     from ledger.store.projection_rebuild import rebuild as rebuild_projections
@@ -262,4 +262,4 @@ async def _rebuild(settings: Settings) -> tuple[list[Rebuilt], dict[int, str]]:
             people.print(Text(f"the live projections do not follow from this log: {exc.found}", style="yellow"))
     found = await rebuild_projections(dsns.projector)
     async with await Ledger.open(dsns.reader) as ledger:
-        return found, {row.id: str(row.binding) for row in await ledger.bindings()}
+        return found, {row.id: str(row.binding) for row in await ledger.list_bindings()}

@@ -50,8 +50,8 @@ from ledger.runtime import spans
 if TYPE_CHECKING:
     from ledger.core.binding import DestinationBinding
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import ServedLedger
-    from ledger.store.queries.records import OrderKind, Receipt
+    from ledger.store.ledger import ApiLedger
+    from ledger.store.queries.records import CommandKind, Receipt
 
 
 def register(app: typer.Typer) -> None:
@@ -199,13 +199,13 @@ def stop(context: typer.Context, run: RunArgument, reason: ReasonOption = "", ac
     return ExitCode.DONE
 
 
-async def _say_ordered(ledger: ServedLedger, binding_id: int, receipt: Receipt, run_id: str, kind: OrderKind) -> None:
+async def _say_ordered(ledger: ApiLedger, binding_id: int, receipt: Receipt, run_id: str, kind: CommandKind) -> None:
     """Say that an order stands, or that one stood already: then by whom, and that nothing of this one is recorded."""
     if receipt.first:
         ends = "; its writer stops after the operation in flight" if kind == "stop" else ""
         people.print(f"run {run_id}: {kind} ordered{ends}")
         return
-    known = await ledger.order(binding_id, receipt.order_id)
+    known = await ledger.get_command(binding_id, receipt.command_id)
     told = "" if known is None else f", {order_words(order_document(known))}"
     people.print(
         Text.assemble(
@@ -215,9 +215,9 @@ async def _say_ordered(ledger: ServedLedger, binding_id: int, receipt: Receipt, 
     )
 
 
-async def _say_who_carries_out(ledger: ServedLedger, binding: DestinationBinding) -> None:
+async def _say_who_carries_out(ledger: ApiLedger, binding: DestinationBinding) -> None:
     """Warn where nobody is there to carry an order out: it stays, and comes as a surprise with the next command."""
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     if row is None or await is_served(ledger, row):
         return
     people.print(
@@ -261,7 +261,7 @@ def _document(placed: PlacedCommit) -> dict[str, object]:
     return {
         "run_id": order.run_id,
         "commit_id": order.commit_id,
-        "order_id": None if receipt is None else str(receipt.order_id),
+        "command_id": None if receipt is None else str(receipt.command_id),
         "first": None if receipt is None else receipt.first,
         "position": None if receipt is None else receipt.position,
         "message": None if place is None else str(place),
@@ -273,7 +273,7 @@ def _document(placed: PlacedCommit) -> dict[str, object]:
 async def _is_taken_up(settings: Settings, binding: DestinationBinding) -> bool:
     """Whether a process is there to carry out what was just ordered for a destination."""
     async with open_ledger(settings) as ledger:
-        row = await ledger.binding(binding)
+        row = await ledger.get_binding(binding)
         return row is not None and await is_served(ledger, row)
 
 

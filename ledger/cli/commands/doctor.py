@@ -183,7 +183,7 @@ def _identities(loaded: LoadedConfiguration) -> Identities:
 
 
 async def _of_ledger(settings: Settings) -> AsyncGenerator[CheckResult, None]:
-    from ledger.store.diagnostics import LedgerCheckup
+    from ledger.store.diagnostics import DatabaseDiagnostics
 
     subject = _LEDGER if settings.dsn is not None else f"{_LEDGER} ({embedded(settings).status().folder}, embedded)"
     if not ledger_exists(settings):
@@ -194,7 +194,7 @@ async def _of_ledger(settings: Settings) -> AsyncGenerator[CheckResult, None]:
     except ApplyLedgerError as exc:
         yield CheckResult(subject, "database", failure(f"{exc.checked}: {exc.found}", exc.next_action))
         return
-    checkup = LedgerCheckup(dsns.writer, dsns.projector)
+    checkup = DatabaseDiagnostics(dsns.writer, dsns.projector)
     try:
         async with aclosing(run_checks(subject, checkup.checks())) as found:
             async for result in found:

@@ -209,7 +209,7 @@ async def _position_and_baseline(
 
     try:
         async with open_ledger(settings) as ledger:
-            row = await ledger.binding(binding)
+            row = await ledger.get_binding(binding)
             return (0, None) if row is None else (row.head_position, await _baseline(ledger, row.id, source))
     except LedgerUnavailableError as exc:
         warn_of_no_ledger("the plan has no ledger position, so every write of another source counts as newer", exc)
@@ -221,7 +221,7 @@ async def _baseline(ledger: Ledger, binding_id: int, source: str) -> dict[str, i
     from ledger.plan.format.manifest import decode_manifest, parse_manifest
     from producers.runs.guards import count_snapshot_rows
 
-    manifest = await ledger.last_applied_manifest(binding_id, source)
+    manifest = await ledger.get_last_applied_manifest(binding_id, source)
     if manifest is None:
         return None
     return count_snapshot_rows(parse_manifest(decode_manifest(manifest)).source_snapshot)

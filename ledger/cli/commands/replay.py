@@ -319,13 +319,13 @@ async def _events_of(
 ) -> AsyncIterator[StoredEvent]:
     """The events of a binding, of one run, or at some positions."""
     if positions is None:
-        async for event in ledger.events(row.id, after=after, until=until, run_id=run_id):
+        async for event in ledger.iter_events(row.id, after=after, until=until, run_id=run_id):
             yield event
         return
     end = row.head_position if until is None else until
     for position in positions.get((row.url, row.branch), ()):
         if after < position <= end:
-            async for event in ledger.events(row.id, after=position - 1, until=position):
+            async for event in ledger.iter_events(row.id, after=position - 1, until=position):
                 if run_id in (None, event.run_id):
                     yield event
 

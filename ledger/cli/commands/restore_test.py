@@ -66,7 +66,7 @@ async def _drill(
     async with open_ledger(settings) as ledger:
         row = await one_binding(ledger, url, record_branch)
         target = _target(settings, onto, branch)
-        _require_no_record(await ledger.bindings(), target)
+        _require_no_record(await ledger.list_bindings(), target)
         until = row.head_position if at is None else await resolve_upper_bound(ledger, row, at)
         kinds = {state.kind async for state in iter_states(ledger, row, until=until)}
         if not kinds:

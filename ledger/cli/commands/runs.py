@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from ledger.projections.run_summary import RunOverview
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, Order
+    from ledger.store.ledger import BindingRow, RunCommand
 
 COLUMNS = (
     "run",
@@ -102,7 +102,7 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
 def _table_row(row: dict[str, Any]) -> dict[str, Any]:
     """A run for people: one word for its state, and who ordered what nobody has begun to carry out."""
     begun = ("commit", "resume") if row["running"] else ("commit",)
-    waits = [f"{order['kind']} by {order['by']}" for order in row["open_orders"] if order["kind"] not in begun]
+    waits = [f"{order['kind']} by {order['by']}" for order in row["open_commands"] if order["kind"] not in begun]
     word = state_word(row["state"], running=row["running"], written=row["writer"] is not None)
     return {**row, "state": word, "waiting": ", ".join(waits), "committed_at": clock(row["committed_at"])}
 
@@ -114,14 +114,14 @@ async def _overviews(settings: Settings) -> tuple[list[dict[str, Any]], list[tup
     found: list[dict[str, Any]] = []
     bindings = []
     async with await Ledger.open(dsns.reader) as ledger, current_projections(dsns) as projections:
-        for row in await ledger.bindings():
-            orders = await ledger.open_orders(row.id)
+        for row in await ledger.list_bindings():
+            orders = await ledger.list_open_commands(row.id)
             bindings.append((row, len(orders)))
-            found += [_record(overview, row, orders) for overview in await projections.runs(row.id)]
+            found += [_record(overview, row, orders) for overview in await projections.list_runs(row.id)]
     return sorted(found, key=lambda record: record["committed_at"] or "", reverse=True), bindings
 
 
-def _record(overview: RunOverview, row: BindingRow, orders: Sequence[Order]) -> dict[str, Any]:
+def _record(overview: RunOverview, row: BindingRow, orders: Sequence[RunCommand]) -> dict[str, Any]:
     run, commitment = overview.run, overview.run.commitment
     return {
         "run": run.run_id,
@@ -137,14 +137,14 @@ def _record(overview: RunOverview, row: BindingRow, orders: Sequence[Order]) -> 
         "unknown": overview.unknown,
         "committed_at": commitment.committed_at if commitment else None,
         "position": run.first_position,
-        "open_orders": [order_document(order) for order in orders if order.run_id == run.run_id],
+        "open_commands": [order_document(order) for order in orders if order.run_id == run.run_id],
     }
 
 
 async def _one(settings: Settings, run_id: str) -> RunResult:
-    from ledger.store.ledger import ServedLedger
+    from ledger.store.ledger import ApiLedger
 
     dsns = await ledger_dsns(settings)
-    async with await ServedLedger.open(dsns.reader) as ledger:
+    async with await ApiLedger.open(dsns.reader) as ledger:
         row = await binding_of_run(ledger, run_id)
         return await run_result(dsns, ledger, row.binding, run_id)

@@ -111,12 +111,12 @@ async def _require_unused(server: EmbeddedPostgres) -> None:
     try:
         dsns = await server.ensure_running()
         async with await Ledger.open(dsns.reader, application_name=_DOWN) as ledger:
-            others = await ledger.other_sessions(_DOWN)
+            others = await ledger.count_other_sessions(_DOWN)
             waited = 0.0
             while others and waited < _SESSIONS_END_WITHIN:  # those of a command that has just ended
                 await asyncio.sleep(_LOOK_EVERY)
                 waited += _LOOK_EVERY
-                others = await ledger.other_sessions(_DOWN)
+                others = await ledger.count_other_sessions(_DOWN)
     except (EmbeddedServerError, StoreError):
         return  # a server that answers nobody serves nobody
     if others:

@@ -56,7 +56,7 @@ async def _compared(
     from ledger.audit.export.reading import ExportedLedger
 
     with closing(ExportedLedger(against)) as there:
-        other = (await there.bindings())[0]
+        other = (await there.list_bindings())[0]
         _require_named(other, url, branch)
         if export is not None:
             with closing(ExportedLedger(export)) as here:
@@ -68,11 +68,11 @@ async def _compared(
 async def _compare(here: AuditSource, there: AuditSource, other: BindingRow) -> tuple[Comparison, BindingRow]:
     from ledger.audit.verification.compare import compare_copies as compared
 
-    row = await here.binding(other.binding)
+    row = await here.get_binding(other.binding)
     if row is None:
         raise UsageError(
             checked="the binding of the export behind --against",
-            expected=", ".join(str(known.binding) for known in await here.bindings()) or "a binding",
+            expected=", ".join(str(known.binding) for known in await here.list_bindings()) or "a binding",
             found=str(other.binding),
             next_action="compare copies of one binding",
         )

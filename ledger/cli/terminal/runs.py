@@ -112,7 +112,7 @@ def _print_now(document: Mapping[str, Any]) -> None:
 def waiting(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """The open orders of a run that nobody has begun to carry out."""
     begun = ("commit", "resume") if document["running"] else ()
-    return [order for order in document["open_orders"] if order["kind"] not in begun]
+    return [order for order in document["open_commands"] if order["kind"] not in begun]
 
 
 def order_words(order: Mapping[str, Any]) -> str:
@@ -217,7 +217,7 @@ def next_commands(result: RunResult, run: str, fresh: str) -> list[str]:
     word = word_of(document)
     if word == "running":
         return [f"apply-ledger runs show {run}   (again, for how far it is; `apply-ledger stop {run}` stops it)"]
-    if word == "open" or (word in RESUMABLE and any(order["kind"] != "stop" for order in document["open_orders"])):
+    if word == "open" or (word in RESUMABLE and any(order["kind"] != "stop" for order in document["open_commands"])):
         return _while_it_waits(document, run)
     resume = f"apply-ledger resume {run} --reason TEXT"
     if word in ("interrupted", "stopped"):
@@ -270,6 +270,6 @@ def binding_line(row: BindingRow, waiting_orders: int = 0) -> Text:
         parts.append(f"in flight: operation {mark.ordinal:,} of run {mark.run_id}, attempt {mark.attempt}")
     if waiting_orders:
         parts.append(f"{waiting_orders:,} {'order waits' if waiting_orders == 1 else 'orders wait'}")
-    if row.quiet_for > 0:
-        parts.append(f"quiet for {row.quiet_for:.0f} s, until the destination has settled")
+    if row.settle_for > 0:
+        parts.append(f"quiet for {row.settle_for:.0f} s, until the destination has settled")
     return Text.assemble((str(row.binding), "bold"), "  " + " · ".join(parts))

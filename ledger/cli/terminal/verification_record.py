@@ -17,7 +17,7 @@ from rich.text import Text
 
 from ledger.app.context import embedded
 from ledger.cli.terminal.output import people
-from ledger.events.commit import utc_text
+from ledger.events.commit import format_utc
 
 if TYPE_CHECKING:
     from ledger.audit.checkpoints.signed_note import VerifyingKey
@@ -48,7 +48,7 @@ class VerificationRecord:
     def document(self) -> dict[str, Any]:
         """For machines."""
         return {
-            "at": utc_text(self.at),
+            "at": format_utc(self.at),
             "program": program(),
             "host": platform.node(),
             "subject": self.subject,

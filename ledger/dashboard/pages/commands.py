@@ -114,7 +114,7 @@ async def commit(request: Request, maker: Maker, form: Annotated[CommitForm, For
         receipt = await maker.service.require_orders().commit(order, actor=_caller(request).actor, traceparent=None)
     except ApplyLedgerError as exc:
         return _commit_form(maker, request, form.model_dump(), exc)
-    if receipt.binding_id is None or receipt.order_id is None:
+    if receipt.binding_id is None or receipt.command_id is None:
         return RedirectResponse(href("/runs", ordered="commit"), status_code=303)
     return _to_run(receipt.binding_id, receipt.run_id, "commit")
 
@@ -144,7 +144,7 @@ async def resume(
             RunName(binding_id=binding_id, run_id=run_id),
             _order(ResumeOrder, reason=form.reason, policy=form.document()),
             actor=caller.actor,
-            order_id=order_id_of(caller.token_id, form.order_key),
+            command_id=order_id_of(caller.token_id, form.order_key),
         )
     except ApplyLedgerError as exc:
         return await _run_form(maker, request, "resume", binding_id, run_id, _again(form, exc), exc)
@@ -168,7 +168,7 @@ async def stop(
             RunName(binding_id=binding_id, run_id=run_id),
             _order(StopOrder, reason=form.reason),
             actor=caller.actor,
-            order_id=order_id_of(caller.token_id, form.order_key),
+            command_id=order_id_of(caller.token_id, form.order_key),
         )
     except ApplyLedgerError as exc:
         return await _run_form(maker, request, "stop", binding_id, run_id, _again(form, exc), exc)

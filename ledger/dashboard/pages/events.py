@@ -74,7 +74,7 @@ async def _up_to(
 ) -> tuple[list[StoredEvent], int | None]:
     """A page of events, newest first, and the position that the next one goes up to."""
     if kind is not None:
-        found = await reader.ledger.events_of_kind(binding_id, kind, before=until + 1, limit=PER_PAGE + 1)
+        found = await reader.ledger.list_events_by_kind(binding_id, kind, before=until + 1, limit=PER_PAGE + 1)
         return found[:PER_PAGE], found[PER_PAGE].position if len(found) > PER_PAGE else None
     after = max(0, until - PER_PAGE)
     page, _ = await reader.events(binding_id, cursor=None, after=after, limit=PER_PAGE)

@@ -63,7 +63,7 @@ class RefusedPlan:
 async def inbox(request: Request, maker: Maker, query: Annotated[InboxQuery, Parameters()]) -> Response:
     """Commits, resumptions and stops for the writers: of one destination page by page, or the newest of each."""
     reader = maker.service.reader
-    bindings = await reader.ledger.bindings()
+    bindings = await reader.ledger.list_bindings()
     if query.binding is None and len(bindings) != 1:
         chosen = bindings[:MOST_BINDINGS]
         limit = FEW
@@ -104,7 +104,7 @@ async def refused(request: Request, maker: Maker, query: Annotated[RefusedQuery,
         plans_next=refusals.next,
         messages=messages,
         query=query,
-        places={row.id: row for row in await reader.ledger.bindings()},
+        places={row.id: row for row in await reader.ledger.list_bindings()},
     )
 
 

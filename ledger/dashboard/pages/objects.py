@@ -46,7 +46,7 @@ class ObjectQuery(Query):
 @router.get("/objects")
 async def objects(request: Request, maker: Maker, query: Annotated[ObjectsQuery, Parameters()]) -> Response:
     """A search by kind and identity, and the objects that were written last."""
-    bindings = await maker.service.reader.ledger.bindings()
+    bindings = await maker.service.reader.ledger.list_bindings()
     found: list[ObjectView] | None = None
     refused: ApplyLedgerError | None = None
     if query.kind and query.identity:

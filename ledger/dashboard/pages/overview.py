@@ -44,9 +44,9 @@ def following(rows: Sequence[BindingRow], shown: Sequence[BindingView]) -> int |
 async def overview(request: Request, maker: Maker, query: Annotated[DestinationsQuery, Parameters()]) -> Response:
     """Every destination: how its last run ended, who writes to it, what waits."""
     reader = maker.service.reader
-    rows = await reader.ledger.bindings()
+    rows = await reader.ledger.list_bindings()
     bindings = await reader.bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
-    signed = await reader.ledger.last_checkpoints([binding.id for binding in bindings])
+    signed = await reader.ledger.get_last_checkpoints([binding.id for binding in bindings])
     bodies = {id_: decode_checkpoint(mark).body for id_, mark in signed.items()}
     return maker.page(
         request,

@@ -99,7 +99,7 @@ async def runs(request: Request, maker: Maker, query: Annotated[RunsQuery, Param
     reader = maker.service.reader
     wanted = RunFilter(query.binding, query.source, query.state, query.since, query.until, query.text)
     page = await reader.runs(wanted, cursor=query.cursor, limit=RUNS_PER_PAGE)
-    bindings = await reader.ledger.bindings()
+    bindings = await reader.ledger.list_bindings()
     filters = query.model_dump(exclude={"cursor", "ordered"})
     return maker.page(
         request,
@@ -148,7 +148,7 @@ async def run(
 async def _told(maker: PageMaker, run: RunDetail, place: BindingRow, ordered: str | None) -> dict[str, Any]:
     """What a page tells of a run besides its operations."""
     reader = maker.service.reader
-    marks = await reader.ledger.run_marks(run.binding_id, run.run_id, limit=MOST_STEPS)
+    marks = await reader.ledger.list_lifecycle_events(run.binding_id, run.run_id, limit=MOST_STEPS)
     epochs = sorted({(run.binding_id, mark.writer_epoch) for mark in marks if mark.writer_epoch is not None})
     orders = await reader.orders_of_run(run.binding_id, run.run_id, limit=MOST_ORDERS)
     return {
@@ -163,7 +163,7 @@ async def _told(maker: PageMaker, run: RunDetail, place: BindingRow, ordered: st
         "steps": build_timeline(marks),
         "most_steps": MOST_STEPS,
         "pace": pace_of(run, marks, datetime.now(UTC)) if place.has_live_lease else None,
-        "writers": writers_of(await reader.ledger.writer_openings(epochs)),
+        "writers": writers_of(await reader.ledger.list_writer_openings(epochs)),
         "orders": orders,
         "most_orders": MOST_ORDERS,
         "policy": format_policy(run.commit.policy.model_dump()),
@@ -175,7 +175,7 @@ async def _told(maker: PageMaker, run: RunDetail, place: BindingRow, ordered: st
 
 async def _newest_at(maker: PageMaker, place: BindingRow) -> datetime | None:
     """When the destination's newest event was recorded: while a run is carried out, that is one of it."""
-    found = await maker.service.reader.ledger.events_page(place.id, after=place.head_position - 1, until=None, limit=1)
+    found = await maker.service.reader.ledger.list_events(place.id, after=place.head_position - 1, until=None, limit=1)
     return found[0].recorded_at if found else None
 
 

@@ -84,7 +84,7 @@ class Standing(BaseModel):
 async def verification(request: Request, maker: Maker, query: Annotated[VerificationQuery, Parameters()]) -> Response:
     """Head and last checkpoint of each binding, and how to prove that nothing was touched."""
     reader = maker.service.reader
-    bindings = await reader.ledger.bindings()
+    bindings = await reader.ledger.list_bindings()
     chosen = bindings[:MOST_BINDINGS] if query.binding is None else [await reader.binding_row(query.binding)]
     return maker.page(
         request,
@@ -98,7 +98,7 @@ async def verification(request: Request, maker: Maker, query: Annotated[Verifica
 
 
 async def _standing(maker: PageMaker, row: BindingRow) -> Standing:
-    mark = await maker.service.reader.ledger.last_checkpoint(row.id)
+    mark = await maker.service.reader.ledger.get_last_checkpoint(row.id)
     signed = None
     if mark is not None:
         try:
@@ -143,7 +143,7 @@ async def _confirmation(
     except NoteUnreadableError:
         return "unreadable", ()
     said = read.checkpoint
-    there = await maker.service.reader.ledger.events_page(row.id, after=said.position - 1, until=said.position, limit=1)
+    there = await maker.service.reader.ledger.list_events(row.id, after=said.position - 1, until=said.position, limit=1)
     recorded = (row.url, row.branch, body.position, body.head_hash, [event.hash for event in there])
     if recorded != (said.url, said.branch, said.position, said.head_hash.hex(), [said.head_hash]):
         return "differs", ()

@@ -19,10 +19,10 @@ router = APIRouter()
 async def workers(request: Request, maker: Maker, query: Annotated[DestinationsQuery, Parameters()]) -> Response:
     """Workers as they said last, and the writer of each destination."""
     reader = maker.service.reader
-    rows = await reader.ledger.bindings()
+    rows = await reader.ledger.list_bindings()
     bindings = await reader.bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
     found = await reader.workers()
-    openings = await reader.ledger.writer_openings([(binding.id, binding.writer.epoch) for binding in bindings])
+    openings = await reader.ledger.list_writer_openings([(binding.id, binding.writer.epoch) for binding in bindings])
     return maker.page(
         request,
         "workers.html",

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from ledger.app.queries.models import OperationDetail, OrderView, RunDetail, RunView, UnsettledView
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
-from ledger.store.queries.pages import RunMark
-from ledger.store.queries.timeline import OpeningMark
+from ledger.store.queries.pages import LifecycleEvent
+from ledger.store.queries.timeline import WriterOpenedEvent
 
 _MISSING = object()
 
@@ -46,7 +46,7 @@ def is_open(run: RunDetail) -> bool:
 
     The order of a run that has come to its end may stand open for a moment; nothing follows from it any more.
     """
-    return run.running or (run.order_state == "open" and run.state not in ("applied", "refused"))
+    return run.running or (run.command_state == "open" and run.state not in ("applied", "refused"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class Pace(NamedTuple):
     seconds_to_go: float
 
 
-def pace_of(run: RunView, marks: Sequence[RunMark], now: datetime) -> Pace | None:
+def pace_of(run: RunView, marks: Sequence[LifecycleEvent], now: datetime) -> Pace | None:
     """For display; nothing is decided by it. None where nothing can be said yet.
 
     Args:
@@ -133,7 +133,7 @@ class WriterOfRun(NamedTuple):
     process_id: str
 
 
-def writers_of(openings: Sequence[OpeningMark]) -> list[WriterOfRun]:
+def writers_of(openings: Sequence[WriterOpenedEvent]) -> list[WriterOfRun]:
     """The newest first; the bodies may be of a program that is newer than this one."""
     found = []
     for opening in openings:

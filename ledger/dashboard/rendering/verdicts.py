@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from ledger.app.queries.models import BindingView, RunView
 from ledger.dashboard.rendering.templating import moment
-from ledger.projections.binding_status import RunMark
+from ledger.projections.binding_status import LifecycleEvent
 
 MOST_BUCKETS = 60
 _WIDTHS = (
@@ -28,7 +28,7 @@ def verdict(binding: BindingView) -> str:
     """
     if is_running(binding):
         return "applying" if binding.writer.live else "stalled"
-    if binding.open_orders:
+    if binding.open_commands:
         return "waiting" if binding.writer.live else "no_writer"
     if binding.last_end is None:
         return "new"
@@ -42,7 +42,7 @@ def is_running(binding: BindingView) -> bool:
     return start is not None and (end is None or end.position < start.position)
 
 
-def newest(binding: BindingView) -> RunMark | None:
+def newest(binding: BindingView) -> LifecycleEvent | None:
     """What happened to a run of this destination last."""
     marks = [mark for mark in (binding.last_commit, binding.last_start, binding.last_end) if mark is not None]
     return max(marks, key=lambda mark: mark.position, default=None)

@@ -59,7 +59,7 @@ async def connect(dsn: str, *, application_name: str, limits: Limits) -> Any:
         raise translated(exc, doing="the connection to the ledger's database") from exc
 
 
-def checked_dsn(dsn: str) -> str:
+def validate_dsn(dsn: str) -> str:
     """The DSN, where it can be one. The driver's own errors would quote parts of it, perhaps the password (G12).
 
     Raises:
@@ -83,7 +83,7 @@ def checked_dsn(dsn: str) -> str:
 async def open_connection(dsn: str, *, application_name: str, limits: Limits) -> Any:
     """Open one connection; raises the driver's own errors, for callers that ask again."""
     return await asyncpg.connect(
-        checked_dsn(dsn), timeout=limits.connect, server_settings=server_settings(application_name, limits)
+        validate_dsn(dsn), timeout=limits.connect, server_settings=server_settings(application_name, limits)
     )
 
 

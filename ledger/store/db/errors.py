@@ -62,7 +62,7 @@ class EpochMovedError(StoreError):
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class QuietPeriodError(StoreError):
+class SettlePeriodError(StoreError):
     """An earlier request may still run in the destination; ``facts["seconds"]`` is what is left of the wait."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
@@ -172,7 +172,7 @@ class MessageConflictError(AlarmError):
     """Another message was refused from the very same place of a topic; the broker's log is not what it was."""
 
 
-class OrderConflictError(StoreError):
+class CommandConflictError(StoreError):
     """Another order stands in its place, or the order is in another state."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED

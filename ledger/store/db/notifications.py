@@ -21,12 +21,12 @@ from ledger.store.db.sqlstates import DRIVER_ERRORS
 
 _log = structlog.get_logger(__name__)
 
-CHANNEL = "apply_ledger_orders"
+CHANNEL = "apply_ledger_commands"
 _REST = 0.1
 _CLOSE_WITHIN = 2.0
 
 
-class Ringer:
+class CommandNotifier:
     """Sends hints in the background, several at once where they come quickly."""
 
     def __init__(self, send: Callable[[list[int]], Awaitable[object]]) -> None:
@@ -64,7 +64,7 @@ class Ringer:
                     await self._resting.wait()
 
 
-class Doorbell:
+class CommandListener:
     """Listens for hints on a connection of its own, and hands them to the writers of this process."""
 
     def __init__(self, dsn: str, *, look_every: float = 5.0, limits: Limits | None = None) -> None:
@@ -73,7 +73,7 @@ class Doorbell:
         self._look_every = look_every
         self._limits = limits or Limits()
         self._events: dict[str, asyncio.Event] = {}
-        self.is_heard = False
+        self.is_listening = False
         """Whether it listens now."""
 
     def of(self, binding_id: int) -> asyncio.Event:
@@ -87,7 +87,7 @@ class Doorbell:
                 await self._listen(stop)
             except DRIVER_ERRORS as exc:
                 _log.info("hints of orders cannot be heard now, writers look by themselves", why=type(exc).__name__)
-            self.is_heard = False
+            self.is_listening = False
             await wait_unless_stopped(stop, self._look_every)
 
     async def _listen(self, stop: asyncio.Event) -> None:
@@ -95,7 +95,7 @@ class Doorbell:
         try:
             async with asyncio.timeout(self._limits.command):  # the driver gives this statement no limit
                 await connection.add_listener(CHANNEL, self._heard)
-            self.is_heard = True
+            self.is_listening = True
             for event in self._events.values():  # what was ordered while nobody listened
                 event.set()
             while not stop.is_set():

@@ -16,9 +16,9 @@ from typing import Any, Self, TypeVar
 import asyncpg
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
 
-from ledger.store.db.connect import Limits, check_server, checked_dsn, server_settings
+from ledger.store.db.connect import Limits, check_server, server_settings, validate_dsn
 from ledger.store.db.errors import UnreadableValueError
-from ledger.store.db.notifications import Ringer
+from ledger.store.db.notifications import CommandNotifier
 from ledger.store.db.sql_files import query
 from ledger.store.db.sqlstates import DRIVER_ERRORS, is_transient, translated
 
@@ -36,7 +36,7 @@ ASKED: Mapping[str, str] = {
     "submit_commit": "the commit",
     "submit_commits": "the commits",
     "submit_order": "the order",
-    "close_order": "the end of an order",
+    "close_command": "the end of an order",
     "refuse_message": "the refusal of a message",
     "claim": "the claim to be the writer of the destination",
     "renew": "the writer's hold on the destination",
@@ -44,8 +44,8 @@ ASKED: Mapping[str, str] = {
     "claim_relay": "the claim to relay events",
     "advance_relay": "how far events were relayed",
     "release_relay": "the end of a relay",
-    "worker_beat": "what a worker says of itself",
-    "worker_gone": "the end of a worker",
+    "send_heartbeat": "what a worker says of itself",
+    "remove_worker": "the end of a worker",
     "create_api_token": "the new token",
     "revoke_api_token": "the end of a token",
     "use_api_token": "the use of a token",
@@ -130,11 +130,11 @@ async def transaction(connection: Any) -> AsyncIterator[None]:
 class Session:
     """Runs named queries through a pool."""
 
-    def __init__(self, pool: Any, limits: Limits, ask_again_for: float) -> None:
+    def __init__(self, pool: Any, limits: Limits, retry_for: float) -> None:
         self._pool = pool
         self._limits = limits
-        self._ask_again_for = ask_again_for
-        self.ringer = Ringer(lambda bindings: self.rows("ring", bindings))
+        self._ask_again_for = retry_for
+        self.notifier = CommandNotifier(lambda bindings: self.rows("ring", bindings))
         """Tells writers that something was ordered."""
 
     @classmethod
@@ -145,7 +145,7 @@ class Session:
         application_name: str,
         limits: Limits,
         connections: int,
-        ask_again_for: float,
+        retry_for: float,
         allow_unsafe_fsync: bool,
     ) -> Self:
         """Open the pool and look at the server once.
@@ -155,7 +155,7 @@ class Session:
                 as they say.
         """
         pool = asyncpg.create_pool(
-            checked_dsn(dsn),
+            validate_dsn(dsn),
             min_size=0,
             max_size=connections,
             timeout=limits.connect,
@@ -168,20 +168,20 @@ class Session:
         with store_errors("the connection to the ledger's database"):
             await pool
         try:
-            # Somebody waits in front of this: a server that is away is told soon, not after all of ask_again_for.
-            await cls(pool, limits, min(ask_again_for, limits.open)).run(
+            # Somebody waits in front of this: a server that is away is told soon, not after all of retry_for.
+            await cls(pool, limits, min(retry_for, limits.open)).run(
                 lambda connection: check_server(connection, allow_unsafe_fsync=allow_unsafe_fsync),
                 doing="the connection to the ledger's database",
             )
         except BaseException:  # whatever it was, the pool must not stay open
             pool.terminate()
             raise
-        return cls(pool, limits, ask_again_for)
+        return cls(pool, limits, retry_for)
 
     async def close(self) -> None:
         """Close the pool; after a few seconds without asking for the connections back."""
         try:
-            await self.ringer.close()
+            await self.notifier.close()
         finally:  # also where the wait for the last hint was cancelled
             await self._close_pool()
 

@@ -17,7 +17,7 @@ from ledger.store.db.sql_files import migrations
 _DEFINED = re.compile(
     r"^create (?:or replace )?function ledger\.(?P<name>\w+)\s*\((?P<head>.*?)"
     r"^(?:as \$\$(?P<body>.*?)\$\$|begin atomic$)"
-    r"|^drop function ledger\.(?P<dropped>\w+)",
+    r"|^(?:drop function|alter function(?= \S+ rename to )) ledger\.(?P<dropped>\w+)",
     re.DOTALL | re.MULTILINE,
 )
 _LANGUAGE = re.compile(r"\blanguage (\w+)")

@@ -44,7 +44,7 @@ OWN_STATES: Mapping[str, Meaning] = {
     "LG005": Meaning(
         errors.HeadMismatchError, "the head that the caller believes in", "read the binding again, then decide again"
     ),
-    "LG006": Meaning(errors.QuietPeriodError, "that earlier requests have settled", "wait for the seconds named"),
+    "LG006": Meaning(errors.SettlePeriodError, "that earlier requests have settled", "wait for the seconds named"),
     "LG007": Meaning(errors.BodyTooLargeError, "a body of at most 256 KiB", "shorten it, or store its list as detail"),
     "LG008": Meaning(errors.TooManyEventsError, "at most 500 events in one append", "append in several calls"),
     "LG009": Meaning(errors.KindNotAllowedError, "a kind that this function appends", _DEFECT),
@@ -84,7 +84,7 @@ OWN_STATES: Mapping[str, Meaning] = {
         "leave it to its writer; where none runs, `apply-ledger apply` with the same plan (or `work`) continues it",
     ),
     "LG018": Meaning(
-        errors.OrderConflictError,
+        errors.CommandConflictError,
         "an open order with this content",
         "leave it to the open order, which `apply-ledger runs show RUN` shows; or stop the run, then order it anew",
     ),

@@ -10,7 +10,7 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.events.encoding import position_of
+from ledger.events.encoding import decode_position
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnknownBindingError
 from ledger.store.db.pool import PAGE, Session, read_ahead
@@ -30,22 +30,22 @@ class BindingQueries:
         normalised = binding.normalised()
         return int(await self._session.value("register_binding", normalised.url, normalised.branch))
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None:
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         """The current state of a binding, or None if nothing was ever committed to it."""
         normalised = binding.normalised()
         rows = await self._session.rows("bindings", normalised.url, normalised.branch, None)
         return _binding(rows[0]) if rows else None
 
-    async def binding_by_id(self, binding_id: int) -> BindingRow | None:
+    async def get_binding_by_id(self, binding_id: int) -> BindingRow | None:
         """The current state of a binding by its id, or None if there is none."""
         rows = await self._session.rows("bindings", None, None, binding_id)
         return _binding(rows[0]) if rows else None
 
-    async def bindings(self) -> list[BindingRow]:
+    async def list_bindings(self) -> list[BindingRow]:
         """The current state of all bindings, oldest first."""
         return [_binding(row) for row in await self._session.rows("bindings", None, None, None)]
 
-    async def events(
+    async def iter_events(
         self,
         binding_id: int,
         *,
@@ -72,18 +72,18 @@ class BindingQueries:
                 return
             after = rows[-1]["position"]
 
-    async def hashed_pages(
+    async def iter_encoded_events(
         self, binding_id: int, *, after: int = 0, until: int
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes]], None]:
         """Events by position, some at a time: the bytes that each one's hash is taken over, and the hashes as stored.
 
-        :func:`ledger.events.encoding.event_of` makes the event of them.
+        :func:`ledger.events.encoding.decode_event` makes the event of them.
         """
 
         def page_after(position: int) -> Awaitable[list[Any]]:
             return self._session.rows("hashed_events", binding_id, position, until, PAGE)
 
-        async with aclosing(read_ahead(page_after, after, lambda rows: position_of(rows[-1][0]))) as pages:
+        async with aclosing(read_ahead(page_after, after, lambda rows: decode_position(rows[-1][0]))) as pages:
             async for rows in pages:
                 hashed, hashes = zip(*rows, strict=True)
                 yield hashed, hashes
@@ -101,12 +101,12 @@ class BindingQueries:
             count += int(await self._session.value("count_events", binding_id, first, min(first + _COUNTED, until)))
         return count
 
-    async def recorded_at(self, binding_id: int, position: int) -> datetime | None:
+    async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None:
         """When the event at a position was recorded, UTC; None if there is none."""
         moment: datetime | None = await self._session.value("recorded_at", binding_id, position)
         return moment
 
-    async def outcome_pages(
+    async def iter_outcome_pages(
         self, binding_id: int, *, until: int, page_size: int = 5000
     ) -> AsyncIterator[list[OutcomeRow]]:
         """Events up to a position, page by page, as far as a state is folded from them."""
@@ -118,7 +118,7 @@ class BindingQueries:
             yield [OutcomeRow._make(row) for row in rows]
             after = rows[-1]["position"]
 
-    async def outcome_heads(self, binding_id: int, *, until: int) -> AsyncGenerator[OutcomeHeads, None]:
+    async def iter_outcome_heads(self, binding_id: int, *, until: int) -> AsyncGenerator[OutcomeHeads, None]:
         """The same, some at a time, in columns; the head of an event is None where it says nothing of an object."""
 
         def page_after(position: int) -> Awaitable[list[Any]]:
@@ -129,7 +129,7 @@ class BindingQueries:
                 yield OutcomeHeads(*zip(*rows, strict=True))
 
     async def _known_binding(self, binding_id: int) -> BindingRow:
-        row = await self.binding_by_id(binding_id)
+        row = await self.get_binding_by_id(binding_id)
         if row is not None:
             return row
         raise UnknownBindingError(
@@ -153,7 +153,7 @@ def _binding(row: Any) -> BindingRow:
         lease_taken_at=row["lease_taken_at"],
         lease_expires_in=row["lease_expires_in"],
         in_flight=in_flight_of(row),
-        quiet_for=row["quiet_for"],
+        settle_for=row["settle_for"],
     )
 
 
@@ -177,16 +177,16 @@ class BindingState:
     Attributes:
         binding: the destination.
         head_position: of the last event of its log.
-        open_orders: recorded and not carried out yet.
-        oldest_open_order: seconds since the oldest of them was recorded; 0 if there is none.
+        open_commands: recorded and not carried out yet.
+        oldest_open_command: seconds since the oldest of them was recorded; 0 if there is none.
         checkpoint_position: of the event that records the newest checkpoint; 0 if there is none.
         checkpoint_age: seconds since that event; None if there is none.
     """
 
     binding: DestinationBinding
     head_position: int
-    open_orders: int
-    oldest_open_order: float
+    open_commands: int
+    oldest_open_command: float
     checkpoint_position: int
     checkpoint_age: float | None
 
@@ -205,21 +205,21 @@ class StateQueries:
 
     _session: Session
 
-    async def binding_states(self) -> list[BindingState]:
+    async def list_binding_states(self) -> list[BindingState]:
         """The state of each binding, oldest binding first."""
         return [
             BindingState(
                 binding=DestinationBinding(url=row["url"], branch=row["branch"]),
                 head_position=row["head_position"],
-                open_orders=row["orders"],
-                oldest_open_order=row["oldest"],
+                open_commands=row["orders"],
+                oldest_open_command=row["oldest"],
                 checkpoint_position=row["checkpoint_position"],
                 checkpoint_age=row["checkpoint_age"],
             )
             for row in await self._session.rows("binding_states")
         ]
 
-    async def projection_lags(self) -> list[ProjectionLag]:
+    async def list_projection_lags(self) -> list[ProjectionLag]:
         """How far each projection of this program is behind each log."""
         names = [projection.name for projection in PROJECTIONS]
         versions = [projection.version for projection in PROJECTIONS]

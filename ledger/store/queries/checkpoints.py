@@ -10,14 +10,14 @@ from typing import Any
 
 from ledger.events.catalog import NewEvent
 from ledger.store.db.pool import Session
-from ledger.store.queries.records import Appended
+from ledger.store.queries.records import AppendResult
 
 _PAGE = 10_000
 _BEHIND_ALL = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class CheckpointMark:
+class CheckpointEvent:
     """A ``plan.sealed`` or ``checkpoint.published`` event."""
 
     position: int
@@ -32,7 +32,7 @@ class CheckpointQueries:
 
     _session: Session
 
-    async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> Appended:
+    async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> AppendResult:
         """Append control events that belong to no run. Again with the same content is harmless.
 
         Raises:
@@ -50,9 +50,11 @@ class CheckpointQueries:
             [event.body.decode() for event in events],
             None,
         )
-        return Appended(row["first_position"], row["last_position"], row["head_hash"])
+        return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
-    async def checkpoint_marks(self, binding_id: int, *, after: int = 0, until: int) -> AsyncIterator[CheckpointMark]:
+    async def iter_checkpoint_events(
+        self, binding_id: int, *, after: int = 0, until: int
+    ) -> AsyncIterator[CheckpointEvent]:
         """Seals and checkpoints in order of position."""
         while True:
             rows = await self._session.rows("checkpoint_marks", binding_id, after, until, _PAGE)
@@ -62,26 +64,28 @@ class CheckpointQueries:
                 return
             after = rows[-1]["position"]
 
-    async def last_checkpoint(self, binding_id: int) -> CheckpointMark | None:
+    async def get_last_checkpoint(self, binding_id: int) -> CheckpointEvent | None:
         """The newest checkpoint."""
         row = await self._session.row("last_checkpoint", binding_id)
         return None if row is None else _mark(row)
 
-    async def last_checkpoints(self, binding_ids: Sequence[int]) -> dict[int, CheckpointMark]:
+    async def get_last_checkpoints(self, binding_ids: Sequence[int]) -> dict[int, CheckpointEvent]:
         """The newest checkpoint of each of these bindings; one without any is left out."""
         rows = await self._session.rows("last_checkpoints", list(binding_ids))
         return {row["binding_id"]: _mark(row) for row in rows}
 
-    async def checkpoints_page(
+    async def list_checkpoints(
         self, binding_id: int, *, before: int | None = None, limit: int
-    ) -> Sequence[CheckpointMark]:
+    ) -> Sequence[CheckpointEvent]:
         """Checkpoints, newest first; ``before``: those whose event is in front of this position."""
         rows = await self._session.rows(
             "checkpoints_page", binding_id, _BEHIND_ALL if before is None else before, limit
         )
         return [_mark(row) for row in rows]
 
-    async def event_hashes(self, binding_id: int, *, after: int = 0, until: int) -> AsyncIterator[tuple[int, bytes]]:
+    async def iter_event_hashes(
+        self, binding_id: int, *, after: int = 0, until: int
+    ) -> AsyncIterator[tuple[int, bytes]]:
         """Position and hash of each event after ``after``, up to ``until``."""
         while after < until:
             rows = await self._session.rows("event_hashes", binding_id, after, until, _PAGE)
@@ -91,10 +95,10 @@ class CheckpointQueries:
                 yield row["position"], row["hash"]
             after = rows[-1]["position"]
 
-    async def verified_plans(self, binding_id: int) -> list[str]:
+    async def list_verified_plans(self, binding_id: int) -> list[str]:
         """The checksums of the plans that were verified for runs on a binding."""
         return [row["plan_checksum"].hex() for row in await self._session.rows("verified_plans", binding_id)]
 
 
-def _mark(row: Any) -> CheckpointMark:
-    return CheckpointMark(row["position"], row["event_id"], row["kind"], row["recorded_at"], row["body"].encode())
+def _mark(row: Any) -> CheckpointEvent:
+    return CheckpointEvent(row["position"], row["event_id"], row["kind"], row["recorded_at"], row["body"].encode())

@@ -19,20 +19,20 @@ from ledger.store.db.pool import Session
 from ledger.store.queries.bindings import BindingQueries
 from ledger.store.queries.records import (
     BindingRow,
-    CommittedOrder,
-    MessagePlace,
-    Order,
-    OrderKind,
-    OutcomeFact,
+    CommandKind,
+    CommitRow,
+    LastOutcome,
+    MessageLocation,
     Receipt,
-    RunFacts,
+    RunCommand,
+    RunSnapshot,
 )
 
 _OPENING = frozenset({"plan.committed", "run.started", "run.resumed"})
 _STARTING = frozenset({"run.started", "run.resumed"})
 
 
-class OrderQueries(BindingQueries):
+class InboxQueries(BindingQueries):
     """Part of :class:`ledger.store.ledger.Ledger`."""
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
@@ -52,7 +52,7 @@ class OrderQueries(BindingQueries):
         receipt = await self._session.row(
             "submit_commit", *_submission(row, commit), doing=f"the commit of run {commit.run_id}"
         )
-        self._session.ringer.ring(binding_id)
+        self._session.notifier.ring(binding_id)
         return _receipt(receipt)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
@@ -69,12 +69,12 @@ class OrderQueries(BindingQueries):
         runs = ", ".join(dict.fromkeys(commit.run_id for commit in commits))
         asked = f"the commits of runs {runs}" if len(commits) > 1 else f"the commit of run {runs}"
         receipts = await self._session.rows("submit_commits", binding_id, *map(list, columns), doing=asked)
-        self._session.ringer.ring(binding_id)
+        self._session.notifier.ring(binding_id)
         return [_receipt(receipt) for receipt in receipts]
 
     async def _submittable(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
         """The binding's row, where these commits may be put into its inbox."""
-        row = await self.binding(commits[0].binding)
+        row = await self.get_binding(commits[0].binding)
         if row is None or row.id != binding_id:
             row = await self._known_binding(binding_id)
         for commit in commits:
@@ -97,7 +97,7 @@ class OrderQueries(BindingQueries):
         by: str,
         reason: str,
         policy: Policy,
-        order_id: uuid.UUID | None = None,
+        command_id: uuid.UUID | None = None,
     ) -> Receipt:
         """Ask the writer to go on with a run that stopped, failed, was interrupted or refused.
 
@@ -109,27 +109,27 @@ class OrderQueries(BindingQueries):
             by: who asks, as claimed.
             reason: at most 64 KiB.
             policy: for the rest of the run.
-            order_id: a random id of the sender's, for asking again; made here by default.
+            command_id: a random id of the sender's, for asking again; made here by default.
 
         Raises:
             UnknownRunError, RunFinishedError, RunStillOpenError: the run is not to be resumed.
-            OrderConflictError: an open resume has another policy.
+            CommandConflictError: an open resume has another policy.
         """
         body = {"by": by, "policy": policy.model_dump(mode="json"), "reason": reason}
-        return await self._submit(binding_id, order_id, "resume", run_id, body)
+        return await self._submit(binding_id, command_id, "resume", run_id, body)
 
     async def submit_stop(
-        self, binding_id: int, *, run_id: str, by: str, reason: str, order_id: uuid.UUID | None = None
+        self, binding_id: int, *, run_id: str, by: str, reason: str, command_id: uuid.UUID | None = None
     ) -> Receipt:
         """Ask the writer to stop a run between two operations.
 
         Raises:
             UnknownRunError, RunFinishedError: there is nothing to stop.
         """
-        return await self._submit(binding_id, order_id, "stop", run_id, {"by": by, "reason": reason})
+        return await self._submit(binding_id, command_id, "stop", run_id, {"by": by, "reason": reason})
 
     async def refuse_message(
-        self, place: MessagePlace, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
+        self, place: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
     ) -> bool:
         """Record, once and for good, that what stands in ``place`` cannot become an order (G10).
 
@@ -162,26 +162,26 @@ class OrderQueries(BindingQueries):
         )
         return bool(first)
 
-    async def message_refusal(self, place: MessagePlace) -> str | None:
+    async def get_message_refusal(self, place: MessageLocation) -> str | None:
         """Why the message in ``place`` was refused, one line for each finding; None where it was not."""
         reason = await self._session.value("message_refusal", place.topic, place.partition, place.offset)
         return None if reason is None else str(reason)
 
-    async def open_orders(self, binding_id: int) -> list[Order]:
+    async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         """What waits on a binding, in the order in which it came."""
-        return [_order(row) for row in await self._session.rows("open_orders", binding_id)]
+        return [_order(row) for row in await self._session.rows("open_commands", binding_id)]
 
-    async def pending_stop(self, binding_id: int, run_id: str) -> Order | None:
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
         """The open stop order of a run."""
         row = await self._session.row("pending_stop", binding_id, run_id)
         return None if row is None else _order(row)
 
-    async def order(self, binding_id: int, order_id: uuid.UUID) -> Order | None:
+    async def get_command(self, binding_id: int, command_id: uuid.UUID) -> RunCommand | None:
         """One order, open or closed."""
-        row = await self._session.row("order_by_id", binding_id, order_id)
+        row = await self._session.row("order_by_id", binding_id, command_id)
         return None if row is None else _order(row)
 
-    async def run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
+    async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
         """The commit of a run as it was taken, or None where there was none.
 
         Raises:
@@ -190,12 +190,12 @@ class OrderQueries(BindingQueries):
         body = await self._session.value("run_commit", binding_id, run_id)
         return None if body is None else stored_commit(body, run_id)
 
-    async def committed_order(self, binding_id: int, run_id: str) -> CommittedOrder | None:
+    async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
         """The inbox's row of a run's commit, or None where there is none."""
         row = await self._session.row("committed_order", binding_id, run_id)
         if row is None:
             return None
-        return CommittedOrder(
+        return CommitRow(
             body=row["body"].encode(),
             commit_id=str(row["commit_id"]),
             plan_checksum=row["plan_checksum"].hex(),
@@ -204,13 +204,13 @@ class OrderQueries(BindingQueries):
             position=row["position"],
         )
 
-    async def run_state(self, binding_id: int, run_id: str) -> RunFacts:
+    async def get_run_snapshot(self, binding_id: int, run_id: str) -> RunSnapshot:
         """What the events say of a run: how it began and ended, and the last outcome of each operation."""
         marks = await self._session.rows("run_marks", binding_id, run_id)
         outcomes = await self._session.rows("run_outcomes", binding_id, run_id)
         ends = [mark for mark in marks if mark["kind"] in TERMINAL_KINDS]
         committed = [mark["position"] for mark in marks if mark["kind"] == "plan.committed"]
-        return RunFacts(
+        return RunSnapshot(
             run_id=run_id,
             committed_position=committed[0] if committed else None,
             terminal=ends[-1]["kind"] if ends else None,
@@ -218,20 +218,20 @@ class OrderQueries(BindingQueries):
             is_open=bool(marks) and marks[-1]["kind"] in _OPENING,
             starts=sum(mark["kind"] in _STARTING for mark in marks),
             started=any(mark["kind"] == "run.started" for mark in marks),
-            outcomes={row["operation_id"]: OutcomeFact(**dict(row)) for row in outcomes},
+            outcomes={row["operation_id"]: LastOutcome(**dict(row)) for row in outcomes},
         )
 
     async def _submit(
-        self, binding_id: int, order_id: uuid.UUID | None, kind: OrderKind, run_id: str, body: dict[str, Any]
+        self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> Receipt:
         _check_texts(body["by"], body["reason"])
         text = canonical_json_bytes(body).decode()
         receipt = await self._session.row(
             "submit_order",
-            *(binding_id, order_id or uuid.uuid4(), kind, run_id, text),
+            *(binding_id, command_id or uuid.uuid4(), kind, run_id, text),
             doing=f"the order to {kind} run {run_id}",
         )
-        self._session.ringer.ring(binding_id)
+        self._session.notifier.ring(binding_id)
         return _receipt(receipt)
 
 
@@ -291,13 +291,13 @@ def _submission(row: BindingRow, commit: PlanCommit) -> tuple[Any, ...]:
 
 
 def _receipt(row: Any) -> Receipt:
-    return Receipt(order_id=row["order_id"], inbox_id=row["inbox_id"], first=row["first"], position=row["position"])
+    return Receipt(command_id=row["command_id"], inbox_id=row["inbox_id"], first=row["first"], position=row["position"])
 
 
-def _order(row: Any) -> Order:
-    return Order(
+def _order(row: Any) -> RunCommand:
+    return RunCommand(
         inbox_id=row["inbox_id"],
-        order_id=row["order_id"],
+        command_id=row["command_id"],
         kind=row["kind"],
         run_id=row["run_id"],
         state=row["state"],
@@ -312,7 +312,7 @@ _PAGE = 20_000
 
 
 @dataclass(frozen=True, slots=True)
-class AuditedOrder:
+class AuditedCommand:
     """A row of the inbox, and what the log said of its run in the moment in which the row was read.
 
     Attributes:
@@ -345,7 +345,7 @@ class AuditedOrder:
 
 
 @dataclass(frozen=True, slots=True)
-class UnorderedMark:
+class UnmatchedEvent:
     """A commit, a start or a refusal in the log to which no order of the inbox led."""
 
     position: int
@@ -359,7 +359,7 @@ class AuditedOrderQueries:
 
     _session: Session
 
-    async def audited_orders(self, binding_id: int) -> AsyncIterator[AuditedOrder]:
+    async def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand]:
         """Every order of a binding by number, open or closed, each with what the log says of it in that moment."""
         after = 0
         while True:
@@ -370,15 +370,15 @@ class AuditedOrderQueries:
                 return
             after = rows[-1]["inbox_id"]
 
-    async def unordered_marks(self, binding_id: int) -> list[UnorderedMark]:
+    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
         """What the log has of orders that the inbox does not have; a writer that goes on by itself is among them."""
         rows = await self._session.rows("unordered_marks", binding_id)
-        return [UnorderedMark(row["position"], row["kind"], row["run_id"], row["body"].encode()) for row in rows]
+        return [UnmatchedEvent(row["position"], row["kind"], row["run_id"], row["body"].encode()) for row in rows]
 
 
-def _audited(row: Any) -> AuditedOrder:
+def _audited(row: Any) -> AuditedCommand:
     bodies = {name: _bytes(row[name]) for name in ("body", "began_with", "ended_with")}
-    return AuditedOrder(**(dict(row) | bodies))
+    return AuditedCommand(**(dict(row) | bodies))
 
 
 def _bytes(text: str | None) -> bytes | None:

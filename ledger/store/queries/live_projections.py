@@ -16,7 +16,7 @@ class LiveProjectionQueries:
 
     _session: Session
 
-    async def live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
+    async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
         """The last event that a projection has taken, and its hash; None where it was never computed."""
         row = await self._session.row("projection_cursor", projection, version, "live", binding_id)
         return None if row is None else (row["position"], row["hash"])
@@ -25,7 +25,7 @@ class LiveProjectionQueries:
         """How many documents there are, counted apart from the pages in which they are read."""
         return int(await self._session.value("count_live_documents", projection, version, binding_id))
 
-    async def live_documents(
+    async def iter_live_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncIterator[tuple[str, str, str]]:
         """Subject, item and text of each document, by key."""
@@ -38,7 +38,7 @@ class LiveProjectionQueries:
                 return
             key = rows[-1]["subject"], rows[-1]["item"]
 
-    async def hashed_documents(
+    async def iter_encoded_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncGenerator[Sequence[bytes], None]:
         """The same, some at a time: the bytes that each document's hash is taken over."""

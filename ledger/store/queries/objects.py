@@ -16,7 +16,7 @@ class ObjectHistoryQueries:
 
     _session: Session
 
-    async def foreign_writes(
+    async def find_foreign_writes(
         self, binding_id: int, *, source: str, after_position: int, object_keys: Sequence[bytes]
     ) -> list[ForeignWrite]:
         """What other sources than ``source`` applied to these objects after a position, in order of position."""
@@ -33,7 +33,7 @@ class ObjectHistoryQueries:
             for row in rows
         ]
 
-    async def last_writers(self, binding_id: int, object_keys: Sequence[bytes] | None) -> dict[bytes, LastWrite]:
+    async def get_last_writers(self, binding_id: int, object_keys: Sequence[bytes] | None) -> dict[bytes, LastWrite]:
         """Who applied something to each of these objects last; of all objects where ``object_keys`` is None."""
         if object_keys is None:
             rows = await self._session.rows("all_last_writers", binding_id)
@@ -41,17 +41,17 @@ class ObjectHistoryQueries:
             rows = await self._session.rows("last_writers", binding_id, object_keys)
         return {row["object_key"]: LastWrite(row["source"], row["run_id"], row["position"]) for row in rows}
 
-    async def newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
+    async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
         """The last position after ``after_position`` at which another run of this source applied something."""
         position: int | None = await self._session.value("newer_apply", binding_id, source, run_id, after_position)
         return position
 
-    async def last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         """The raw manifest of the last run of this source that was applied to its end."""
         manifest: bytes | None = await self._session.value("last_applied_manifest", binding_id, source)
         return manifest
 
-    async def object_outcomes(
+    async def list_object_outcomes(
         self, binding_id: int, object_key: bytes, *, before: int | None = None, newest: int | None = None
     ) -> list[ObjectOutcome]:
         """Every outcome of every operation on one object, of all kinds and sources, in order of position.
@@ -84,7 +84,7 @@ class ObjectHistoryQueries:
             for row in reversed(rows)
         ]
 
-    async def recent_outcomes(self, binding_id: int, *, among: int) -> list[RecentOutcome]:
+    async def list_recent_outcomes(self, binding_id: int, *, among: int) -> list[RecentOutcome]:
         """The outcomes of operations among the last events of a binding, the newest first."""
         rows = await self._session.rows("recent_outcomes", binding_id, among)
         return [
@@ -94,7 +94,7 @@ class ObjectHistoryQueries:
             for row in rows
         ]
 
-    async def resumptions(self, binding_id: int, run_id: str) -> list[Resumption]:
+    async def list_resumptions(self, binding_id: int, run_id: str) -> list[Resumption]:
         """Each time a run was started or resumed, in order of position."""
         rows = await self._session.rows("resumptions", binding_id, run_id)
         return [Resumption(row["position"], row["recorded_at"], row["body"].encode()) for row in rows]
@@ -109,11 +109,13 @@ class KnownObjectQueries:
 
     _session: Session
 
-    async def known_kinds(self, binding_id: int, *, among: int) -> list[str]:
+    async def list_known_kinds(self, binding_id: int, *, among: int) -> list[str]:
         """The kinds in the first ``among`` lines of the plans that were committed last, by name."""
         return [row["kind"] for row in await self._session.rows("known_kinds", binding_id, among)]
 
-    async def known_lines(self, binding_id: int, kind: str, *, most: int, holding: Sequence[str] = ()) -> list[bytes]:
+    async def search_plan_lines(
+        self, binding_id: int, kind: str, *, most: int, holding: Sequence[str] = ()
+    ) -> list[bytes]:
         """Lines of operations on objects of a kind, of the plans that were committed last.
 
         Args:

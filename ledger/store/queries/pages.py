@@ -18,17 +18,17 @@ from ledger.projections.runs import RUNS, OperationState, RunState
 from ledger.store.db.pool import Session
 from ledger.store.queries.bindings import stored_event
 from ledger.store.queries.inbox import stored_commit
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 
 LAST = 2**63 - 1
 """Behind every position and every id."""
 
 END_OF_TIME = datetime(9999, 12, 31, tzinfo=UTC)
 
-TimePlace = tuple[datetime, int, int]
+PageKey = tuple[datetime, int, int]
 """Where a run stands in the list of all: when its commit came, its binding, its row of the inbox."""
 
-MessageTimePlace = tuple[datetime, str, int, int]
+MessagePageKey = tuple[datetime, str, int, int]
 """Where a refused message stands in the list of all: when it was recorded, topic, partition, offset."""
 
 
@@ -44,12 +44,12 @@ class RunRow:
     run_id: str
     source: str
     received_at: datetime
-    order_state: str
+    command_state: str
     line: RunLine | None
     reason: str | None = None
 
     @property
-    def place(self) -> TimePlace:
+    def place(self) -> PageKey:
         """Where it stands in the list of all runs."""
         return (self.received_at, self.binding_id, self.inbox_id)
 
@@ -73,15 +73,15 @@ class OperationRow:
 
 
 @dataclass(frozen=True, slots=True)
-class ClosedOrder:
+class CommandRow:
     """An order with the time at which it was closed."""
 
-    order: Order
+    order: RunCommand
     closed_at: datetime | None
 
 
 @dataclass(frozen=True, slots=True)
-class WaitingOrders:
+class CommandBacklog:
     """How many orders of a binding are open, and when the oldest of them came."""
 
     orders: int
@@ -100,7 +100,7 @@ class RefusedMessage:
     recorded_at: datetime
 
     @property
-    def place(self) -> MessageTimePlace:
+    def place(self) -> MessagePageKey:
         """Where it stands in the list."""
         return (self.recorded_at, self.topic, self.partition, self.offset)
 
@@ -117,7 +117,7 @@ class LiveWorker:
 
 
 @dataclass(frozen=True, slots=True)
-class RunMark:
+class LifecycleEvent:
     """An event that says something of a run as a whole, such as its commit, a resumption or its end.
 
     ``writer_epoch`` is that of the writer that recorded it; None where another process did, as a commit.
@@ -131,17 +131,17 @@ class RunMark:
 
 
 class PageQueries:
-    """Part of :class:`ledger.store.ledger.ServedLedger`."""
+    """Part of :class:`ledger.store.ledger.ApiLedger`."""
 
     _session: Session
 
-    async def runs_page(self, *, behind: TimePlace | None, limit: int) -> list[RunRow]:
+    async def list_runs(self, *, behind: PageKey | None, limit: int) -> list[RunRow]:
         """Committed runs of all bindings, newest first."""
         place = behind or (END_OF_TIME, LAST, LAST)
         rows = await self._session.rows("runs_page", *place, limit, RUN_LINES.name, RUN_LINES.version)
         return [_run(row) for row in rows]
 
-    async def runs_page_of_binding(self, binding_id: int, *, behind: int | None, limit: int) -> list[RunRow]:
+    async def list_binding_runs(self, binding_id: int, *, behind: int | None, limit: int) -> list[RunRow]:
         """Committed runs of one binding, newest first; ``behind`` is a row of the inbox."""
         rows = await self._session.rows(
             "runs_page_of_binding",
@@ -153,7 +153,7 @@ class PageQueries:
         )
         return [_run(row) for row in rows]
 
-    async def committed_run(self, binding_id: int, run_id: str) -> CommittedRun | None:
+    async def get_committed_run(self, binding_id: int, run_id: str) -> CommittedRun | None:
         """One run, or None where it was never committed here.
 
         Raises:
@@ -162,31 +162,35 @@ class PageQueries:
         row = await self._session.row("run_row", binding_id, run_id, RUN_LINES.name, RUN_LINES.version)
         return None if row is None else CommittedRun(_run(row), stored_commit(row["body"], run_id))
 
-    async def run_document(self, binding_id: int, run_id: str) -> RunState | None:
+    async def get_run_document(self, binding_id: int, run_id: str) -> RunState | None:
         """What the projection of runs holds of one run, without its operations."""
         document = await self._session.value("run_document", RUNS.name, RUNS.version, binding_id, run_id)
         return None if document is None else RunState.read(document, binding_id, Key(run_id, ""))
 
-    async def run_end(self, binding_id: int, run_id: str) -> RunMark | None:
+    async def get_run_end(self, binding_id: int, run_id: str) -> LifecycleEvent | None:
         """The event that ended a run last, whether or not it was resumed since."""
         row = await self._session.row("run_end", binding_id, run_id)
-        return None if row is None else RunMark(row["position"], row["kind"], row["recorded_at"], row["body"].encode())
+        return (
+            None
+            if row is None
+            else LifecycleEvent(row["position"], row["kind"], row["recorded_at"], row["body"].encode())
+        )
 
-    async def run_marks(self, binding_id: int, run_id: str, *, limit: int) -> list[RunMark]:
+    async def list_lifecycle_events(self, binding_id: int, run_id: str, *, limit: int) -> list[LifecycleEvent]:
         """What was recorded of a run as a whole, newest first."""
         rows = await self._session.rows("newest_run_marks", binding_id, run_id, limit)
         return [
-            RunMark(row["position"], row["kind"], row["recorded_at"], row["body"].encode(), row["writer_epoch"])
+            LifecycleEvent(row["position"], row["kind"], row["recorded_at"], row["body"].encode(), row["writer_epoch"])
             for row in rows
         ]
 
-    async def succeeded_operations(self, binding_id: int, run_id: str) -> tuple[list[str], list[str]]:
+    async def list_succeeded_operations(self, binding_id: int, run_id: str) -> tuple[list[str], list[str]]:
         """Ids of the applied and of the skipped operations of a run, in the order in which they were."""
         rows = await self._session.rows("succeeded_operations", binding_id, run_id)
         applied = [row["operation_id"] for row in rows if row["kind"] == "operation.applied"]
         return applied, [row["operation_id"] for row in rows if row["kind"] == "operation.skipped"]
 
-    async def operations_page(
+    async def list_operations(
         self, binding_id: int, run_id: str, checksum: str, *, behind: int, limit: int
     ) -> list[OperationRow]:
         """Operations of a run's plan behind an ordinal (-1 for the start), in stored order."""
@@ -195,7 +199,7 @@ class PageQueries:
         )
         return [_operation(row, binding_id, run_id) for row in rows]
 
-    async def operations_at(
+    async def get_operations_at(
         self, binding_id: int, run_id: str, checksum: str, ordinals: Sequence[int]
     ) -> list[OperationRow]:
         """The operations at these places of a run's plan, in stored order."""
@@ -204,7 +208,7 @@ class PageQueries:
         )
         return [_operation(row, binding_id, run_id) for row in rows]
 
-    async def events_page(
+    async def list_events(
         self,
         binding_id: int,
         *,
@@ -220,27 +224,27 @@ class PageQueries:
         rows = await self._session.rows(names[len(of)], binding_id, after, until, limit, *of)
         return [stored_event(row) for row in rows]
 
-    async def heads(self, binding_ids: Sequence[int]) -> dict[int, int]:
+    async def get_head_positions(self, binding_ids: Sequence[int]) -> dict[int, int]:
         """The position of the last event of each of these bindings."""
         return {row["id"]: row["head_position"] for row in await self._session.rows("binding_heads", list(binding_ids))}
 
-    async def waiting_orders(self) -> dict[int, WaitingOrders]:
+    async def get_command_backlogs(self) -> dict[int, CommandBacklog]:
         """The open orders of each binding that has some."""
         rows = await self._session.rows("waiting_orders")
-        return {row["binding_id"]: WaitingOrders(row["orders"], row["since"]) for row in rows}
+        return {row["binding_id"]: CommandBacklog(row["orders"], row["since"]) for row in rows}
 
-    async def orders_page(self, binding_id: int, *, behind: int | None, limit: int) -> list[ClosedOrder]:
+    async def list_commands(self, binding_id: int, *, behind: int | None, limit: int) -> list[CommandRow]:
         """Orders for the writer of a binding, open and closed, newest first; ``behind`` is a row of the inbox."""
         rows = await self._session.rows("orders_page", binding_id, LAST if behind is None else behind, limit)
         return [closed_order(row) for row in rows]
 
-    async def refused_messages_page(self, *, behind: MessageTimePlace | None, limit: int) -> list[RefusedMessage]:
+    async def list_refused_messages(self, *, behind: MessagePageKey | None, limit: int) -> list[RefusedMessage]:
         """Messages that could not become an order, newest first."""
         place = behind or (END_OF_TIME, "", 0, 0)
         rows = await self._session.rows("refused_messages_page", *place, limit)
         return [RefusedMessage(**dict(row)) for row in rows]
 
-    async def live_workers(self) -> list[LiveWorker]:
+    async def list_live_workers(self) -> list[LiveWorker]:
         """Processes that said lately that they serve bindings."""
         rows = await self._session.rows("live_workers")
         return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
@@ -251,7 +255,7 @@ class PageQueries:
         versions = [projection.version for projection in PROJECTIONS]
         return bool(await self._session.value("projections_behind", names, versions))
 
-    async def projected_positions(self) -> dict[int, int]:
+    async def get_projected_positions(self) -> dict[int, int]:
         """How far the lines of runs have come on each binding."""
         rows = await self._session.rows("projection_positions", RUN_LINES.name, RUN_LINES.version)
         return {row["binding_id"]: row["position"] for row in rows}
@@ -265,7 +269,7 @@ def _run(row: Any) -> RunRow:
         run_id=row["run_id"],
         source=row["source"],
         received_at=row["received_at"],
-        order_state=row["state"],
+        command_state=row["state"],
         line=None if row["document"] is None else RunLine.read(row["document"], row["binding_id"], key),
         reason=row["reason"],
     )
@@ -281,11 +285,11 @@ def _operation(row: Any, binding_id: int, run_id: str) -> OperationRow:
     )
 
 
-def closed_order(row: Any) -> ClosedOrder:
+def closed_order(row: Any) -> CommandRow:
     """An order from its row."""
-    order = Order(
+    order = RunCommand(
         inbox_id=row["inbox_id"],
-        order_id=uuid.UUID(str(row["order_id"])),
+        command_id=uuid.UUID(str(row["command_id"])),
         kind=row["kind"],
         run_id=row["run_id"],
         state=row["state"],
@@ -293,4 +297,4 @@ def closed_order(row: Any) -> ClosedOrder:
         position=row["position"],
         received_at=row["received_at"],
     )
-    return ClosedOrder(order, row["closed_at"])
+    return CommandRow(order, row["closed_at"])

@@ -66,7 +66,7 @@ class PlanQueries:
 
         await self._session.run(work, doing="storing the plan")
 
-    async def plan(self, checksum: str) -> StoredPlan | None:
+    async def get_plan(self, checksum: str) -> StoredPlan | None:
         """The head of a stored plan."""
         row = await self._session.row("plan", bytes.fromhex(checksum))
         if row is None:
@@ -81,7 +81,7 @@ class PlanQueries:
             row["seals"],
         )
 
-    async def stored_plan(self, checksum: str) -> AsyncIterator[bytes]:
+    async def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """The lines of a stored plan with their newlines, in order.
 
         Raises:
@@ -91,7 +91,7 @@ class PlanQueries:
         async for row in self._pages("plan_lines", checksum):
             yield row["line"].encode()
 
-    async def stored_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
+    async def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
         """The lines of a stored plan, in order, with the columns beside them.
 
         Raises:
@@ -101,7 +101,7 @@ class PlanQueries:
         async for row in self._pages("plan_operations", checksum):
             yield StoredOperation(row["line"].encode(), row["operation_id"], row["object_key"])
 
-    async def planned_pages(
+    async def iter_plan_batches(
         self, checksum: str
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]], None]:
         """The same, some at a time, in three columns: lines, operation ids, object keys.
@@ -125,7 +125,7 @@ class PlanQueries:
                 lines, names, keys = zip(*rows, strict=True)
                 yield lines, names, keys
 
-    async def stored_coverage(self, checksum: str) -> AsyncIterator[bytes]:
+    async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
         """The coverage lines of a stored plan with their newlines, in order; none where it recorded none.
 
         Raises:
@@ -135,16 +135,16 @@ class PlanQueries:
         async for row in self._pages("coverage_lines", checksum):
             yield row["line"].encode()
 
-    async def plan_rows(self, checksum: str) -> PlanRows:
+    async def count_plan_rows(self, checksum: str) -> PlanRows:
         """How many rows a plan has, counted apart from the pages in which they are read."""
         return PlanRows(**dict(await self._session.row("plan_rows", bytes.fromhex(checksum)) or {}))
 
-    async def lines_between(self, checksum: str, first: int, last: int) -> dict[int, tuple[bytes, bytes]]:
+    async def get_plan_lines(self, checksum: str, first: int, last: int) -> dict[int, tuple[bytes, bytes]]:
         """By ordinal, from ``first`` to ``last``: the object key and the line with its newline."""
         rows = await self._session.rows("plan_lines_between", bytes.fromhex(checksum), first, last)
         return {row["ordinal"]: (row["object_key"], row["line"].encode()) for row in rows}
 
-    async def planned_between(
+    async def get_plan_columns(
         self, checksum: str, first: int, last: int
     ) -> tuple[Sequence[int], Sequence[bytes], Sequence[bytes]]:
         """The same in three columns: ordinals, object keys, lines."""
@@ -154,7 +154,7 @@ class PlanQueries:
         ordinals, keys, lines = zip(*rows, strict=True)
         return ordinals, keys, lines
 
-    async def coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
+    async def get_coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
         """One line of a plan's coverage with its newline, or None where there is none at this place."""
         line: str | None = await self._session.value("coverage_line", bytes.fromhex(checksum), ordinal)
         return None if line is None else line.encode()
@@ -172,7 +172,7 @@ class PlanQueries:
             "store_artifact", binding_id, run_id, bytes.fromhex(checksum), source, manifest, bytes.fromhex(digest)
         )
 
-    async def stored_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
+    async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
         """The manifest that a run had, or None where it was never verified."""
         row = await self._session.row("artifact", binding_id, run_id)
         if row is None:
@@ -191,13 +191,13 @@ class PlanQueries:
         digest: bytes = await self._session.value("store_detail", data)
         return digest.hex()
 
-    async def detail(self, sha256: str) -> bytes | None:
+    async def get_detail(self, sha256: str) -> bytes | None:
         """Such a list, or None where there is none with this sha256."""
         data: bytes | None = await self._session.value("detail", bytes.fromhex(sha256))
         return data
 
     async def _require_plan(self, checksum: str) -> None:
-        if await self.plan(checksum) is None:
+        if await self.get_plan(checksum) is None:
             raise PlanNotStoredError(
                 checked="the stored plan",
                 expected=f"a plan with checksum {checksum}",

@@ -10,8 +10,8 @@ from typing import Any, Literal, NamedTuple
 
 from ledger.core.binding import DestinationBinding
 
-OrderKind = Literal["commit", "resume", "stop"]
-OrderState = Literal["done", "refused"]
+CommandKind = Literal["commit", "resume", "stop"]
+CommandState = Literal["done", "refused"]
 """How an order was closed: worked to an end of its run, or refused before it."""
 
 
@@ -25,7 +25,7 @@ class InFlight:
 
 
 @dataclass(frozen=True, slots=True)
-class MessagePlace:
+class MessageLocation:
     """Where a message stands in a broker's log."""
 
     topic: str
@@ -51,7 +51,7 @@ class BindingRow:
     lease_taken_at: datetime | None
     lease_expires_in: float | None
     in_flight: InFlight | None
-    quiet_for: float
+    settle_for: float
 
     @property
     def binding(self) -> DestinationBinding:
@@ -75,11 +75,11 @@ class Lease:
     owner: str
     ttl: float
     in_flight: InFlight | None
-    quiet_for: float
+    settle_for: float
 
 
 @dataclass(frozen=True, slots=True)
-class Appended:
+class AppendResult:
     """Where the events of an append stand. Without events ``first_position`` is one above ``last_position``."""
 
     first_position: int
@@ -91,28 +91,28 @@ class Appended:
 class Receipt:
     """An order that is durable. ``first`` is False where it had come before, ``position`` is the head when it came."""
 
-    order_id: uuid.UUID
+    command_id: uuid.UUID
     inbox_id: int
     first: bool
     position: int
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class RunCommand:
     """One row of the inbox."""
 
     inbox_id: int
-    order_id: uuid.UUID
-    kind: OrderKind
+    command_id: uuid.UUID
+    kind: CommandKind
     run_id: str
-    state: Literal["open"] | OrderState
+    state: Literal["open"] | CommandState
     body: Mapping[str, Any]
     position: int
     received_at: datetime
 
 
 @dataclass(frozen=True, slots=True)
-class OutcomeFact:
+class LastOutcome:
     """The last outcome of one operation of a run."""
 
     operation_id: str
@@ -123,7 +123,7 @@ class OutcomeFact:
 
 
 @dataclass(frozen=True, slots=True)
-class RunFacts:
+class RunSnapshot:
     """What the events say of a run.
 
     ``terminal`` is the kind of its last terminal event, also while it goes on again; ``is_open`` says whether it was
@@ -137,7 +137,7 @@ class RunFacts:
     is_open: bool
     starts: int
     started: bool
-    outcomes: Mapping[str, OutcomeFact]
+    outcomes: Mapping[str, LastOutcome]
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +196,7 @@ class PlanRows:
 
 
 @dataclass(frozen=True, slots=True)
-class CommittedOrder:
+class CommitRow:
     """A commit as the inbox holds it, and the columns beside its body by which it is looked up."""
 
     body: bytes

@@ -64,7 +64,7 @@ class RelayQueries(BindingQueries):
         """Give the relay back, so that another process finds it free at once."""
         await self._session.value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
 
-    async def relay_cursors(self, topic: str) -> list[RelayCursor]:
+    async def list_relay_cursors(self, topic: str) -> list[RelayCursor]:
         """All bindings and how far they are on a topic, oldest first."""
         return [
             RelayCursor(row["id"], row["url"], row["branch"], row["head_position"], row["relayed_position"])

@@ -28,7 +28,7 @@ class StoredToken:
 
 
 class TokenQueries:
-    """Part of :class:`ledger.store.ledger.ServedLedger`."""
+    """Part of :class:`ledger.store.ledger.ApiLedger`."""
 
     _session: Session
 
@@ -55,16 +55,16 @@ class TokenQueries:
         """End a token; again is harmless. False if there is none with this id."""
         return bool(await self._session.value("revoke_api_token", token_id))
 
-    async def note_token_used(self, token_id: str) -> None:
+    async def record_token_use(self, token_id: str) -> None:
         """Note that a token was used; at most once a minute something is written."""
         await self._session.value("use_api_token", token_id)
 
-    async def token(self, token_id: str) -> StoredToken | None:
+    async def get_token(self, token_id: str) -> StoredToken | None:
         """A token by its id, also one that works no more."""
         row = await self._session.row("api_token", token_id)
         return None if row is None else _token(row)
 
-    async def tokens(self) -> list[StoredToken]:
+    async def list_tokens(self) -> list[StoredToken]:
         """All tokens, oldest first."""
         return [_token(row) for row in await self._session.rows("api_tokens")]
 

@@ -13,7 +13,7 @@ from playwright.async_api import Browser, BrowserContext
 from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.dashboard_scenario import shown_database
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
@@ -81,7 +81,7 @@ async def site(browser: Browser, shown_dsns: dict[str, str]) -> AsyncIterator[Si
 async def site_over(dsns: dict[str, str], browser: Browser) -> AsyncIterator[Site]:
     """The pages over a test database, by a server that takes orders for its destination."""
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
-    async with await ServedLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
+    async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         orders = CommandOrders(Settings(destination=(destination,)), ledger)
         async with served(dsns, orders=orders) as api, listening(api) as origin:
             yield Site(origin, api, browser)

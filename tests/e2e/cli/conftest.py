@@ -74,7 +74,7 @@ async def _until_held(cli: CommandLine) -> None:
     deadline = time.monotonic() + 60
     async with await Ledger.open(dsns.reader) as ledger:
         while time.monotonic() < deadline:
-            row = await ledger.binding(DestinationBinding(url=cli.sandbox.url, branch=cli.branch))
+            row = await ledger.get_binding(DestinationBinding(url=cli.sandbox.url, branch=cli.branch))
             if row is not None and row.lease_owner is not None:
                 return
     raise AssertionError("nobody took the lease")

@@ -40,7 +40,7 @@ def _outcomes(document: dict[str, Any]) -> dict[str, str]:
 async def _events(cli: CommandLine) -> int:
     dsns = await EmbeddedPostgres(cli.data_dir).ensure_running()
     async with await Ledger.open(dsns.reader) as ledger:
-        return sum(row.head_position for row in await ledger.bindings())
+        return sum(row.head_position for row in await ledger.list_bindings())
 
 
 @pytest.mark.rules("G1", "P36", "P65")

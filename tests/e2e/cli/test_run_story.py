@@ -119,7 +119,7 @@ def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: Comma
     assert place.endswith("no writer now · 1 order waits")
     (record,) = [r for r in json.loads(here.run("runs", "-o", "json").stdout) if r["run"] == first["run_id"]]
     assert (record["state"], record["running"]) == ("interrupted", False)
-    assert [(order["kind"], order["by"]) for order in record["open_orders"]] == [("resume", "ana")]
+    assert [(order["kind"], order["by"]) for order in record["open_commands"]] == [("resume", "ana")]
 
     cli.source(*TWO, {"name": "c"})
     second = cli.plan()

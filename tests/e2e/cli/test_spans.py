@@ -49,10 +49,10 @@ async def _applied_by_a_worker(cli: _Through, planned: dict[str, str]) -> None:
     worker = cli.start("work")
     dsns = await EmbeddedPostgres(cli.data_dir).ensure_running()
     async with await Ledger.open(dsns.reader) as ledger:
-        (row,) = [row for row in await ledger.bindings() if row.url == cli.relay.url]
+        (row,) = [row for row in await ledger.list_bindings() if row.url == cli.relay.url]
 
         async def over() -> bool:
-            return "run.applied" in [event.kind async for event in ledger.events(row.id)]
+            return "run.applied" in [event.kind async for event in ledger.iter_events(row.id)]
 
         await until_true(over)
     worker.send_signal(signal.SIGTERM)

@@ -18,7 +18,7 @@ from ledger.app.tokens import SHAPE, Role, belongs, digest, new_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.web.api import BASE, Served, served
@@ -95,7 +95,7 @@ def test_every_address_has_a_row_and_every_row_an_address(api: Served) -> None:
 
 
 async def test_every_role_at_every_address(api: Served, recording: Recorder) -> None:
-    [row] = await recording.ledger.bindings()
+    [row] = await recording.ledger.list_bindings()
     signed = await publish_checkpoint(recording.ledger, row, [KEY])
     names = {"{checkpoint}": str(signed.event_position)}
     wrong = []
@@ -134,7 +134,7 @@ async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
     api: Served, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
     ):
         short = new_token()
@@ -142,13 +142,13 @@ async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
         async with api.client(None, ) as client:  # fmt: skip
             headers = {"Authorization": f"Bearer {short.text}"}
             assert (await client.get(f"{BASE}/runs", headers=headers)).status_code == 200
-            stored = await ledger.token(short.token_id)
+            stored = await ledger.get_token(short.token_id)
             assert stored is not None
             assert stored.last_used_at is not None
             await admin.execute("alter table ledger.api_token disable trigger refuse_row_change")
             await admin.execute("update ledger.api_token set expires_at = clock_timestamp() where name = 'short'")
             assert (await client.get(f"{BASE}/runs", headers=headers)).status_code == 401
-        reader = (await ledger.tokens())[0]
+        reader = (await ledger.list_tokens())[0]
         assert await ledger.revoke_token(reader.token_id)
         async with api.client(Role.READER) as client:
             assert (await client.get(f"{BASE}/runs")).status_code == 401
@@ -159,14 +159,14 @@ async def test_a_token_is_stored_as_a_digest_and_compared_whole(postgres18_ledge
     made = new_token()
     assert SHAPE.fullmatch(made.text)
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
     ):
         await ledger.create_token(made.token_id, name="n", role="auditor", digest=made.digest, seconds=None)
         kept = await admin.fetchval("select t::text from ledger.api_token t")
         assert made.text[-43:] not in kept
         assert digest(made.text).hex() in kept
-        stored = await ledger.token(made.token_id)
+        stored = await ledger.get_token(made.token_id)
         assert belongs(made.text, stored)
         assert not belongs(made.text[:-1] + "!", stored)
         assert not belongs(made.text, None)

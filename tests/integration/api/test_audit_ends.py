@@ -283,7 +283,7 @@ async def test_a_silent_export_is_kept_alive_by_what_readers_of_archives_pass_ov
     times = iter(range(0, 10_000, 20))  # each look at the clock is twenty seconds later
     guard = audit_work._ExportGuard(Mock(say=said.extend), tmp_path / "export", 10**9, clock=lambda: float(next(times)))
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        [row] = await ledger.bindings()
+        [row] = await ledger.list_bindings()
         await export_binding(ledger, row, tmp_path / "export", progress=guard.told)
     assert said
     archive.write_archive(tmp_path / "export", "folder", said.extend)

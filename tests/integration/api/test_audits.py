@@ -251,7 +251,7 @@ async def test_g08_checkpoints_are_listed_and_each_note_is_the_published_file(
 async def _seal_something(dsns: dict[str, str]) -> None:
     """Behind a checkpoint nothing needs another one before something was recorded."""
     async with await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        [row] = await ledger.bindings()
+        [row] = await ledger.list_bindings()
         seal = PlanSealed(plan_checksum="a" * 64, operations_count=0, lines_root="b" * 64)
         event = new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="again")
         await ledger.append_control(row.id, [event])

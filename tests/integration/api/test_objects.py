@@ -53,7 +53,7 @@ async def _get(client: httpx.AsyncClient, path: str, **query: Any) -> Any:
 
 async def _whole(dsns: dict[str, str], name: str) -> ObjectHistory:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        found = await load_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
+        found = await load_history(ledger, (await ledger.list_bindings())[0], TAG, {"name": name})
     assert found is not None
     return found
 

@@ -30,7 +30,7 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.servers.postgres import run_apart
@@ -60,7 +60,7 @@ async def _recorded(dsns: dict[str, str]) -> dict[str, Any]:
     async with recorder(dsns) as recording:
         await several_runs(recording)
         key = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-        [row] = await recording.ledger.bindings()
+        [row] = await recording.ledger.list_bindings()
         published = await publish_checkpoint(recording.ledger, row, [key])
         first = make_plan("run-1").operations[0]
         return {
@@ -89,7 +89,7 @@ def served_apart(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Iter
         destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
         installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
         stop = asyncio.Event()
-        async with await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+        async with await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
             orders = CommandOrders(installation, ledger)
             async with served(postgres18_ledger_dsns, orders=orders) as opened, listening(opened) as url:
                 ready.set_result((url, opened.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))

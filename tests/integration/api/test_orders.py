@@ -13,7 +13,7 @@ from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.events.commit import Policy
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
 from tests.support.web.api import BASE, Served, served
@@ -34,7 +34,7 @@ async def ordering(
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, orders=CommandOrders(installation, ledger)) as opened,
     ):
         yield opened
@@ -52,11 +52,13 @@ async def _post(api: Served, path: str, body: dict[str, Any], *, key: str | None
 async def test_g07_a_resume_that_is_sent_again_is_one_order(ordering: Served, recording: Recorder) -> None:
     first = await _post(ordering, RESUME, {"reason": "looked at it"}, key="a")
     again = await _post(ordering, RESUME, {"reason": "looked at it"}, key="a")
-    assert (first["first"], again["first"], again["order_id"]) == (True, False, first["order_id"])
+    assert (first["first"], again["first"], again["command_id"]) == (True, False, first["command_id"])
     without = await _post(ordering, RESUME, {"reason": "looked at it"})
-    assert (without["first"], without["order_id"]) == (False, first["order_id"])
-    orders = [order for order in await recording.ledger.open_orders(1) if order.kind == "resume"]
-    assert [(str(order.order_id), order.body["reason"]) for order in orders] == [(first["order_id"], "looked at it")]
+    assert (without["first"], without["command_id"]) == (False, first["command_id"])
+    orders = [order for order in await recording.ledger.list_open_commands(1) if order.kind == "resume"]
+    assert [(str(order.command_id), order.body["reason"]) for order in orders] == [
+        (first["command_id"], "looked at it")
+    ]
     assert orders[0].body["by"] == f"the operator (token {ordering.tokens[Role.OPERATOR][4:20]})"
 
 
@@ -65,9 +67,9 @@ async def test_g07_a_key_that_came_with_another_request_is_refused(ordering: Ser
     await _post(ordering, RESUME, {"reason": "one"}, key="a")
     other = await _post(ordering, RESUME, {"reason": "two"}, key="a", status=409)
     assert other["code"] == "IdempotencyConflictError"
-    assert (await _post(ordering, STOP, {}, key="a", status=409))["code"] == "OrderConflictError"
+    assert (await _post(ordering, STOP, {}, key="a", status=409))["code"] == "CommandConflictError"
     policy = {"reason": "one", "policy": {"on_unknown": "converge"}}
-    assert (await _post(ordering, RESUME, policy, key="a", status=409))["code"] == "OrderConflictError"
+    assert (await _post(ordering, RESUME, policy, key="a", status=409))["code"] == "CommandConflictError"
 
 
 @pytest.mark.rules("G1")
@@ -81,7 +83,7 @@ async def test_g01_a_resumption_keeps_the_policy_of_its_commit_where_it_names_no
     path = f"{BASE}/bindings/1/runs/run-careful/resume"
     await _post(ordering, path, {"policy": chosen}, key="a")
     assert not (await _post(ordering, path, {"policy": chosen}, key="a"))["first"]
-    (order,) = [order for order in await recording.ledger.open_orders(1) if order.run_id == "run-careful"]
+    (order,) = [order for order in await recording.ledger.list_open_commands(1) if order.run_id == "run-careful"]
     wanted = Policy(on_overlap="refuse", on_crash="stop", on_unknown="converge", allow_stale=False)
     assert order.body["policy"] == wanted.model_dump()
 
@@ -90,26 +92,26 @@ async def test_where_a_reason_is_wanted_no_order_is_taken_without_one(
     postgres18_ledger_dsns: dict[str, str], recording: Recorder, tmp_path: Path
 ) -> None:
     await several_runs(recording)
-    before = await recording.ledger.open_orders(1)
+    before = await recording.ledger.list_open_commands(1)
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     strict = Settings(destination=(destination,), cache_dir=tmp_path / "runs", require_reason=True)
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, orders=CommandOrders(strict, ledger)) as api,
     ):
         commit = {"run": "netbox/run-5", "expected_checksum": "ab" * 32}
         for path, body in ((RESUME, {}), (STOP, {"reason": " "}), (f"{BASE}/commits", commit)):
             refused = await _post(api, path, body, status=422)
             assert refused["code"] == "ReasonRequiredError", path
-        assert await recording.ledger.open_orders(1) == before
+        assert await recording.ledger.list_open_commands(1) == before
         await _post(api, STOP, {"reason": "CHG-1"})
 
 
 async def test_a_stop_reaches_the_inbox(ordering: Served, recording: Recorder) -> None:
     receipt = await _post(ordering, STOP, {"reason": "lunch"})
-    stop = await recording.ledger.pending_stop(1, "run-3")
+    stop = await recording.ledger.get_pending_stop(1, "run-3")
     assert stop is not None
-    assert (str(stop.order_id), stop.body["reason"]) == (receipt["order_id"], "lunch")
+    assert (str(stop.command_id), stop.body["reason"]) == (receipt["command_id"], "lunch")
 
 
 @pytest.mark.parametrize(
@@ -134,11 +136,11 @@ async def test_a_stop_reaches_the_inbox(ordering: Served, recording: Recorder) -
 async def test_what_the_command_refuses_is_refused_by_the_same_name(
     ordering: Served, recording: Recorder, path: str, body: dict[str, Any], status: int, code: str
 ) -> None:
-    before = await recording.ledger.open_orders(1)
+    before = await recording.ledger.list_open_commands(1)
     problem = await _post(ordering, path, body, status=status)
     assert problem["code"] == code
     assert SECRET not in str(problem)
-    assert await recording.ledger.open_orders(1) == before
+    assert await recording.ledger.list_open_commands(1) == before
 
 
 @pytest.mark.rules("G12")
@@ -154,7 +156,7 @@ async def test_a_destination_that_is_not_declared_takes_no_orders(
 ) -> None:
     await several_runs(recording)
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, orders=CommandOrders(Settings(), ledger)) as opened,
     ):
         assert (await _post(opened, RESUME, {}, status=409))["code"] == "ConfigurationError"

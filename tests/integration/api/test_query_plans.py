@@ -17,7 +17,7 @@ PAGES = {
     "runs_page_of_binding": ["inbox_pkey", "projection_document_pkey"],
     "run_row": ["inbox_one_commit_of_a_run", "projection_document_pkey"],
     "run_document": ["projection_document_pkey"],
-    "run_end": ["event_run_mark"],
+    "run_end": ["event_run_lifecycle"],
     "operations_page": ["plan_operation_pkey", "projection_document_pkey"],
     "operations_at": ["plan_operation_pkey", "projection_document_pkey"],
     "events": ["event_pkey"],
@@ -27,7 +27,7 @@ PAGES = {
     "refused_messages_page": ["intake_refusal_by_time"],
     "api_token": ["api_token_pkey"],
     "checkpoints_page": ["event_checkpoint"],
-    "newest_run_marks": ["event_run_mark"],
+    "newest_run_marks": ["event_run_lifecycle"],
     "events_of_kind": ["event_by_kind"],
     "attempted_ordinals": ["event_by_kind"],
     "refusals_page": ["event_refusal_by_time"],
@@ -48,7 +48,7 @@ async def _plan(admin: Any, name: str) -> str:
 
 FILL = """
 insert into ledger.binding (url, branch) values ('http://infrahub.example', 'main');
-insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position, commit_id, plan_checksum,
+insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position, commit_id, plan_checksum,
                           artifact_digest, source)
 select 1, n, gen_random_uuid(), 'commit', 'run-' || n, '{}', n, gen_random_uuid(), sha256(n::text::bytea),
        sha256('artifact'), 'netbox'

@@ -42,7 +42,7 @@ async def _all(client: httpx.AsyncClient, path: str, **query: Any) -> list[dict[
 
 @pytest.mark.rules("P125", "P126", "G3", "G6")
 async def test_g03_a_run_counts_like_the_fold_of_its_events(api: Served, recording: Recorder) -> None:
-    events = [event async for event in recording.ledger.events(recording.binding_id)]
+    events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     async with api.client() as client:
         for run_id in ("run-1", "run-2", "run-3"):
             wanted = fold_run(events, run_id)
@@ -107,7 +107,7 @@ async def test_operations_page_by_page_with_what_became_of_each(api: Served) -> 
 
 @pytest.mark.rules("G8")
 async def test_g08_events_are_the_recorded_bytes(api: Served, recording: Recorder) -> None:
-    stored = [event async for event in recording.ledger.events(recording.binding_id)]
+    stored = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     async with api.client() as client:
         for limit in (1, 7, 500):
             events = await _all(client, "/bindings/1/events", limit=limit)
@@ -132,7 +132,7 @@ async def test_a_binding_says_who_writes_and_not_by_which_secret(api: Served, re
     async with api.client() as client:
         response = await client.get(f"{BASE}/bindings/1")
         binding = response.json()
-        [row] = await recording.ledger.bindings()
+        [row] = await recording.ledger.list_bindings()
         assert (binding["head_position"], binding["head_hash"]) == (row.head_position, row.head_hash.hex())
         assert (binding["projected_position"], binding["writer"]["live"]) == (row.head_position, True)
         assert binding["last_applied"]["run_id"] == "run-1"
@@ -144,14 +144,14 @@ async def test_a_binding_says_who_writes_and_not_by_which_secret(api: Served, re
 
 async def test_orders_workers_and_refused_messages(api: Served, recording: Recorder) -> None:
     from ledger.core.errors import Finding
-    from ledger.store.queries.records import MessagePlace
+    from ledger.store.queries.records import MessageLocation
 
     finding = Finding(name="NoJson", checked="the body", expected="JSON", found="none", next_action="commit again")
     for offset in range(5):
-        place = MessagePlace("plan-commits", 0, offset)
+        place = MessageLocation("plan-commits", 0, offset)
         await recording.ledger.refuse_message(place, digest=bytes(32), findings=[finding], binding=None)
-    binding = (await recording.ledger.bindings())[0].binding
-    await recording.ledger.worker_beat("worker-1", host="host", serves=[binding], held=1, ttl=60.0)
+    binding = (await recording.ledger.list_bindings())[0].binding
+    await recording.ledger.send_heartbeat("worker-1", host="host", serves=[binding], held=1, ttl=60.0)
     async with api.client() as client:
         orders = await _all(client, "/bindings/1/inbox", limit=2)
         assert [(order["kind"], order["run_id"]) for order in orders] == [

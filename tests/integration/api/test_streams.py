@@ -15,7 +15,7 @@ from ledger.api.http import streaming
 from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
 from ledger.events.catalog import RunStopped
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import until
 from tests.support.web.api import BASE, Served, listening, served
@@ -71,7 +71,7 @@ async def test_an_event_of_the_stream_is_the_event_of_the_list(api: Served, reco
 async def test_a_stream_of_a_run_has_its_events_alone_and_goes_on_where_it_was_left(
     api: Served, recording: Recorder
 ) -> None:
-    wanted = [event.position async for event in recording.ledger.events(recording.binding_id, run_id="run-2")]
+    wanted = [event.position async for event in recording.ledger.iter_events(recording.binding_id, run_id="run-2")]
     last = {"Last-Event-ID": str(wanted[1])}
     async with listening(api) as url:
         address = f"{url}{BASE}/bindings/1/runs/run-2/events/stream"
@@ -92,7 +92,7 @@ async def test_a_run_that_goes_on_shows_while_other_runs_fill_the_log(api: Serve
         end.set_result(resumed.last_position + 1)
         await recording.outcome(again, 1, "applied", attempt=2)
         await task
-    wanted = [event.position async for event in recording.ledger.events(recording.binding_id, run_id="run-2")]
+    wanted = [event.position async for event in recording.ledger.iter_events(recording.binding_id, run_id="run-2")]
     assert reader.seen == wanted
 
 
@@ -146,7 +146,7 @@ async def test_a_stream_ends_with_the_token_or_the_session_that_it_was_asked_for
     await recording.commit(make_plan("run-1", creates=1))
     made = new_token()
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, limits=LIMITS) as opened,
         listening(opened) as url,
         visitor(opened, None) as somebody,

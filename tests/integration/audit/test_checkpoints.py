@@ -39,7 +39,7 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 
 async def _publish(ledger: Ledger, *keys: SigningKey) -> PublishedCheckpoint:
-    return await publish_checkpoint(ledger, (await ledger.bindings())[0], keys or (KEY,))
+    return await publish_checkpoint(ledger, (await ledger.list_bindings())[0], keys or (KEY,))
 
 
 def _trusted(published: PublishedCheckpoint, *keys: VerifyingKey) -> TrustedCheckpoint:
@@ -115,7 +115,7 @@ async def test_g08_a_recorded_note_that_names_a_known_key_is_signed_by_it(
         keys=[],
         note=forged,
     )
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     event = new_event("checkpoint.published", body, url=row.url, branch=row.branch, n="forged")
     await ledger.append_control(row.id, [event])
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
@@ -259,7 +259,7 @@ async def test_g08_a_note_that_was_changed_or_is_of_another_key_proves_nothing(
 @pytest.mark.rules("G8")
 async def test_g08_verification_goes_on_from_a_trusted_checkpoint(told_dsns: dict[str, str], ledger: Ledger) -> None:
     first = _trusted(await _publish(ledger))
-    event = (await ledger.bindings())[0].head_position
+    event = (await ledger.list_bindings())[0].head_position
     await ledger.store_detail(b"nothing")
     second = await publish_checkpoint_again(ledger)
 
@@ -280,7 +280,7 @@ async def publish_checkpoint_again(ledger: Ledger) -> PublishedCheckpoint:
     """After something has happened: the seal of one plan is recorded again under another id."""
     from ledger.audit.checkpoints.publish import compute_seal
 
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     seal = await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="again")])
     return await _publish(ledger)
@@ -292,7 +292,7 @@ async def test_g08_a_signer_does_not_sign_what_does_not_chain(told_dsns: dict[st
         await admin.execute("update ledger.event set attempt = 7 where position = 4")
     with pytest.raises(CheckpointRefusedError, match="hash"):
         await _publish(ledger)
-    assert await ledger.last_checkpoint((await ledger.bindings())[0].id) is None
+    assert await ledger.get_last_checkpoint((await ledger.list_bindings())[0].id) is None
 
 
 @pytest.mark.rules("G8")
@@ -302,7 +302,7 @@ async def test_g08_a_seal_that_is_not_of_the_plan_and_a_forged_note_are_found(
     from ledger.audit.checkpoints.publish import compute_seal
     from ledger.events.catalog import PlanSealed
 
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     seal = PlanSealed(plan_checksum=CREATED.checksum, operations_count=3, lines_root="0" * 64)
     note = Checkpoint(row.url, row.branch, 2, b"r" * 32, b"h" * 32, datetime(2026, 11, 30, tzinfo=UTC))
     body = CheckpointPublished(
@@ -320,7 +320,7 @@ async def test_g08_a_seal_that_is_not_of_the_plan_and_a_forged_note_are_found(
 
 async def test_two_that_publish_at_once_both_record_what_they_signed(told_dsns: dict[str, str], ledger: Ledger) -> None:
     await _publish(ledger)
-    await ledger.append_control((await ledger.bindings())[0].id, [])
+    await ledger.append_control((await ledger.list_bindings())[0].id, [])
     other = SigningKey("other", Ed25519PrivateKey.generate())
     both = await asyncio.gather(publish_checkpoint_again(ledger), _publish(ledger, other))
     assert {done.keys for done in both} <= {("tests",), ("other",)}

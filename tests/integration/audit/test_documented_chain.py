@@ -31,8 +31,8 @@ Change = Callable[[list[dict[str, Any]]], object]
 @pytest.fixture
 async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
     async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        await publish_checkpoint(ledger, (await ledger.bindings())[0], [KEY])
-        await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", program="tests")
+        await publish_checkpoint(ledger, (await ledger.list_bindings())[0], [KEY])
+        await export_binding(ledger, (await ledger.list_bindings())[0], tmp_path / "export", program="tests")
     [program] = re.findall(r"```python check-log\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
     (tmp_path / "check_log.py").write_text(program, encoding="utf-8")
     shutil.copy(tmp_path / "export" / "checkpoint.note", tmp_path / "mailed.note")

@@ -38,9 +38,9 @@ _COLUMNS = {
         "in_flight_run",
         "in_flight_ordinal",
         "in_flight_attempt",
-        "quiet_until",
+        "settle_until",
     },
-    "inbox": {"order_id", "received_at", "received_by", "closed_at"},
+    "inbox": {"command_id", "received_at", "received_by", "closed_at"},
     "plan": {"stored_at"},
     "artifact": {"stored_at"},
     "detail": {"sha256", "data", "stored_at"},
@@ -136,7 +136,7 @@ async def test_g08_every_column_is_compared_or_said_to_be_bound_by_nothing(told_
         await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(told_dsns["admin"]) as admin,
     ):
-        await publish_checkpoint(ledger, (await ledger.bindings())[0], [KEY])
+        await publish_checkpoint(ledger, (await ledger.list_bindings())[0], [KEY])
         # Foreign keys are no hindrance to somebody with all rights, and neither is a number that the database makes.
         await admin.execute("set session_replication_role = replica")
         await admin.execute("alter table ledger.binding alter column id drop identity")

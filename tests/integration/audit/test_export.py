@@ -43,9 +43,9 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 @pytest.fixture
 async def exported(ledger: Ledger, tmp_path: Path) -> Path:
     """The story, with a checkpoint, in row groups of ten events."""
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     await publish_checkpoint(ledger, row, [KEY])
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     await export_binding(ledger, row, tmp_path / "export", program="tests", row_group_size=10)
     return tmp_path / "export"
 
@@ -80,15 +80,15 @@ async def test_findings_about_files_tell_nobody_to_stop_writers(exported: Path) 
 
 
 async def test_the_lines_of_an_export_are_those_of_replay(exported: Path, ledger: Ledger) -> None:
-    row = (await ledger.bindings())[0]
-    told = [event_to_dict(event) async for event in ledger.events(row.id)]
+    row = (await ledger.list_bindings())[0]
+    told = [event_to_dict(event) async for event in ledger.iter_events(row.id)]
     lines = (exported / "events.ndjson").read_bytes().split(b"\n")
     assert [json.loads(line) for line in lines[:-1]] == told
 
 
 async def test_an_export_is_never_written_over_something(exported: Path, ledger: Ledger) -> None:
     with pytest.raises(ExportExistsError):
-        await export_binding(ledger, (await ledger.bindings())[0], exported, program="tests")
+        await export_binding(ledger, (await ledger.list_bindings())[0], exported, program="tests")
 
 
 @pytest.mark.rules("C40", "C41", "C42", "C43", "C44", "C45", "C46", "C47")
@@ -155,7 +155,9 @@ async def test_duckdb_says_who_changed_an_attribute_and_when(exported: Path, led
         ("operation.applied", "library", "bob", "colours of the year", "a", "warm"),
         ("operation.unknown", "netbox", "ada", "ticket 7", "warm", "a"),
     ]
-    events = {event.position: event.recorded_at async for event in ledger.events((await ledger.bindings())[0].id)}
+    events = {
+        event.position: event.recorded_at async for event in ledger.iter_events((await ledger.list_bindings())[0].id)
+    }
     assert [row[0].astimezone(UTC) for row in answers] == [events[row[1]] for row in answers]
 
 

@@ -32,8 +32,8 @@ KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32)))
 async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
     """The story, with a checkpoint, in row groups of ten events."""
     async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        await publish_checkpoint(ledger, (await ledger.bindings())[0], [KEY])
-        await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", row_group_size=10)
+        await publish_checkpoint(ledger, (await ledger.list_bindings())[0], [KEY])
+        await export_binding(ledger, (await ledger.list_bindings())[0], tmp_path / "export", row_group_size=10)
     return tmp_path / "export"
 
 

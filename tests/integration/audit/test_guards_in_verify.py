@@ -139,9 +139,9 @@ _FUNCTIONS = {
         "refuse_change",
     ),
     "a blank more": (
-        "do $$ declare t text := pg_get_functiondef('ledger.close_order_v1'::regproc); begin"
+        "do $$ declare t text := pg_get_functiondef('ledger.close_command_v1'::regproc); begin"
         " execute replace(t, 'begin', 'begin '); end $$",
-        "close_order_v1",
+        "close_command_v1",
     ),
     "names found elsewhere": ("alter function ledger.append_v1 set search_path = public, ledger", "append_v1"),
     "names found anywhere": ("alter function ledger.append_v1 reset search_path", "append_v1"),

@@ -120,8 +120,8 @@ async def test_g08_every_key_that_is_gone_is_named(recorded_dsns: dict[str, str]
             )
             await admin.execute(f"create index {index} on ledger.{table} ((1))")
     async with await Ledger.open(recorded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        missing = await ledger.missing_keys()
-        unkept = await ledger.unguarded_tables()
+        missing = await ledger.find_missing_keys()
+        unkept = await ledger.find_unguarded_tables()
         guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
     assert sorted(missing) == sorted((table, key) for table, _, _, key in keys)
     assert len(keys) > 25

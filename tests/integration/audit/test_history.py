@@ -22,7 +22,7 @@ pytestmark = pytest.mark.integration
 async def _history(dsns: dict[str, str], name: str) -> ObjectHistory:
     """With the reader's rights alone."""
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        found = await load_history(ledger, (await ledger.bindings())[0], TAG, {"name": name})
+        found = await load_history(ledger, (await ledger.list_bindings())[0], TAG, {"name": name})
     assert found is not None
     return found
 
@@ -62,7 +62,7 @@ async def test_history_tells_every_outcome_of_an_object_in_order(told_dsns: dict
 async def test_who_had_a_refused_run_begin_is_told_of_each_value_that_it_wrote(ordered_dsns: dict[str, str]) -> None:
     (operation,) = REFUSED.operations
     async with await Ledger.open(ordered_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        (row,) = await ledger.bindings()
+        (row,) = await ledger.list_bindings()
         found = await load_history(ledger, row, operation.kind, operation.identity)
     assert found is not None
     (told,) = (entry for entry in found.to_dict()["assertions"] if entry["run_id"] == REFUSED.run_id)
@@ -148,7 +148,7 @@ async def test_an_object_is_found_by_a_value_of_what_it_refers_to(ledger_dsns: d
         for ordinal in range(3):
             await recording.outcome(racks, ordinal, "applied")
         await recording.ended(racks, "run.applied")
-        rows = await recording.ledger.bindings()
+        rows = await recording.ledger.list_bindings()
 
         async def named(**identity: str) -> tuple[str, str]:
             found = await require_histories(recording.ledger, rows, "LocationRack", [identity])
@@ -182,13 +182,13 @@ async def test_a_slip_of_the_hand_is_told_what_the_ledger_knows(
 ) -> None:
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         with pytest.raises(NeverWrittenError) as raised:
-            await require_histories(ledger, await ledger.bindings(), kind, [identity])
+            await require_histories(ledger, await ledger.list_bindings(), kind, [identity])
     assert re.search(f"{found}$" if "like" not in found else found, raised.value.found)
 
 
 async def test_an_object_that_nobody_wrote_is_a_named_refusal(told_dsns: dict[str, str]) -> None:
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        rows = await ledger.bindings()
+        rows = await ledger.list_bindings()
         with pytest.raises(NeverWrittenError, match="pink"):
             await require_histories(ledger, rows, TAG, [{"name": "pink"}])
         # the first reading of the identity that is known wins

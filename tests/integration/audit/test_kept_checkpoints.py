@@ -38,7 +38,7 @@ def _keeper(
 
 
 async def _row(ledger: Ledger) -> BindingRow:
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     return row
 
@@ -62,7 +62,7 @@ async def test_g08_the_service_signs_the_head_of_what_it_writes(
     async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
         report = await verify_binding(reader, BINDING, checkpoints=[kept])
     report.require_intact()
-    last = await ledger.last_checkpoint((await _row(ledger)).id)
+    last = await ledger.get_last_checkpoint((await _row(ledger)).id)
     assert last is not None
     assert kept.position < last.position == report.head_position
 
@@ -99,7 +99,7 @@ async def test_nothing_is_signed_of_a_binding_that_another_process_writes(ledger
     await until(lambda: asked > 2)
     stop.set()
     await looking
-    assert await ledger.last_checkpoint((await _row(ledger)).id) is None
+    assert await ledger.get_last_checkpoint((await _row(ledger)).id) is None
 
 
 async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_path: Path) -> None:

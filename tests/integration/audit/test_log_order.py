@@ -70,7 +70,7 @@ async def test_g08_what_was_taken_out_is_missed_by_what_presupposes_it(
 async def test_g08_a_plan_cannot_have_been_made_where_the_log_had_not_come_to(
     recording: Recorder, ledger_dsns: dict[str, str]
 ) -> None:
-    head = (await recording.ledger.bindings())[0].head_position
+    head = (await recording.ledger.list_bindings())[0].head_position
     commit = make_commit(make_plan("run-later", creates=1)).model_copy(update={"ledger_position": head})
     await recording.ledger.submit_commit(recording.binding_id, commit)
     assert (await audited(ledger_dsns)).is_intact
@@ -92,7 +92,7 @@ async def test_g08_claims_without_a_gap_and_bodies_that_say_the_same(told_dsns: 
 
 @pytest.mark.rules("G8")
 async def test_g08_a_head_is_signed_before_it_is_recorded(ledger_dsns: dict[str, str], recording: Recorder) -> None:
-    row = (await recording.ledger.bindings())[0]
+    row = (await recording.ledger.list_bindings())[0]
     await publish_checkpoint(recording.ledger, row, (KEY,))
     assert (await audited(ledger_dsns)).is_intact
     found = await _without(ledger_dsns, "delete from ledger.event where position = 3")

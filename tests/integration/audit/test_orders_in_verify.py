@@ -10,7 +10,7 @@ from ledger.audit import Level, verify_binding
 from ledger.audit.model.report import LevelReport
 from ledger.audit.verification.inbox import check_orders
 from ledger.store.ledger import Ledger
-from ledger.store.queries.inbox import AuditedOrder
+from ledger.store.queries.inbox import AuditedCommand
 from tests.support.ledgers.audit_reports import audited, edit, failed
 from tests.support.ledgers.inbox_scenario import WAITS
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
@@ -75,10 +75,10 @@ _OTHERS = {
     "a stop taken out": "delete from ledger.inbox where kind = 'stop'",
     "another turn": "update ledger.inbox set inbox_id = inbox_id + 100 where run_id = 'ordered-waits'",
     "ordered before its commit": f"update ledger.inbox set position = 1 {_RESUME}",
-    "put in": "insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position)"
+    "put in": "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position)"
     " select binding_id, inbox_id + 1, gen_random_uuid(), 'resume', 'made-up', body, position from ledger.inbox"
     " order by inbox_id desc limit 1",
-    "a commit put in": "insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position,"
+    "a commit put in": "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position,"
     " commit_id, plan_checksum, artifact_digest, source) select binding_id, inbox_id + 1, gen_random_uuid(), kind,"
     " 'made-up', body, position, gen_random_uuid(), plan_checksum, artifact_digest, source from ledger.inbox"
     " order by inbox_id desc limit 1",
@@ -112,9 +112,9 @@ async def test_what_is_ordered_and_ended_during_an_audit_looks_like_no_edit(
 ) -> None:
     # The head is read first and the inbox last; an order may be closed by an event behind that head.
     async with await Ledger.open(ordered_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        row = (await ledger.bindings())[0]
+        row = (await ledger.list_bindings())[0]
 
-        async def writer_goes_on(orders: AsyncIterator[AuditedOrder] | None, report: LevelReport) -> None:
+        async def writer_goes_on(orders: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
             async with connection_to(ordered_dsns["admin"]) as admin:
                 await admin.execute("update ledger.binding set lease_expires_at = clock_timestamp()")
             async with recorder(ordered_dsns) as recording:

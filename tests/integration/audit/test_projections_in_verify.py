@@ -95,7 +95,7 @@ async def test_g09_a_projection_without_documents_is_named_as_not_checked(
 async def test_g09_whoever_wrote_the_documents_cannot_know_what_they_add_up_to(folded_dsns: dict[str, str]) -> None:
     # Sums of a hash that anybody can compute are met by documents that are chosen for it.
     async with await Ledger.open(folded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        row = (await ledger.bindings())[0]
+        row = (await ledger.list_bindings())[0]
         once, again = [await projections.live_projections(ledger, row) for _ in range(2)]
     assert len(once) == len(again) > 0
     for one, other in zip(once, again, strict=True):

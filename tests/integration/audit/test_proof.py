@@ -41,9 +41,9 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 
 async def _proof(ledger: Ledger, run_id: str = "run-update", operation_id: str = RED) -> dict[str, Any]:
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     await publish_checkpoint(ledger, row, [KEY])
-    return await prove_operation(ledger, (await ledger.bindings())[0], run_id, operation_id)
+    return await prove_operation(ledger, (await ledger.list_bindings())[0], run_id, operation_id)
 
 
 def _check(proof: dict[str, Any], *keys: SigningKey) -> ProofReport:
@@ -255,19 +255,19 @@ def _rehash(proof: Any) -> None:
 async def test_g08_the_outcome_of_another_operation_or_run_does_not_fit(ledger: Ledger) -> None:
     proof = await _proof(ledger)
     other = await prove_operation(
-        ledger, (await ledger.bindings())[0], "run-update", UPDATED.operations[1].operation_id
+        ledger, (await ledger.list_bindings())[0], "run-update", UPDATED.operations[1].operation_id
     )
     mixed = {**proof, "operation": other["operation"]}
     assert {finding.name for finding in _check(mixed).findings} == {"ProofOfAnotherOperation", "ProofOfSomethingElse"}
     elsewhere = await prove_operation(
-        ledger, (await ledger.bindings())[0], "run-create", CREATED.operations[0].operation_id
+        ledger, (await ledger.list_bindings())[0], "run-create", CREATED.operations[0].operation_id
     )
     mixed = {**elsewhere, "events": [*elsewhere["events"][:-1], proof["events"][-1]]}
     assert "ProofOfAnotherPlan" in {finding.name for finding in _check(mixed).findings}
 
 
 async def test_what_cannot_be_proven_is_a_named_refusal(ledger: Ledger) -> None:
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     with pytest.raises(NoCheckpointForProofError, match="checkpoint publish"):
         await prove_operation(ledger, row, "run-update", RED)
     with pytest.raises(OperationNotProvableError, match="stored plan"):

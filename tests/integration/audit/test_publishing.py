@@ -26,7 +26,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent, new_event
 from ledger.events.chain import GENESIS
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Appended, BindingRow
+from ledger.store.queries.records import AppendResult, BindingRow
 from tests.support.ledgers.audit_scenario import CREATED
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.ledgers.store import connection_to
@@ -45,7 +45,7 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 
 async def _row(ledger: Ledger) -> BindingRow:
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     return row
 
@@ -65,7 +65,7 @@ class _WhileSigning:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._ledger, name)
 
-    async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> Appended:
+    async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> AppendResult:
         if any(event.kind == "checkpoint.published" for event in events):
             await self._happens()
         return await self._ledger.append_control(binding_id, events)
@@ -73,7 +73,7 @@ class _WhileSigning:
 
 async def _uncovered(ledger: Ledger) -> int:
     row = await _row(ledger)
-    return count_uncovered_events(row.head_position, await ledger.last_checkpoint(row.id))
+    return count_uncovered_events(row.head_position, await ledger.get_last_checkpoint(row.id))
 
 
 @pytest.mark.rules("G8")
@@ -118,7 +118,7 @@ async def test_g08_a_rewritten_log_is_not_signed_by_whoever_signed_another(
     with pytest.raises(CheckpointRefusedError):
         await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
     assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [kept]
-    assert await ledger.last_checkpoint((await _row(ledger)).id) is None
+    assert await ledger.get_last_checkpoint((await _row(ledger)).id) is None
 
 
 _CHANGED = {
@@ -209,7 +209,7 @@ async def test_g08_a_kept_note_that_was_changed_keeps_the_next_one_from_being_si
 async def _empty(ledger: Ledger) -> BindingRow:
     binding = DestinationBinding(url="http://empty.example", branch="main")
     await ledger.register_binding(binding)
-    row = await ledger.binding(binding)
+    row = await ledger.get_binding(binding)
     assert row is not None
     assert row.head_position == 0
     return row

@@ -26,7 +26,7 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 @pytest.fixture
 async def row(ledger: Ledger) -> BindingRow:
-    return (await ledger.bindings())[0]
+    return (await ledger.list_bindings())[0]
 
 
 async def _states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -> dict[str, dict[str, Any]]:
@@ -36,7 +36,7 @@ async def _states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -
 
 
 async def _end_of(ledger: Ledger, row: BindingRow, run_id: str) -> int:
-    return max([event.position async for event in ledger.events(row.id, run_id=run_id)])
+    return max([event.position async for event in ledger.iter_events(row.id, run_id=run_id)])
 
 
 @pytest.mark.rules("G6")
@@ -64,7 +64,9 @@ async def test_the_state_as_of_an_earlier_position_is_that_of_then(ledger: Ledge
 
 @pytest.mark.rules("G5")
 async def test_a_doubt_ends_where_something_certain_was_written_over_it(ledger: Ledger, row: BindingRow) -> None:
-    in_doubt = [event async for event in ledger.events(row.id, run_id="run-update") if event.kind.endswith("unknown")]
+    in_doubt = [
+        event async for event in ledger.iter_events(row.id, run_id="run-update") if event.kind.endswith("unknown")
+    ]
     states = await _states(ledger, row, in_doubt[0].position)
     assert states["red"]["fields"]["description"] == "a"
     assert states["red"]["in_doubt"][0]["fields"]["description"] == "warm"
@@ -99,7 +101,7 @@ async def test_a_diff_leads_from_one_place_to_the_other_and_back(ledger: Ledger,
 
 
 async def test_a_place_is_a_position_or_a_time(ledger: Ledger, row: BindingRow) -> None:
-    events = [event async for event in ledger.events(row.id)]
+    events = [event async for event in ledger.iter_events(row.id)]
     for event in (events[0], events[7], events[-1]):
         assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
         assert await resolve_lower_bound(ledger, row, event.recorded_at) == event.position - 1

@@ -31,13 +31,15 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 @pytest.fixture
 async def exported(ledger: Ledger, tmp_path: Path) -> Path:
-    await export_binding(ledger, (await ledger.bindings())[0], tmp_path / "export", program="tests", row_group_size=10)
+    await export_binding(
+        ledger, (await ledger.list_bindings())[0], tmp_path / "export", program="tests", row_group_size=10
+    )
     return tmp_path / "export"
 
 
 async def _compared(ledger: Ledger, exported: Path) -> Comparison:
     with closing(ExportedLedger(exported)) as there:
-        return await compare_copies(ledger, (await ledger.bindings())[0], there, (await there.bindings())[0])
+        return await compare_copies(ledger, (await ledger.list_bindings())[0], there, (await there.list_bindings())[0])
 
 
 async def _edited(dsns: dict[str, str], *statements: str) -> None:
@@ -50,12 +52,12 @@ async def _edited(dsns: dict[str, str], *statements: str) -> None:
 
 @pytest.mark.rules("G8")
 async def test_g08_copies_agree_and_a_newer_one_goes_on(ledger: Ledger, exported: Path) -> None:
-    head = (await ledger.bindings())[0].head_position
+    head = (await ledger.list_bindings())[0].head_position
     found = await _compared(ledger, exported)
     assert (found.is_consistent, found.compared, found.trailing_here) == (True, head, 0)
     from ledger.audit.checkpoints.publish import compute_seal
 
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     seal = await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n="later")])
     found = await _compared(ledger, exported)
@@ -99,7 +101,7 @@ async def test_g08_events_that_were_taken_out_are_named_and_the_rest_is_found_ag
 async def test_g08_an_end_that_was_cut_off_and_hashes_alone_are_told(
     told_dsns: dict[str, str], ledger: Ledger, exported: Path
 ) -> None:
-    head = (await ledger.bindings())[0].head_position
+    head = (await ledger.list_bindings())[0].head_position
     async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("delete from ledger.event where position > $1", head - 2)
         await admin.execute("update ledger.event set hash = prev_hash where position = 3")

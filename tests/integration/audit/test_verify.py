@@ -12,7 +12,7 @@ from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Cut, PlanRefused, StoredEvent
+from ledger.events.catalog import PlanRefused, StoredEvent, Truncation
 from ledger.events.commit import Policy
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
@@ -27,7 +27,7 @@ async def test_g08_an_untouched_ledger_holds_and_says_what_was_not_checked(recor
     progress: list[tuple[int, int]] = []
     async with await Ledger.open(recorded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         report = await verify_binding(ledger, BINDING, progress=lambda done, total: progress.append((done, total)))
-        head = (await ledger.bindings())[0]
+        head = (await ledger.list_bindings())[0]
 
     assert report.findings == ()
     assert report.is_intact
@@ -79,7 +79,7 @@ async def test_g08_any_edit_of_an_event_is_found(recorded_dsns: dict[str, str], 
     await edit(recorded_dsns, statement)
 
     async with await Ledger.open(recorded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        report = await verify_binding(ledger, (await ledger.bindings())[0].binding)
+        report = await verify_binding(ledger, (await ledger.list_bindings())[0].binding)
 
     assert Level.CHAIN in failed(report)
     with pytest.raises(LedgerTamperedError) as refused:
@@ -246,7 +246,7 @@ async def test_g08_a_long_list_that_stands_apart_is_hashed_too(
     finding = Finding(name="N", checked="c", expected="e", found="f", next_action="n")
     whole = canonical_json_bytes([finding.model_dump(mode="json")] * 3)
     sha256 = await recording.ledger.store_detail(whole)
-    body = PlanRefused(findings=[finding], cut=Cut(total=3, sha256=sha256))
+    body = PlanRefused(findings=[finding], cut=Truncation(total=3, sha256=sha256))
     await recording.ledger.submit_resume(
         recording.binding_id, run_id="run-2", by="somebody", reason="again", policy=Policy()
     )
@@ -276,7 +276,7 @@ async def test_g08_times_are_moments_in_any_zone_and_bodies_come_back_byte_for_b
         await connection.close()
 
     assert (await audited(ledger_dsns)).is_intact
-    events = [event async for event in recording.ledger.events(recording.binding_id)]
+    events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     for event in events:
         record = json.loads(json.dumps(event_to_dict(event)))
         assert event.recorded_at.utcoffset() is not None

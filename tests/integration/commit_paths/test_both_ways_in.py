@@ -32,9 +32,9 @@ async def test_g07_what_is_recorded_of_a_commit_is_its_very_bytes(way: WayIn, wr
     assert await way.commit(commit) == "taken"
 
     binding_id = await writer.binding_id()
-    (order,) = await writer.ledger.open_orders(binding_id)
+    (order,) = await writer.ledger.list_open_commands(binding_id)
     assert (order.kind, order.run_id, order.state, order.inbox_id) == ("commit", RUN, "open", 1)
-    kept = await writer.ledger.committed_order(binding_id, RUN)
+    kept = await writer.ledger.get_commit_row(binding_id, RUN)
     assert kept is not None
     assert (kept.body, kept.commit_id, kept.position) == (commit.canonical_bytes(), commit.commit_id, 1)
     (event,) = await writer.events()
@@ -59,10 +59,10 @@ async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: WayIn, w
     commit = planned(writer, RUN, "a")
     again = commit.model_copy(update={"actor": "grace", "reason": "again", "committed_at": "2026-11-29T19:05:00+00:00"})
     assert [await way.commit(commit), await way.commit(again)] == ["taken", "taken"]
-    assert len(await writer.ledger.open_orders(await writer.binding_id())) == 1
+    assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 1
     await writer.writer().drain(RUN, by="grace")
     assert await way.commit(again) == "taken"
-    assert await writer.ledger.open_orders(await writer.binding_id()) == []
+    assert await writer.ledger.list_open_commands(await writer.binding_id()) == []
     assert len(writer.sent()) == 1
 
 
@@ -81,7 +81,7 @@ async def test_g10_a_repeat_of_other_content_is_the_same_refusal(
     commit = planned(writer, RUN, "a")
     assert await way.commit(commit) == "taken"
     assert await way.commit(commit.model_copy(update=change)) == refusal
-    (order,) = await writer.ledger.open_orders(await writer.binding_id())
+    (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
     assert PlanCommit.model_validate_json(json.dumps(order.body)) == commit
 
 
@@ -89,7 +89,7 @@ async def test_g10_a_repeat_of_other_content_is_the_same_refusal(
 async def test_g10_a_plan_of_another_ledger_is_the_same_refusal(way: WayIn, writer: RealWriter) -> None:
     commit = planned(writer, RUN, "a", ledger_position=7)
     assert await way.commit(commit) == "UnknownPositionError"
-    assert await writer.ledger.open_orders(await writer.binding_id()) == []
+    assert await writer.ledger.list_open_commands(await writer.binding_id()) == []
 
 
 @pytest.mark.rules("G1")

@@ -12,8 +12,8 @@ from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.ledger import ServedLedger
-from ledger.store.queries.records import InFlight, OrderState
+from ledger.store.ledger import ApiLedger
+from ledger.store.queries.records import CommandState, InFlight
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.inbox_scenario import record_orders
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder
@@ -38,7 +38,7 @@ async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Rec
 async def site(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> AsyncIterator[Served]:
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, orders=CommandOrders(Settings(destination=(destination,)), ledger)) as opened,
     ):
         yield opened
@@ -228,14 +228,14 @@ async def test_a_stop_that_came_too_late_does_not_keep_a_run_from_being_resumed(
     await recording.started(plan)
     await recording.ledger.submit_stop(recording.binding_id, run_id=plan.run_id, by="bob", reason="too late")
     await recording.outcome(plan, 0, "failed")
-    opened = await recording.ledger.open_orders(recording.binding_id)
+    opened = await recording.ledger.list_open_commands(recording.binding_id)
     commits = [order for order in opened if (order.run_id, order.kind) == ("late", "commit")]
-    closed: list[tuple[int, OrderState]] = [(order.inbox_id, "done") for order in commits]
+    closed: list[tuple[int, CommandState]] = [(order.inbox_id, "done") for order in commits]
     body = RunEnded(
         applied=0, skipped=0, not_attempted=0, failed_operation=None, failed_operation_wrote=None, last_ordinal=0
     )
     event = new_event("run.failed", body, url=URL, branch=BRANCH, n=0, run_id="late")
-    await recording.writer.append(recording.lease, [event], close_orders=closed)
+    await recording.writer.append(recording.lease, [event], close_commands=closed)
     page = (await operator.get("/bindings/1/runs/late")).text
     assert 'id="order-resume"' in page
     assert "data-live" not in page

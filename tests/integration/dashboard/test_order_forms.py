@@ -17,7 +17,7 @@ from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.db.errors import LedgerUnavailableError
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import several_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
 from tests.support.web.api import Served, served
@@ -46,7 +46,7 @@ async def site(
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
-        await ServedLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, orders=CommandOrders(installation, ledger)) as opened,
     ):
         yield opened
@@ -87,7 +87,7 @@ async def test_g07_a_plan_is_committed_from_a_page_once_however_often_its_form_i
     assert {(order.run, order.expected_checksum) for order in seen} == {("netbox/run-4", checksum)}
     page = await operator.get(answer.headers["location"])
     assert "The plan is committed" in page.text
-    [order] = [order for order in await recording.ledger.open_orders(1) if order.run_id == "run-4"]
+    [order] = [order for order in await recording.ledger.list_open_commands(1) if order.run_id == "run-4"]
     assert (order.body["reason"], order.body["plan_checksum"]) == ("CHG-1", checksum)
     policy = order.body["policy"]
     assert (policy["on_unknown"], policy["allow_stale"], policy["allow_destination_change"]) == (
@@ -103,7 +103,7 @@ async def test_g11_a_form_that_is_refused_says_why_and_keeps_what_was_entered(
     operator: Visitor, recording: Recorder, tmp_path: Path
 ) -> None:
     checksum = "a" * 64
-    before = await recording.ledger.open_orders(1)
+    before = await recording.ledger.list_open_commands(1)
     cases = {
         ("netbox/run-5", checksum): 404,
         ("netbox/run-5", "<b>no checksum"): 422,
@@ -119,7 +119,7 @@ async def test_g11_a_form_that_is_refused_says_why_and_keeps_what_was_entered(
         assert "&lt;i&gt;because</textarea>" in answer.text
         assert str(tmp_path) not in answer.text
         assert "nothing was ordered" in answer.text
-    assert await recording.ledger.open_orders(1) == before
+    assert await recording.ledger.list_open_commands(1) == before
 
 
 @pytest.mark.rules("G11")
@@ -149,16 +149,16 @@ async def test_g07_resume_and_stop_from_a_page_are_one_order_each(operator: Visi
                 303,
                 f"/bindings/1/runs/{run_id}?ordered={kind}",
             )
-        orders = [order for order in await recording.ledger.open_orders(1) if order.kind == kind]
+        orders = [order for order in await recording.ledger.list_open_commands(1) if order.kind == kind]
         assert [(order.run_id, order.body["reason"]) for order in orders] == [(run_id, "looked at it")]
         assert f"The order to {_SAID[kind]} is given" in (await operator.get(answer.headers["location"])).text
         other = {"resume": "stop", "stop": "resume"}[kind]
         lying = await operator.get(f"/bindings/1/runs/{run_id}?ordered={other}")
         assert f"The order to {_SAID[other]} is given" not in lying.text
         # Also once it was carried out: a form that a browser sends again is no other order.
-        await recording.writer.close_order(recording.lease, orders[0].inbox_id, "done")
+        await recording.writer.close_command(recording.lease, orders[0].inbox_id, "done")
         assert (await operator.send(page, form)).status_code == 303
-        assert [order for order in await recording.ledger.open_orders(1) if order.kind == kind] == []
+        assert [order for order in await recording.ledger.list_open_commands(1) if order.kind == kind] == []
         assert "is given" not in (await operator.get(answer.headers["location"])).text
 
 
@@ -211,7 +211,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
         assert hidden_fields(answer.text) == form
         again = await operator.send(page, hidden_fields(answer.text) | {"reason": "looked at it"})
         assert again.status_code == 303, again.text
-        assert len([order for order in await recording.ledger.open_orders(1) if order.kind == kind]) == 1
+        assert len([order for order in await recording.ledger.list_open_commands(1) if order.kind == kind]) == 1
         # With other words it would be another order, and has to be seen as one.
         other = await operator.send(page, form | {"reason": "looked again"})
         assert (other.status_code, "that order is still valid" in other.text) == (409, True)
@@ -220,7 +220,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
     # Also where the ledger is gone before anything is ordered: a form loaded anew would be another order.
     form = await operator.form(STOP)
     with monkeypatch.context() as trouble:
-        trouble.setattr(ServedLedger, "token", _nothing_is_read)
+        trouble.setattr(ApiLedger, "get_token", _nothing_is_read)
         for answer, offered in ((await operator.send(STOP, form), False), (await operator.get(STOP), True)):
             assert answer.status_code == 503
             assert (f'href="{STOP}"' in answer.text) == offered
@@ -236,7 +236,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
 async def test_g12_what_the_command_refuses_a_form_refuses_and_orders_nothing(
     operator: Visitor, recording: Recorder, site: Served
 ) -> None:
-    before = await recording.ledger.open_orders(1)
+    before = await recording.ledger.list_open_commands(1)
     token = site.tokens[Role.READER]
     cases = [
         ("/bindings/1/runs/run-1/resume", {}, 409, "RunFinishedError"),
@@ -255,13 +255,13 @@ async def test_g12_what_the_command_refuses_a_form_refuses_and_orders_nothing(
         assert SECRET not in refusal
         assert (SECRET in answer.text, "☃☃☃" in answer.text) == (False, code == "BodyTooLargeError")
     assert (await operator.send("/bindings/1/runs/run-9/resume", await operator.form(RESUME))).status_code == 404
-    assert await recording.ledger.open_orders(1) == before
+    assert await recording.ledger.list_open_commands(1) == before
 
 
 async def test_a_form_of_another_session_or_site_orders_nothing(
     operator: Visitor, recording: Recorder, site: Served
 ) -> None:
-    before = await recording.ledger.open_orders(1)
+    before = await recording.ledger.list_open_commands(1)
     own = await operator.form(RESUME)
     async with visitor(site, Role.OPERATOR) as other:
         theirs = (await other.form(RESUME))["form_key"]
@@ -276,7 +276,7 @@ async def test_a_form_of_another_session_or_site_orders_nothing(
         assert (answer.status_code, "MediaTypeError" in answer.text) == (415, True), media_type
     huge = await operator.client.post(RESUME, data=own | {"reason": "x" * 600_000})
     assert huge.status_code == 413
-    assert await recording.ledger.open_orders(1) == before
+    assert await recording.ledger.list_open_commands(1) == before
 
 
 async def test_forms_are_where_something_can_be_ordered(operator: Visitor, site: Served) -> None:

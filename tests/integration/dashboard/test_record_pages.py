@@ -214,7 +214,7 @@ async def test_g08_how_far_a_log_is_signed(told_dsns: dict[str, str], tmp_path: 
     async with _auditor(told_dsns, keys=tmp_path) as auditor:
         assert "no checkpoint" in _words(await _page(auditor, "/verification"))
         async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-            [row] = await ledger.bindings()
+            [row] = await ledger.list_bindings()
             done = await publish_checkpoint(ledger, row, [key])
             signed = await _page(auditor, "/verification")
             assert "signed up to its head" in _words(signed)
@@ -246,7 +246,7 @@ async def test_g08_a_signature_that_this_server_cannot_check_is_not_called_one(t
         _auditor(told_dsns) as auditor,
         await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger,
     ):
-        [row] = await ledger.bindings()
+        [row] = await ledger.list_bindings()
         done = await publish_checkpoint(ledger, row, [key])
         page = await _page(auditor, "/verification")
         assert "no key here to check its signature" in _words(page)
@@ -277,9 +277,9 @@ async def test_g08_a_checkpoint_of_a_stranger_and_one_that_was_changed_are_told_
         _auditor(told_dsns, keys=tmp_path) as auditor,
         await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger,
     ):
-        [row] = await ledger.bindings()
+        [row] = await ledger.list_bindings()
         await publish_checkpoint(ledger, row, [SigningKey("strangers", theirs)])
-        mark = await ledger.last_checkpoint(row.id)
+        mark = await ledger.get_last_checkpoint(row.id)
         assert mark is not None
         body = json.loads(mark.body)
         forged = {"{note}": body, "no note": body | {"note": "x"}, "moved": body | {"position": 3}}[change]

@@ -10,7 +10,7 @@ import pytest
 
 from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import ORIGIN, visitor
 
@@ -147,7 +147,7 @@ async def test_a_session_ends_when_it_is_told_to_and_with_its_token(site: Served
         again = await somebody.get("/runs", headers={"Cookie": f"{NAME}={cookie}"})
         assert again.status_code == 303
     made = new_token()
-    async with await ServedLedger.open(shown_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+    async with await ApiLedger.open(shown_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         await ledger.create_token(made.token_id, name="short", role="reader", digest=made.digest, seconds=None)
         async with visitor(site, None) as somebody:
             await somebody.log_in(made.text)

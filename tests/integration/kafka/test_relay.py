@@ -50,11 +50,13 @@ async def fill(ledger: Ledger, count: int, binding: DestinationBinding = BINDING
 
 
 async def stored(ledger: Ledger, binding_id: int) -> list[StoredEvent]:
-    return [event async for event in ledger.events(binding_id)]
+    return [event async for event in ledger.iter_events(binding_id)]
 
 
 async def cursor(ledger: Ledger, topic: str, binding_id: int) -> int:
-    return next(each.relayed_position for each in await ledger.relay_cursors(topic) if each.binding_id == binding_id)
+    return next(
+        each.relayed_position for each in await ledger.list_relay_cursors(topic) if each.binding_id == binding_id
+    )
 
 
 async def audit_of(settings: RelaySettings) -> TopicAudit:
@@ -79,7 +81,7 @@ async def relaying(
 
 async def relay_everything(settings: RelaySettings, ledger: Ledger, outlet: EventOutlet | None = None) -> None:
     async def is_done() -> bool:
-        cursors = await ledger.relay_cursors(settings.topic)
+        cursors = await ledger.list_relay_cursors(settings.topic)
         return all(each.relayed_position == each.head_position for each in cursors)
 
     async with relaying(settings, ledger, outlet):
@@ -110,7 +112,9 @@ async def test_g10_what_comes_while_it_runs_and_a_binding_that_is_new_are_found(
         one, two = await fill(inbox, 3), await fill(inbox, 2, OTHER, first=100)
 
         async def is_done() -> bool:
-            cursors = {each.binding_id: each.relayed_position for each in await inbox.relay_cursors(settings.topic)}
+            cursors = {
+                each.binding_id: each.relayed_position for each in await inbox.list_relay_cursors(settings.topic)
+            }
             return (cursors[one], cursors[two]) == (3, 2)
 
         await until_true(is_done)

@@ -117,7 +117,7 @@ def test_g08_the_main_job_through_a_real_broker_and_the_proof_from_its_topic(
         ("apply_ledger_operations_total", named | {"outcome": "applied"}, 2),
         ("apply_ledger_runs_total", named | {"ending": "applied"}, 1),
         ("apply_ledger_head_position", named, recorded["head_position"]),
-        ("apply_ledger_open_orders", named, 0),
+        ("apply_ledger_open_commands", named, 0),
         ("apply_ledger_database_up", {}, 1),
     ]
     deadline = time.monotonic() + 60  # what stands in the database is measured every few seconds
@@ -173,7 +173,7 @@ def test_g11_a_commit_that_nobody_takes_is_on_its_topic_and_the_exit_says_so(
     committed = cli.run("commit", planned["run"], "--expected-checksum", checksum, "--output", "json")
     assert committed.returncode == 0, committed.stderr
     document = json.loads(committed.stdout)
-    assert (document["first"], document["order_id"]) == (None, None)
+    assert (document["first"], document["command_id"]) == (None, None)
     assert document["message"].startswith(cli.variables["APPLY_LEDGER_KAFKA__COMMITS_TOPIC"])
 
     del cli.variables["APPLY_LEDGER_KAFKA__TAKEN_WITHIN"]

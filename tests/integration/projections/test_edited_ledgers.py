@@ -11,8 +11,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.projections.errors import ProjectionDriftedError, UnreadableDocumentError
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnreadableCommitError, UnreadableValueError
-from ledger.store.ledger import ServedLedger
-from ledger.store.projections import Place, ProjectionStore
+from ledger.store.ledger import ApiLedger
+from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder
 
 pytestmark = pytest.mark.integration
@@ -57,7 +57,7 @@ async def test_g09_a_binding_that_drifted_keeps_no_other_from_being_followed(
         await store.catch_up()
 
     for projection in PROJECTIONS:
-        reached = await store.cursor(Place(projection, healthy))
+        reached = await store.get_cursor(ProjectionSlot(projection, healthy))
         assert reached is not None
         assert reached.position == 1, f"{projection.name} stopped at the binding before"
 
@@ -71,7 +71,7 @@ async def test_g11_an_edited_document_is_named(
     await _edit(ledger_dsns, """update ledger.projection_document set document = '{"position": "many"}'""")
 
     with pytest.raises(UnreadableDocumentError, match="apply-ledger rebuild") as refused:
-        await store.run_summary(recording.binding_id, "run-1")
+        await store.get_run_summary(recording.binding_id, "run-1")
     assert "run run-1 of binding" in str(refused.value), "which document it is"
     assert "many" not in str(refused.value), "values of a document may be anything"
 
@@ -81,9 +81,9 @@ async def test_g11_an_edited_commit_is_named(recording: Recorder, ledger_dsns: d
     await recording.commit(make_plan("run-1"))
     await _edit(ledger_dsns, """update ledger.inbox set body = '{"commit_id": 5}'""")
 
-    async with await ServedLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as served:
+    async with await ApiLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as served:
         with pytest.raises(UnreadableCommitError, match=r"run-1.*apply-ledger verify"):
-            await served.committed_run(recording.binding_id, "run-1")
+            await served.get_committed_run(recording.binding_id, "run-1")
 
 
 @pytest.mark.rules("G8", "G11")

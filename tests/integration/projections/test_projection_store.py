@@ -14,7 +14,7 @@ from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import fold_run
 from ledger.store import projections
 from ledger.store.projection_rebuild import rebuild
-from ledger.store.projections import Place, ProjectionStore
+from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 
 pytestmark = pytest.mark.integration
@@ -67,12 +67,12 @@ async def test_g03_the_summary_of_a_stored_run_is_the_fold_of_its_events(
     await _several_runs(recording)
     await store.catch_up()
 
-    events = [event async for event in recording.ledger.events(recording.binding_id)]
+    events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
     for run_id in ("run-1", "run-2", "run-3"):
-        summary = await store.run_summary(recording.binding_id, run_id)
+        summary = await store.get_run_summary(recording.binding_id, run_id)
         assert summary is not None
         assert summary.document() == fold_run(events, run_id).document()
-    first = await store.run_summary(recording.binding_id, "run-1")
+    first = await store.get_run_summary(recording.binding_id, "run-1")
     assert first is not None
     assert (first.state, first.count("applied"), first.skipped_delete_count, first.not_attempted) == (
         "applied",
@@ -80,7 +80,7 @@ async def test_g03_the_summary_of_a_stored_run_is_the_fold_of_its_events(
         1,
         0,
     )
-    assert await store.run_summary(recording.binding_id, "no-such-run") is None
+    assert await store.get_run_summary(recording.binding_id, "no-such-run") is None
 
 
 @pytest.mark.rules("G3", "G6")
@@ -98,11 +98,11 @@ async def test_g03_the_list_of_runs_counts_like_the_summaries(recording: Recorde
     await recording.outcome(again, 2, "failed")
     await store.catch_up()
 
-    overviews = await store.runs(recording.binding_id)
+    overviews = await store.list_runs(recording.binding_id)
 
     assert [overview.run.run_id for overview in overviews] == ["run-1", "run-2", "run-3", "run-4"]
     for overview in overviews:
-        summary = await store.run_summary(recording.binding_id, overview.run.run_id)
+        summary = await store.get_run_summary(recording.binding_id, overview.run.run_id)
         assert summary is not None
         assert (overview.applied, overview.skipped, overview.failed, overview.unknown, overview.not_attempted) == (
             summary.count("applied"),
@@ -224,7 +224,7 @@ async def test_g09_two_projectors_at_once_count_nothing_twice(
     async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as other:
         taken = await asyncio.gather(store.catch_up(page_size=1), other.catch_up(page_size=1))
 
-    head = (await recording.ledger.bindings())[0].head_position
+    head = (await recording.ledger.list_bindings())[0].head_position
     assert sum(taken) == head * len(PROJECTIONS)
     assert [one.equal for one in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [True] * len(
         PROJECTIONS
@@ -237,13 +237,13 @@ async def test_g09_a_cursor_moved_by_somebody_else_is_a_collision(
 ) -> None:
     await _several_runs(recording)
     stale = projections.Cursor(0, bytes(32))
-    place = Place(PROJECTIONS[0], recording.binding_id)
+    place = ProjectionSlot(PROJECTIONS[0], recording.binding_id)
     await store.follow(place)
 
-    async def always_stale(_: Place) -> projections.Cursor:
+    async def always_stale(_: ProjectionSlot) -> projections.Cursor:
         return stale
 
-    monkeypatch.setattr(store, "cursor", always_stale)
+    monkeypatch.setattr(store, "get_cursor", always_stale)
     with pytest.raises(ProjectionCollisionError, match="another process moved it"):
         await store.follow(place)
 
@@ -291,7 +291,7 @@ async def test_g09_a_rebuild_while_events_arrive_compares_at_one_position(
     await store.catch_up()
     follow, turns = ProjectionStore.follow, 0
 
-    async def follow_and_go_on(self: ProjectionStore, place: Place, **options: Any) -> Any:
+    async def follow_and_go_on(self: ProjectionStore, place: ProjectionSlot, **options: Any) -> Any:
         nonlocal turns
         reached = await follow(self, place, **options)
         if place.slot == "rebuild" and turns < 2:
@@ -306,7 +306,7 @@ async def test_g09_a_rebuild_while_events_arrive_compares_at_one_position(
 
     assert turns == 2
     assert [one.equal for one in found] == [True] * len(PROJECTIONS)
-    assert found[0].position == (await recording.ledger.bindings())[0].head_position
+    assert found[0].position == (await recording.ledger.list_bindings())[0].head_position
 
 
 async def test_one_rebuild_at_a_time(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
@@ -351,13 +351,13 @@ async def test_other_roles_read_projections_and_change_none(
 
 @pytest.mark.rules("G9")
 async def test_g09_status_of_a_binding(recording: Recorder, store: ProjectionStore) -> None:
-    assert await store.binding_statuses([recording.binding_id]) == {}
+    assert await store.get_binding_statuses([recording.binding_id]) == {}
     await _several_runs(recording)
     await store.catch_up()
-    assert await store.binding_statuses([]) == {}
-    status = (await store.binding_statuses([recording.binding_id, 99]))[recording.binding_id]
+    assert await store.get_binding_statuses([]) == {}
+    status = (await store.get_binding_statuses([recording.binding_id, 99]))[recording.binding_id]
 
-    assert status.position == (await recording.ledger.bindings())[0].head_position
+    assert status.position == (await recording.ledger.list_bindings())[0].head_position
     assert status.writer is not None
     assert status.writer.process_id == "process"
     assert status.last_commit is not None

@@ -48,7 +48,7 @@ async def test_g08_bytes_come_back_as_they_went_in_and_times_are_utc(
     body = '{"b":1.0,"a":1E+2,"a":2,"q":-0.0,"é":"☃ \\\\u0000","u":"\u2028"}'.encode()
     event = replace(applied(lease, 0), body=body)
     await writer.append(lease, [event])
-    stored = [event async for event in ledger.events(lease.binding_id)][-1]
+    stored = [event async for event in ledger.iter_events(lease.binding_id)][-1]
     assert stored.body == body
     assert stored.recorded_at.utcoffset() == timedelta(0)
     assert await chain_is_whole(ledger, lease.binding_id) == 2
@@ -78,7 +78,7 @@ async def test_g08_recorded_at_is_the_moment_of_each_event_not_of_its_transactio
     writer: WriterStore, lease: Lease, ledger: Ledger
 ) -> None:
     await writer.append(lease, [applied(lease, n) for n in range(200)])
-    moments = [event.recorded_at async for event in ledger.events(lease.binding_id, run_id=RUN)]
+    moments = [event.recorded_at async for event in ledger.iter_events(lease.binding_id, run_id=RUN)]
     assert len(set(moments)) > 1
     assert moments == sorted(moments)
 
@@ -142,7 +142,7 @@ async def test_g04_a_repeat_with_another_operation_in_flight_is_an_alarm(
     for other in (InFlight(RUN, 2, 1), None):
         with pytest.raises(EventConflictError):
             await writer.append(lease, [applied(lease, 0)], in_flight=other)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight == InFlight(RUN, 1, 1)
 
@@ -171,13 +171,13 @@ async def test_g04_outcome_and_next_mark_travel_in_one_commit_or_not_at_all(
     await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
     with pytest.raises(ConstraintRefusedError):
         await writer.append(lease, [applied(lease, 1)], in_flight=InFlight(RUN, 2, 0))
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight == InFlight(RUN, 1, 1)
     assert row.head_position == 2
     await writer.append(lease, [applied(lease, 1)], in_flight=None)
     await writer.append(lease, [run_stopped(lease)], in_flight="keep")
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight is None
 
@@ -191,7 +191,7 @@ async def test_g08_an_append_on_another_head_than_the_caller_believes_in_is_refu
     with pytest.raises(HeadMismatchError) as refused:
         await writer.append(lease, [applied(lease, 1)], expected_head=seen.head_hash)
     assert refused.value.facts["position"] == 3
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert refused.value.facts["head"] == row.head_hash.hex()
     await writer.append(lease, [applied(lease, 1)], expected_head=row.head_hash)
@@ -281,7 +281,7 @@ async def test_a_refusal_of_a_run_may_be_recorded_without_a_lease(
             ["{}"],
         )
     assert (row["first_position"], row["last_position"]) == (1, 1)
-    stored = [event async for event in ledger.events(binding_id)]
+    stored = [event async for event in ledger.iter_events(binding_id)]
     assert stored[0].writer_epoch is None
     await chain_is_whole(ledger, binding_id)
 

@@ -43,8 +43,8 @@ ATTACKS = {
     "inner lock": "select ledger.lock_binding(1)",
     "inner mark": "select ledger.append_events(1, 'u', 'b', 0, '', 1, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}',"
     " null, null, null, null)",
-    "inner close": "select ledger.close_order_locked(1, 1, 'done')",
-    "inner order": "select ledger.insert_order(b, gen_random_uuid(), 'stop', 'r', '{}', 1, null, null, null, null)"
+    "inner close": "select ledger.close_command_locked(1, 1, 'done')",
+    "inner order": "select ledger.insert_command(b, gen_random_uuid(), 'stop', 'r', '{}', 1, null, null, null, null)"
     " from ledger.binding b",
     "program": "copy ledger.event to program 'cat > /dev/null'",
     "file": "copy ledger.event from '/etc/passwd'",
@@ -72,7 +72,7 @@ async def filled(
         " values ('t', 0, 2147483649, sha256('x'), 'no JSON')"
     )
     relay = await ledger.claim_relay(lease.binding_id, "topic", owner="relay-1", ttl=60.0)
-    (first,) = [event async for event in ledger.events(lease.binding_id, until=1)]
+    (first,) = [event async for event in ledger.iter_events(lease.binding_id, until=1)]
     await ledger.advance_relay(relay, position=1, hash_=first.hash, ttl=60.0)
     assert await migrate(ledger_dsns["admin"]) == []
     return ledger_dsns
@@ -204,12 +204,12 @@ async def test_g08_a_hostile_search_path_and_look_alikes_change_nothing(
     async with connection_to(filled["writer"]) as connection:
         await connection.execute("set search_path = hostile, pg_catalog")
         await connection.execute("select ledger.renew_v1($1, $2, $3, 60)", lease.binding_id, lease.owner, lease.epoch)
-    row = (await ledger.bindings())[0]
+    row = (await ledger.list_bindings())[0]
     assert row.has_live_lease
 
 
 async def test_a_reader_that_tries_to_write_is_refused_by_name(ledger_dsns: dict[str, str], binding_id: int) -> None:
     async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as reader:
-        assert [row.id for row in await reader.bindings()] == [binding_id]
+        assert [row.id for row in await reader.list_bindings()] == [binding_id]
         with pytest.raises(LedgerPermissionError):
             await reader.submit_commit(binding_id, make_commit())

@@ -15,7 +15,7 @@ from ledger.store.db.errors import (
     DuplicateFactError,
     EventConflictError,
     FencedWriterError,
-    QuietPeriodError,
+    SettlePeriodError,
     StoreError,
 )
 from ledger.store.ledger import Ledger
@@ -44,7 +44,7 @@ async def marked(writer: WriterStore, lease: Lease) -> Lease:
 
 
 async def _mark(ledger: Ledger) -> InFlight | None:
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     return row.in_flight
 
@@ -58,7 +58,7 @@ async def test_g08_outcome_after_outcome_the_chain_is_whole_and_the_mark_moves(
     assert (first.first_position, first.last_position) == (2, 2)
     assert (second.first_position, second.last_position) == (3, 3)
     assert await chain_is_whole(ledger, marked.binding_id) == 3
-    stored = [event async for event in ledger.events(marked.binding_id, run_id=RUN)]
+    stored = [event async for event in ledger.iter_events(marked.binding_id, run_id=RUN)]
     assert [event.hash for event in stored] == [first.head_hash, second.head_hash]
     assert [event.writer_epoch for event in stored] == [marked.epoch] * 2
     assert [event.body for event in stored] == [applied(marked, ordinal).body for ordinal in range(2)]
@@ -148,9 +148,9 @@ async def test_nothing_is_marked_before_the_destination_is_quiet(
     writer: WriterStore, marked: Lease, admin: Any, ledger: Ledger
 ) -> None:
     await admin.execute(
-        "update ledger.binding set quiet_until = clock_timestamp() + interval '1 min' where id = $1", marked.binding_id
+        "update ledger.binding set settle_until = clock_timestamp() + interval '1 min' where id = $1", marked.binding_id
     )
-    with pytest.raises(QuietPeriodError):
+    with pytest.raises(SettlePeriodError):
         await writer.append(marked, [applied(marked, 0)], in_flight=SECOND)
     assert await _mark(ledger) == FIRST
     await let_it_settle(admin, marked.binding_id)

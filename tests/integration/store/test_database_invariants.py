@@ -53,7 +53,7 @@ async def test_g04_the_operation_in_flight_is_not_left_without_its_outcome(
         with pytest.raises(DoubtDroppedError) as refused:
             await writer.append(lease, events, in_flight=to)
         assert (refused.value.facts["ordinal"], refused.value.facts["attempt"]) == (0, 1)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert (row.in_flight, row.head_position) == (MARK, 1)
     await writer.append(lease, [unknown(lease, 0)], in_flight=to)
@@ -86,7 +86,7 @@ async def test_g04_a_mark_that_is_repeated_late_marks_nothing_that_was_told(
     await writer.append(lease, [run_stopped(lease)])
     with pytest.raises(EventConflictError):
         await writer.append(lease, [], in_flight=MARK)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight is None
     await writer.append(lease, [], in_flight=InFlight("another-run", 0, 1))
@@ -108,7 +108,7 @@ async def test_g02_nobody_is_no_holder_of_a_binding_that_was_given_back(
             for call in (
                 f"append_v1({binding}, null, {epoch}, {event}, array[null::integer], array['{{}}'], {none})",
                 f"renew_v1({binding}, null, {epoch}, 60)",
-                f"close_order_v1({binding}, null, {epoch}, 1, 'done')",
+                f"close_command_v1({binding}, null, {epoch}, 1, 'done')",
             ):
                 assert await _refused(ledger_dsns["writer"], f"select ledger.{call}") == "LG001", call
     assert await chain_is_whole(ledger, lease.binding_id) == 2
@@ -190,7 +190,7 @@ async def test_g02_without_the_lease_nobody_ends_a_run_that_was_committed(
     )
     ids = (uuid.uuid4(), uuid.uuid4())
     assert await _refused(ledger_dsns["writer"], control, lease.binding_id, *ids, RUN) == "LG023"
-    assert (await ledger.run_state(lease.binding_id, RUN)).is_open
+    assert (await ledger.get_run_snapshot(lease.binding_id, RUN)).is_open
     async with connection_to(ledger_dsns["writer"]) as connection:
         await connection.fetch(control, lease.binding_id, *ids, "a-third-run")
 
@@ -210,9 +210,9 @@ async def test_g02_no_lease_and_no_quiet_period_lasts_for_years(
             await writer.renew(replace(lease, ttl=seconds))
         with pytest.raises(InvalidCallError):
             await writer.append(lease, [unknown(lease, 0)], in_flight=None, settle=seconds)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
-    assert (row.writer_epoch, row.has_live_lease, row.quiet_for, row.head_position) == (1, False, 0.0, 1)
+    assert (row.writer_epoch, row.has_live_lease, row.settle_for, row.head_position) == (1, False, 0.0, 1)
     await claim(writer, lease.binding_id, "writer-2", ttl=86_400.0)
 
 

@@ -8,7 +8,7 @@ import uuid
 import pytest
 
 from ledger.core.diagnostics import Diagnosis, Verdict, run_checks
-from ledger.store.diagnostics import LedgerCheckup
+from ledger.store.diagnostics import DatabaseDiagnostics
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PASSWORD, PostgresServer
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 async def _checkup(dsn: str, projector: str | None = None, *, durable: bool = False) -> dict[str, list[Diagnosis]]:
     """What every check said; the password of the logins is nowhere in it."""
-    checkup = LedgerCheckup(dsn, projector or dsn, allow_unsafe_fsync=not durable)
+    checkup = DatabaseDiagnostics(dsn, projector or dsn, allow_unsafe_fsync=not durable)
     said: dict[str, list[Diagnosis]] = {}
     try:
         async for result in run_checks("it", checkup.checks()):

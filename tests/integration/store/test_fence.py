@@ -14,7 +14,7 @@ from ledger.store.db.errors import (
     FencedWriterError,
     InvalidCallError,
     LeaseHeldError,
-    QuietPeriodError,
+    SettlePeriodError,
     UnknownBindingError,
 )
 from ledger.store.ledger import Ledger
@@ -48,7 +48,7 @@ async def test_g02_a_writer_that_lost_its_lease_appends_nothing(
     assert refused.value.facts["own_epoch"] == 1
     assert refused.value.facts["epoch"] == 2
     assert refused.value.facts["owner"] == "writer-2"
-    ordinals = [event.ordinal async for event in ledger.events(lease.binding_id, run_id=RUN)]
+    ordinals = [event.ordinal async for event in ledger.iter_events(lease.binding_id, run_id=RUN)]
     assert ordinals == [0, 2]
 
 
@@ -87,7 +87,7 @@ async def test_g02_a_released_lease_fences_its_former_owner_and_is_free_at_once(
     await writer.release(lease)
     with pytest.raises(FencedWriterError):
         await writer.append(lease, [applied(lease, 0)])
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert (row.lease_owner, row.lease_expires_in, row.has_live_lease) == (None, None, False)
     async with open_writer(ledger_dsns["writer"]) as other:
@@ -108,7 +108,7 @@ async def test_g02_a_held_lease_is_refused_with_who_since_when_and_how_long(
     assert 0 < facts["seconds"] <= 86400
     assert facts["since"] < facts["until"]
     assert refused.value.exit_code is ExitCode.BUSY
-    assert [event.kind async for event in ledger.events(lease.binding_id)] == ["writer.opened"]
+    assert [event.kind async for event in ledger.iter_events(lease.binding_id)] == ["writer.opened"]
 
 
 @pytest.mark.rules("G2")
@@ -133,7 +133,7 @@ async def test_g02_each_claim_raises_the_epoch_and_stands_in_the_log(
 ) -> None:
     await writer.release(lease)
     second = await claim(writer, lease.binding_id, "writer-2")
-    events = [event async for event in ledger.events(lease.binding_id)]
+    events = [event async for event in ledger.iter_events(lease.binding_id)]
     assert [(event.kind, event.writer_epoch) for event in events] == [("writer.opened", 1), ("writer.opened", 2)]
     assert json.loads(events[1].body) == {
         "epoch": second.epoch,
@@ -171,7 +171,7 @@ async def test_g02_only_the_owner_renews_and_the_database_counts_the_time(
 ) -> None:
     await let_lease_run_out(admin, lease.binding_id)
     await writer.renew(lease)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.lease_expires_in is not None
     assert 86000 < row.lease_expires_in <= 86400
@@ -188,14 +188,14 @@ async def test_g02_a_take_over_finds_the_operation_in_flight_and_waits_until_it_
     async with open_writer(ledger_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
         assert successor.in_flight == mark
-        assert 25 < successor.quiet_for <= 30
+        assert 25 < successor.settle_for <= 30
         await other.append(successor, [unknown(successor, 0)], in_flight=None)
-        with pytest.raises(QuietPeriodError) as refused:
+        with pytest.raises(SettlePeriodError) as refused:
             await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
         assert 20 < refused.value.facts["seconds"] <= 30
         await let_it_settle(admin, lease.binding_id)
         await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight == InFlight(RUN, 0, 2)
 
@@ -206,13 +206,13 @@ async def test_g02_an_unknown_outcome_keeps_everybody_from_dispatching_until_it_
 ) -> None:
     await writer.append(lease, [], in_flight=InFlight(RUN, 0, 1))
     await writer.append(lease, [unknown(lease, 0)], in_flight=None, settle=30.0)
-    with pytest.raises(QuietPeriodError):
+    with pytest.raises(SettlePeriodError):
         await writer.append(lease, [applied(lease, 1)], in_flight=InFlight(RUN, 2, 1))
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight is None
     assert row.head_position == 2, "the refused append left an event behind"
-    assert 25 < row.quiet_for <= 30
+    assert 25 < row.settle_for <= 30
 
 
 async def test_g02_a_later_and_shorter_quiet_period_does_not_shorten_the_first(
@@ -220,9 +220,9 @@ async def test_g02_a_later_and_shorter_quiet_period_does_not_shorten_the_first(
 ) -> None:
     await writer.append(lease, [unknown(lease, 0)], in_flight=None, settle=30.0)
     await writer.append(lease, [unknown(lease, 1)], in_flight=None, settle=0.001)
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
-    assert row.quiet_for > 25
+    assert row.settle_for > 25
 
 
 async def test_a_dispatch_mark_and_a_quiet_period_in_one_call_are_refused(writer: WriterStore, lease: Lease) -> None:

@@ -53,7 +53,7 @@ async def test_g07_the_answer_to_a_commit_is_lost_and_asking_again_leaves_one_ro
         assert (appended.first_position, appended.last_position) == (3, 3)
         await writer.append(lease, [applied(lease, 2)], in_flight=None)
     assert await chain_is_whole(ledger, binding_id) == 4
-    assert [event.ordinal async for event in ledger.events(binding_id, run_id=RUN)] == [0, 1, 2]
+    assert [event.ordinal async for event in ledger.iter_events(binding_id, run_id=RUN)] == [0, 1, 2]
 
 
 @pytest.mark.rules("G4", "G7")
@@ -86,7 +86,7 @@ async def test_g07_a_claim_whose_answer_is_lost_is_one_claim(
         assert relay.met.is_set()
     assert second.epoch == 2
     assert await chain_is_whole(ledger, binding_id) == 2
-    row = await ledger.binding(BINDING)
+    row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.lease_owner is None
 
@@ -105,7 +105,7 @@ async def test_g07_a_submitted_order_whose_answer_is_lost_is_one_order(
         relay.arm("lose answer")
         await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")
         assert relay.met.is_set()
-        assert [order.kind for order in await ledger.open_orders(binding_id)] == ["commit", "stop"]
+        assert [order.kind for order in await ledger.list_open_commands(binding_id)] == ["commit", "stop"]
         assert await chain_is_whole(ledger, binding_id) == 1
 
 
@@ -146,7 +146,7 @@ async def test_g04_a_cancelled_append_ends_first_and_is_recorded(
         await lock.rollback()
         with pytest.raises(asyncio.CancelledError):
             await append
-    assert [event.ordinal async for event in ledger.events(lease.binding_id, run_id=RUN)] == [0]
+    assert [event.ordinal async for event in ledger.iter_events(lease.binding_id, run_id=RUN)] == [0]
     await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
     assert await chain_is_whole(ledger, lease.binding_id) == 2
 
@@ -193,7 +193,7 @@ async def test_g04_a_server_that_does_not_answer_costs_the_connection_within_its
     limits = Limits(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
     async with (
         relay_to(ledger_dsns["writer"]) as (relay, dsn),
-        open_writer(dsn, limits=limits, ask_again_for=5.0) as writer,
+        open_writer(dsn, limits=limits, retry_for=5.0) as writer,
     ):
         lease = await claim(writer, binding_id)
         relay.arm("hold")
@@ -212,7 +212,7 @@ async def always(relay: PostgresRelay, fault: Any) -> None:
 async def test_a_server_that_stays_away_ends_in_a_named_error_within_the_deadline(
     ledger_dsns: dict[str, str], binding_id: int
 ) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn, ask_again_for=0.3) as writer:
+    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn, retry_for=0.3) as writer:
         lease = await claim(writer, binding_id)
         trouble = asyncio.ensure_future(always(relay, "lose request"))
         with pytest.raises(LedgerUnavailableError) as refused:
@@ -228,7 +228,7 @@ async def test_a_lock_that_stays_taken_ends_in_a_named_error_within_the_deadline
     ledger_dsns: dict[str, str], binding_id: int
 ) -> None:
     limits = Limits(lock=0.05, statement=1.0)
-    async with open_writer(ledger_dsns["writer"], limits=limits, ask_again_for=0.2) as writer:
+    async with open_writer(ledger_dsns["writer"], limits=limits, retry_for=0.2) as writer:
         lease = await claim(writer, binding_id)
         async with connection_to(ledger_dsns["admin"]) as holder, holder.transaction():
             await holder.execute("select from ledger.binding for update")
@@ -251,7 +251,7 @@ async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str
     limits = Limits(acquire=0.05, lock=5.0)
     async with (
         await Ledger.open(
-            ledger_dsns["writer"], limits=limits, connections=1, ask_again_for=0.1, allow_unsafe_fsync=True
+            ledger_dsns["writer"], limits=limits, connections=1, retry_for=0.1, allow_unsafe_fsync=True
         ) as ledger,
         connection_to(ledger_dsns["admin"]) as holder,
     ):
@@ -261,6 +261,6 @@ async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str
         waiting = asyncio.ensure_future(ledger.submit_commit(binding_id, make_commit()))
         await blocked(holder, "apply-ledger")
         with pytest.raises(LedgerUnavailableError):
-            await ledger.bindings()
+            await ledger.list_bindings()
         await lock.rollback()
         assert (await waiting).first

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from ledger.store.db.notifications import Doorbell
+from ledger.store.db.notifications import CommandListener
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.waiting import until, until_true
@@ -17,17 +17,17 @@ pytestmark = [pytest.mark.integration]
 @pytest.mark.rules("G10")
 async def test_g10_an_idle_writer_carries_out_what_it_is_rung_for(real: RealWriter) -> None:
     real.changes["poll_interval"] = 3600.0
-    bell, stop = Doorbell(real.dsn), asyncio.Event()
+    bell, stop = CommandListener(real.dsn), asyncio.Event()
     tasks = [
         asyncio.create_task(bell.run_until(stop)),
         asyncio.create_task(real.writer(bell=bell).run_until(stop)),
     ]
 
     async def is_served() -> bool:
-        row = await real.ledger.binding(real.binding)
+        row = await real.ledger.get_binding(real.binding)
         return row is not None and row.has_live_lease
 
-    await until(lambda: bell.is_heard)
+    await until(lambda: bell.is_listening)
     await until_true(is_served)
     for number in range(2):
         await real.commit(f"run-{number}", [manufacturer(f"Maker {number}")], position=await real.head())

@@ -65,7 +65,7 @@ def held(*shares: Share) -> list[int]:
 
 
 async def leases(ledger: Ledger) -> Sequence[bool]:
-    return [row.has_live_lease for row in await ledger.bindings()]
+    return [row.has_live_lease for row in await ledger.list_bindings()]
 
 
 async def test_g02_load_evens_out_when_workers_come_and_a_worker_that_stops_hands_over_at_once(
@@ -86,5 +86,7 @@ async def test_g02_load_evens_out_when_workers_come_and_a_worker_that_stops_hand
         return not any(await leases(ledger))
 
     await until_true(is_free)
-    claims = [sum([e.kind == "writer.opened" async for e in ledger.events(r.id)]) for r in await ledger.bindings()]
+    claims = [
+        sum([e.kind == "writer.opened" async for e in ledger.iter_events(r.id)]) for r in await ledger.list_bindings()
+    ]
     assert sum(claims) <= 20, "each change of hands is an event; they must not be many"

@@ -57,7 +57,7 @@ async def test_g03_a_run_with_every_shape_is_applied_and_accounted_for(both: Rea
 @pytest.mark.rules("G7")
 async def test_g07_a_commit_delivered_twice_is_applied_once(both: RealWriter) -> None:
     await both.commit("run-1", [manufacturer("Juniper")])
-    commit = await both.ledger.run_commit(await both.binding_id(), "run-1")
+    commit = await both.ledger.get_run_commit(await both.binding_id(), "run-1")
     assert commit is not None
     await both.submit(commit)
     assert (await both.writer().drain("run-1", by="ada")).ending == "run.applied"
@@ -206,7 +206,7 @@ async def test_a_stop_order_reaches_a_running_worker(real: RealWriter) -> None:
     stopped = await real.body("run-1", "run.stopped")
     assert stopped["by"] == "grace"
     assert stopped["last_ordinal"] < 3
-    assert await real.ledger.open_orders(await real.binding_id()) == []
+    assert await real.ledger.list_open_commands(await real.binding_id()) == []
 
 
 async def _ended(real: RealWriter, kind: str) -> bool:
@@ -223,7 +223,7 @@ async def test_runs_committed_while_a_worker_runs_are_applied_in_order(real: Rea
     await worker
     ended = [e.run_id for e in await real.events() if e.kind == "run.applied"]
     assert ended == ["run-0", "run-1", "run-2"]
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert row.lease_owner is None
 
@@ -254,11 +254,11 @@ async def test_ff36_an_older_plan_after_a_newer_one_is_stale_unless_a_person_say
 async def test_g01_what_is_stored_with_the_run_is_what_was_committed(real: RealWriter) -> None:
     operations = await real.commit("run-1", [manufacturer("Juniper"), gone_manufacturer("Old")])
     await real.writer().drain("run-1", by="ada")
-    commit = await real.ledger.run_commit(await real.binding_id(), "run-1")
+    commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None
-    stored = [line async for line in real.ledger.stored_plan(commit.plan_checksum)]
+    stored = [line async for line in real.ledger.iter_plan_lines(commit.plan_checksum)]
     assert stored == [operation.line() for operation in operations]
-    artifact = await real.ledger.stored_artifact(await real.binding_id(), "run-1")
+    artifact = await real.ledger.get_artifact(await real.binding_id(), "run-1")
     assert artifact is not None
     assert artifact.digest == commit.artifact_digest
     assert artifact.manifest == (real.root / "sync/run-1/plan/manifest.json").read_bytes()

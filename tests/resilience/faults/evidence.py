@@ -56,7 +56,7 @@ async def require_sound(real: RealWriter, run_id: str, operations: Sequence[Plan
             assert json.loads(event.body)["wrote"] is None
     assert events[-1].kind == "run.applied"
     assert json.loads(events[-1].body)["not_attempted"] == 0
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert row.in_flight is None
 

@@ -139,7 +139,7 @@ async def test_g04_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_o
         "operation.applied",
         "operation.skipped",
     ]
-    row = await disturbed.ledger.binding(disturbed.binding)
+    row = await disturbed.ledger.get_binding(disturbed.binding)
     assert row is not None
     assert (row.in_flight, row.lease_owner) == (None, None)
     assert await start_writer("run-1").ended() == (0, "run.applied")

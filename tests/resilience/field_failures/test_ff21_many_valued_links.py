@@ -89,9 +89,9 @@ async def test_ff21_surplus_goes_empty_empties_and_absent_leaves_alone(real: Rea
     sent = {entry.data["name"]["value"]: entry.data for entry in real.sent()}
     assert sent["emptied"]["tags"] == []
     assert "tags" not in sent["untouched"]
-    commit = await real.ledger.run_commit(await real.binding_id(), "run-1")
+    commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None
-    assert [found async for found in real.ledger.stored_plan(commit.plan_checksum)] == [o.line() for o in stored]
+    assert [found async for found in real.ledger.iter_plan_lines(commit.plan_checksum)] == [o.line() for o in stored]
 
 
 @pytest.mark.rules("P80", "P83", "P93", "G5")

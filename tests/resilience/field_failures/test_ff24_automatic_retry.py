@@ -167,9 +167,9 @@ async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_
         real.sandbox, real.url = back, back.url
         body = await real.body("run-1", "operation.unknown")
         assert (body["error"], body["sent"], body["wrote"]) == ("DestinationUnreachableError", False, None)
-        row = await real.ledger.binding(real.binding)
+        row = await real.ledger.get_binding(real.binding)
         assert row is not None
-        assert (row.quiet_for, row.in_flight) == (0.0, None)
+        assert (row.settle_for, row.in_flight) == (0.0, None)
         await real.resume("run-1")
         assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
         names = [entry.data["name"]["value"] for entry in back.journal.entries()]

@@ -66,7 +66,7 @@ async def four(real: RealWriter, **policy: str) -> list[PlannedOperation]:
 
 async def mark(real: RealWriter) -> InFlight | None:
     """What the ledger says is in flight."""
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     return row.in_flight
 
@@ -131,7 +131,7 @@ async def test_ff25_what_is_in_flight_is_durable_before_its_request_arrives(real
 
     async def look() -> InFlight | None:
         async with await Ledger.open(real.dsn, allow_unsafe_fsync=True) as ledger:
-            row = await ledger.binding(real.binding)
+            row = await ledger.get_binding(real.binding)
             return None if row is None else row.in_flight
 
     real.sandbox.faults.add(FaultRule(branch=real.branch, count=None), before=lambda: seen.append(run_apart(look())))
@@ -154,7 +154,7 @@ async def test_ff25_a_cancelled_writer_leaves_a_trace(real: RealWriter, point: P
     assert (ended["applied"], ended["failed_operation_wrote"], ended["not_attempted"]) == (1, None, 2)
     await require_audited(real)
     if on_crash == "stop":
-        assert await real.ledger.open_orders(await real.binding_id()) == []
+        assert await real.ledger.list_open_commands(await real.binding_id()) == []
         await real.resume("run-1")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     await require_converged(real)

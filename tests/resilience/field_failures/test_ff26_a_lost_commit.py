@@ -159,7 +159,7 @@ async def test_ff26_a_refusal_is_told_once_and_asked_once(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     """What the server refused for good is not repeated until the lease is gone."""
-    async with open_writer(real.dsn, ask_again_for=30.0) as writer:
+    async with open_writer(real.dsn, retry_for=30.0) as writer:
         lease = await claim(writer, await real.binding_id())
         async with refusing(postgres18_ledger_dsns["admin"], "new.kind = 'operation.applied'", "23514"):
             assert isinstance(writer, WriterStore)

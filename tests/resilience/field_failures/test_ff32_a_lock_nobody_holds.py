@@ -69,7 +69,7 @@ async def test_ff32_one_claims_and_the_other_is_told_who_holds_it(real: RealWrit
     position, opener = await real.head(), CountedOpener(real)
     with pytest.raises(LeaseHeldError) as refused:
         await real.writer(opener).drain("run-1", by="grace")
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert refused.value.exit_code is ExitCode.BUSY
     assert refused.value.facts["owner"] == row.lease_owner

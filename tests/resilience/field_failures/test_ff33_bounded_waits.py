@@ -44,17 +44,17 @@ async def test_ff33_a_pool_of_one_and_a_call_inside_another_use_of_it(real: Real
     """Reading page by page holds no connection while the reader works; what would wait for itself is told so."""
     await real.commit("run-1", [manufacturer("first")])
     async with await Ledger.open(
-        real.dsn, connections=1, limits=SHORT, ask_again_for=0.2, allow_unsafe_fsync=True
+        real.dsn, connections=1, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True
     ) as ledger:
         binding_id = await real.binding_id()
         async with asyncio.timeout(GENEROUS):
-            assert [await ledger.binding(real.binding) is not None async for _ in ledger.events(binding_id)]
+            assert [await ledger.get_binding(real.binding) is not None async for _ in ledger.iter_events(binding_id)]
     session = await Session.open(
         real.dsn,
         application_name="a pool of one",
         limits=SHORT,
         connections=1,
-        ask_again_for=0.2,
+        retry_for=0.2,
         allow_unsafe_fsync=True,
     )
 
@@ -73,11 +73,11 @@ Opened = Callable[[str], Awaitable[object]]
 
 
 async def _open_ledger(dsn: str) -> object:
-    return await Ledger.open(dsn, limits=SHORT, ask_again_for=0.2, allow_unsafe_fsync=True)
+    return await Ledger.open(dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_writer(dsn: str) -> object:
-    return await WriterStore.open(dsn, limits=SHORT, ask_again_for=0.2, allow_unsafe_fsync=True)
+    return await WriterStore.open(dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_projections(dsn: str) -> object:
@@ -142,7 +142,7 @@ async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: 
         assert refused.value.exit_code is ExitCode.BUSY
         assert real.sent() == []
         trouble[0].cancel()
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert row.in_flight is None
 
@@ -159,7 +159,7 @@ async def test_ff33_cancelled_waits_leak_no_connection_and_do_not_hold_up_the_en
         lock = holder.transaction()
         await lock.start()
         await holder.execute("lock table ledger.inbox in access exclusive mode")
-        waiting = [asyncio.create_task(ledger.open_orders(binding_id)) for _ in range(12)]
+        waiting = [asyncio.create_task(ledger.list_open_commands(binding_id)) for _ in range(12)]
         for turns, task in enumerate(waiting):
             for _ in range(turns):
                 await asyncio.sleep(0)
@@ -169,7 +169,7 @@ async def test_ff33_cancelled_waits_leak_no_connection_and_do_not_hold_up_the_en
         assert {type(end) for end in ended} == {asyncio.CancelledError}
         await lock.rollback()
     async with asyncio.timeout(GENEROUS):
-        assert len(await asyncio.gather(*(ledger.open_orders(binding_id) for _ in range(6)))) == 6
+        assert len(await asyncio.gather(*(ledger.list_open_commands(binding_id) for _ in range(6)))) == 6
         await ledger.close()
 
 
@@ -179,7 +179,7 @@ async def test_ff33_a_lock_that_is_not_given_back_ends_the_wait(
 ) -> None:
     binding_id = await real.binding_id()
     async with (
-        await WriterStore.open(real.dsn, limits=SHORT, ask_again_for=0.2, allow_unsafe_fsync=True) as writer,
+        await WriterStore.open(real.dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True) as writer,
         connection_to(postgres18_ledger_dsns["admin"]) as holder,
         holder.transaction(),
     ):

@@ -40,7 +40,7 @@ async def test_ff34_one_operation_read_hashed_and_applied_as_it_is(real: RealWri
         row["values"]["name"]: row["values"]["description"] for row in real.content() if row["kind"] == "BuiltinTag"
     }
     assert stored == {row["name"]: row["description"] for row in rows["tags"]}
-    kept = [line async for line in real.ledger.stored_plan(run.manifest.plan_checksum)]
+    kept = [line async for line in real.ledger.iter_plan_lines(run.manifest.plan_checksum)]
     assert b"".join(kept) == data
     assert len(kept) == 2
     assert operations(await sync.plan(rows)) == ()

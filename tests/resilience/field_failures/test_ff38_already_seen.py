@@ -59,7 +59,7 @@ async def test_ff38_applied_then_edited_by_hand_then_planned_again(real: RealWri
     for number, text in enumerate(("wanted", "other", "wanted"), start=1):
         planned = changed_manufacturer("Juniper", node, description=text)
         await real.commit(f"run-{number}", [planned], position=await real.head())
-        commit = await real.ledger.run_commit(await real.binding_id(), f"run-{number}")
+        commit = await real.ledger.get_run_commit(await real.binding_id(), f"run-{number}")
         assert commit is not None
         checksums.append(commit.plan_checksum)
         assert await apply(real, f"run-{number}") == "run.applied"
@@ -76,7 +76,7 @@ async def test_ff38_delivered_twice_runs_once(real: RealWriter) -> None:
     """While it waits, while it runs, and when it is over."""
     real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    commit = await real.ledger.run_commit(await real.binding_id(), "run-1")
+    commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None
     await asyncio.gather(*(real.submit(commit) for _ in range(5)))
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
@@ -102,7 +102,7 @@ async def test_ff38_delivered_again_after_a_failure_is_not_sent_again_by_itself(
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, answer=FaultAnswer.TEXT_500))
     assert await apply(real, "run-1") == "run.interrupted"
-    commit = await real.ledger.run_commit(await real.binding_id(), "run-1")
+    commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None
     await real.submit(commit)
     outcome = await real.writer().drain("run-1", by="ada")

@@ -13,7 +13,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.projections.errors import RebuildBusyError
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import RunSummary, fold_run
-from ledger.store.projection_rebuild import Rebuilt, rebuild
+from ledger.store.projection_rebuild import RebuildResult, rebuild
 from ledger.store.projections import ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 from tests.support.ledgers.store import connection_to
@@ -51,7 +51,7 @@ async def seven(recording: Recorder, run_id: str = "run-1") -> None:
 
 
 async def log(recording: Recorder) -> list[StoredEvent]:
-    return [event async for event in recording.ledger.events(recording.binding_id)]
+    return [event async for event in recording.ledger.iter_events(recording.binding_id)]
 
 
 def counts(summary: RunSummary | None) -> dict[str, int | None]:
@@ -130,14 +130,14 @@ async def test_ff39_death_between_the_model_and_its_position(
             relay.arm(fault, after=4 + 3 * number)
             async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
                 await store.catch_up(page_size=4)
-                assert counts(await store.run_summary(recording.binding_id, f"run-{number}")) == KNOWN
+                assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == KNOWN
             met += relay.met.is_set()
             relay.disarm()
     assert met >= 4
     require_equal(await rebuild(dsns["projector"], allow_unsafe_fsync=True))
 
 
-def require_equal(found: Sequence[Rebuilt]) -> None:
+def require_equal(found: Sequence[RebuildResult]) -> None:
     assert {one.projection for one in found} == {f"{p.name}/{p.version}" for p in PROJECTIONS}
     for one in found:
         assert (one.equal, one.digest) == (True, one.live_digest)
@@ -155,8 +155,8 @@ async def test_ff39_two_projectors_at_once_count_nothing_twice(
 
     await asyncio.gather(*(follow() for _ in range(3)))
     async with await ProjectionStore.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as store:
-        assert counts(await store.run_summary(recording.binding_id, "run-1")) == KNOWN
-        [overview] = await store.runs(recording.binding_id)
+        assert counts(await store.get_run_summary(recording.binding_id, "run-1")) == KNOWN
+        [overview] = await store.list_runs(recording.binding_id)
         assert {name: getattr(overview, name) for name in KNOWN} == KNOWN
     require_equal(await rebuild(postgres18_ledger_dsns["projector"], allow_unsafe_fsync=True))
 
@@ -179,7 +179,7 @@ async def test_ff39_a_rebuild_while_events_arrive(recording: Recorder, postgres1
         await arrival
         await store.catch_up()
         for number in range(1, 8):
-            assert counts(await store.run_summary(recording.binding_id, f"run-{number}")) == KNOWN
+            assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == KNOWN
     require_equal(await rebuild(dsn, allow_unsafe_fsync=True))
 
 

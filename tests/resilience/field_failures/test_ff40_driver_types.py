@@ -101,7 +101,7 @@ async def test_ff40_an_order_that_is_no_object_is_refused_by_the_database(
         for body in (DUMPED_TWICE, "[]", "null"):
             with pytest.raises(asyncpg.CheckViolationError):
                 await admin.execute(
-                    "insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position)"
+                    "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position)"
                     " values ($1, 1, gen_random_uuid(), 'stop', 'run-1', $2, 0)",
                     binding_id,
                     body,
@@ -129,7 +129,7 @@ async def test_ff40_numbers_and_texts_come_back_as_the_bytes_that_went_in(
     binding_id = await real.binding_id()
 
     async def read() -> list[bytes]:
-        found = [stored async for stored in real.ledger.events(binding_id, run_id=RUN)]
+        found = [stored async for stored in real.ledger.iter_events(binding_id, run_id=RUN)]
         assert all(type(stored.body) is bytes and stored.hash == event_hash(stored) for stored in found)
         return [stored.body for stored in found]
 
@@ -177,7 +177,7 @@ async def test_ff40_positions_beyond_32_bits(
         kept = await admin.fetch('select "offset" from ledger.intake_refusal order by 1')
         assert [row["offset"] for row in kept] == [BEYOND, 2**32, HUGE]
     await writer.append(lease, [applied(lease, BEYOND)], in_flight=InFlight(RUN, HUGE, 1))
-    row = await real.ledger.binding(real.binding)
+    row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert row.in_flight == InFlight(RUN, HUGE, 1)
     assert (await real.events(RUN))[0].ordinal == BEYOND
@@ -185,7 +185,7 @@ async def test_ff40_positions_beyond_32_bits(
     for position in (BEYOND, HUGE):
         with pytest.raises(UnknownPositionError, match=str(position)):
             await real.ledger.submit_commit(binding_id, make_commit(binding=real.binding, ledger_position=position))
-    assert [found async for found in real.ledger.events(binding_id, after=BEYOND)] == []
+    assert [found async for found in real.ledger.iter_events(binding_id, after=BEYOND)] == []
 
 
 @pytest.mark.rules("G8", "G9")
@@ -214,7 +214,7 @@ async def test_ff40_times_are_those_of_the_moment_in_utc_wherever_the_server_sta
         order = [stored.recorded_at for stored in events]
         assert order == sorted(order)
         assert (await verify_binding(ledger, real.binding)).is_intact
-        row = await ledger.binding(real.binding)
+        row = await ledger.get_binding(real.binding)
         assert row is not None
 
 

@@ -177,7 +177,7 @@ async def test_giving_the_lease_back_to_a_silent_database_does_not_hold_up_an_en
     """The lease runs out by itself; whoever waits for the end of the process must not wait as for an outcome."""
     monkeypatch.setattr(store_writer, "_RELEASE_ASKED_FOR", 0.1)
     limits = Limits(connect=0.3, statement=0.2, grace=0.1)
-    async with await WriterStore.open(database.writer, limits=limits, ask_again_for=300.0) as store:
+    async with await WriterStore.open(database.writer, limits=limits, retry_for=300.0) as store:
         lease = await claim(store, await small.binding_id())
         with database.paused():
             async with asyncio.timeout(30):

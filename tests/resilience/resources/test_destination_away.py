@@ -224,7 +224,7 @@ async def test_g10_an_order_to_stop_reaches_a_run_that_waits_for_its_destination
             return (await real.kinds("run-2"))[-1] == "run.applied"
 
         await until_true(applied)
-        assert await real.ledger.open_orders(await real.binding_id()) == []
+        assert await real.ledger.list_open_commands(await real.binding_id()) == []
         stop.set()
         await serving
     assert len(real.sent()) == 1

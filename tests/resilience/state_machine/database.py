@@ -106,7 +106,7 @@ class Database:
                 SCHEMA_VERSION,
                 event.body.decode(),
             )
-        return Lease(binding_id, binding.url, binding.branch, row["epoch"], owner, LONG, None, row["quiet_for"])
+        return Lease(binding_id, binding.url, binding.branch, row["epoch"], owner, LONG, None, row["settle_for"])
 
     async def _open(self) -> None:
         writer = self._dsns["writer"]

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, invariant, rule
 
 from ledger.events.commit import Policy
-from ledger.store.queries.records import InFlight, OrderState
+from ledger.store.queries.records import CommandState, InFlight
 from tests.resilience.state_machine import facts
 from tests.resilience.state_machine.conditions import (
     answered,
@@ -127,10 +127,10 @@ class LedgerMachine(Moves):
 
     @rule(at=AT, back=BACK, which=WHICH, state=CLOSED)
     @some(ordered)
-    def close_order(self, side: Side, back: int, which: int, state: OrderState) -> None:
+    def close_command(self, side: Side, back: int, which: int, state: CommandState) -> None:
         lease, index = side.lease(back), 1 + which % len(side.model.inbox)
         verdict = side.model.close(lease, index, state)
-        self.await_(verdict, self.database.store_of(lease).close_order(lease, index, state))
+        self.await_(verdict, self.database.store_of(lease).close_command(lease, index, state))
 
     # -- what a writer appends ----------------------------------------------------------------------------------------
 
@@ -181,7 +181,7 @@ class LedgerMachine(Moves):
         but=st.sampled_from(("stop", "none")),
     )
     @some(started)
-    def end(self, side: Side, back: int, run_id: str, kind: str, state: OrderState, but: str) -> None:
+    def end(self, side: Side, back: int, run_id: str, kind: str, state: CommandState, but: str) -> None:
         """The end of a run closes the orders of it that are open, ``but`` a stop that its writer has not seen."""
         self.end_run(side, side.lease(back), run_id, kind, state, but)
 

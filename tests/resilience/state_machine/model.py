@@ -13,7 +13,7 @@ from typing import Literal
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent
 from ledger.events.commit import PlanCommit
 from ledger.store.db import errors
-from ledger.store.queries.records import InFlight, Lease, OrderState
+from ledger.store.queries.records import CommandState, InFlight, Lease
 
 Verdict = type[errors.StoreError] | None
 Mark = InFlight | Literal["keep"] | None
@@ -82,7 +82,7 @@ class BindingModel:
         events: Sequence[NewEvent],
         mark: Mark = "keep",
         settle: bool = False,
-        closes: Sequence[tuple[int, OrderState]] = (),
+        closes: Sequence[tuple[int, CommandState]] = (),
     ) -> Verdict:
         """Fence, repeat, quiet period, doubt, facts, in that order; then the log and the mark move together."""
         if not self.holds(lease):
@@ -93,7 +93,7 @@ class BindingModel:
                 return errors.EventConflictError
             return self._close(closes)
         if isinstance(mark, InFlight) and self.quiet:
-            return errors.QuietPeriodError
+            return errors.SettlePeriodError
         if self.mark is not None and (self.mark in marks_of(events)) != (mark not in ("keep", self.mark)):
             return errors.DoubtDroppedError
         if not events and isinstance(mark, InFlight) and not self._is_ahead(mark):
@@ -107,7 +107,7 @@ class BindingModel:
         self.quiet = self.quiet or settle
         return None
 
-    def close(self, lease: Lease, index: int, state: OrderState) -> Verdict:
+    def close(self, lease: Lease, index: int, state: CommandState) -> Verdict:
         """An order changes once; the same change again is harmless."""
         return self._close([(index, state)]) if self.holds(lease) else errors.FencedWriterError
 
@@ -127,7 +127,7 @@ class BindingModel:
     def submit_order(self, kind: str, run_id: str, content: object) -> Verdict:
         """A resume for a run that ended, a stop for one that goes on; one open order of each kind."""
         if (waiting := self.waiting(kind, run_id)) is not None:
-            return None if waiting.content == content else errors.OrderConflictError
+            return None if waiting.content == content else errors.CommandConflictError
         if self.commit_of(run_id) is None:
             return errors.UnknownRunError
         if self.last_mark(run_id) == "run.applied" or (kind == "stop" and not self.goes_on(run_id)):
@@ -171,9 +171,9 @@ class BindingModel:
         """Outcomes of a run in stored order."""
         return [event for event, _ in self.log if event.run_id == run_id and event.kind in OUTCOME_KINDS]
 
-    def _close(self, closes: Sequence[tuple[int, OrderState]]) -> Verdict:
+    def _close(self, closes: Sequence[tuple[int, CommandState]]) -> Verdict:
         if any(self.inbox[index - 1].state not in ("open", state) for index, state in closes):
-            return errors.OrderConflictError
+            return errors.CommandConflictError
         for index, state in closes:
             self.inbox[index - 1].state = state
         return None

@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
 from ledger.store.db.errors import StoreError
-from ledger.store.queries.records import InFlight, Lease, OrderState
+from ledger.store.queries.records import CommandState, InFlight, Lease
 from tests.resilience.state_machine import facts
 from tests.resilience.state_machine.database import LONG, Database
 from tests.resilience.state_machine.folds import check_projections
@@ -111,14 +111,14 @@ class Moves(RuleBasedStateMachine):
         mark: Mark = "keep",
         *,
         settle: bool = False,
-        closes: Sequence[tuple[int, OrderState]] = (),
+        closes: Sequence[tuple[int, CommandState]] = (),
         known: Call | None = None,
     ) -> None:
         verdict = side.model.append(lease, events, mark, settle, closes)
         appended = self.await_(
             verdict,
             self.database.store_of(lease).append(
-                lease, events, in_flight=mark, settle=LONG if settle else None, close_orders=closes
+                lease, events, in_flight=mark, settle=LONG if settle else None, close_commands=closes
             ),
         )
         if appended is None or not self.judge_answers:
@@ -142,7 +142,7 @@ class Moves(RuleBasedStateMachine):
             resume = ledger.submit_resume(side.id, run_id=run_id, by="me", reason="go on", policy=policy)
             self.await_(side.model.submit_order("resume", run_id, policy), resume)
 
-    def end_run(self, side: Side, lease: Lease, run_id: str, kind: str, state: OrderState, but: str) -> None:
+    def end_run(self, side: Side, lease: Lease, run_id: str, kind: str, state: CommandState, but: str) -> None:
         """The end of a run closes the orders of it that are open, ``but`` one kind."""
         if starts := side.starts(run_id):
             mine = [(n, o.kind) for n, o in enumerate(side.model.inbox, 1) if (o.run_id, o.state) == (run_id, "open")]

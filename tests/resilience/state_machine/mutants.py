@@ -43,19 +43,19 @@ def _fault(what: str, *changes: str) -> Fault:
 _FENCE = "perform ledger.lock_as_writer(p_binding_id, p_owner, p_epoch);\n    "
 _RELEASE = "update ledger.binding b\n    set lease_owner = null"
 _RENEW = "update ledger.binding b set lease_expires_at"
-_SETTLES = "greatest(b.quiet_until, v_now + make_interval(secs => p_settle)) end"
-_MARK_REPEATED = "perform ledger.check_repeated_mark(b, p_mark, p_mark_run, p_mark_ordinal, p_mark_attempt)\n"
+_SETTLES = "greatest(b.settle_until, v_now + make_interval(secs => p_settle)) end"
+_MARK_REPEATED = "perform ledger.check_repeated_marker(b, p_marker, p_marker_run, p_marker_ordinal, p_marker_attempt)\n"
 _CHAINED_TIME = "pg_catalog.int8send((extract(epoch from p_recorded_at) * 1000000)::bigint)"
 _HEAD = "head_position = append_events.last_position"
 _OTHER_PLAN = "v_first.plan_checksum <> decode(v_commit ->> 'plan_checksum', 'hex')"
 _OTHER_POLICY = "v_is_open and p_first.body::jsonb -> 'policy' <> p_commit -> 'policy'"
 _FIRST_COMMIT = "i.binding_id = p_binding_id and i.kind = 'commit' and i.run_id = v_run_id"
 _BESIDE = "is not distinct from (n.run_id, n.operation_id, n.ordinal, n.attempt)"
-_CLOSES = "perform ledger.close_order_locked(p_binding_id, p_close_orders[i], p_close_states[i]);"
+_CLOSES = "perform ledger.close_command_locked(p_binding_id, p_close_commands[i], p_close_states[i]);"
 _EPOCH, _OWNER = "v_epoch is distinct from p_epoch or", "or v_owner is distinct from p_owner"
 _IN_FLIGHT = """
            and b.in_flight_run = p_run_id and b.in_flight_ordinal = p_ordinal and b.in_flight_attempt = p_attempt"""
-_MOVES = "in_flight_run = p_mark_run, in_flight_ordinal = p_mark_ordinal, in_flight_attempt = p_mark_attempt"
+_MOVES = "in_flight_run = p_marker_run, in_flight_ordinal = p_marker_ordinal, in_flight_attempt = p_marker_attempt"
 _LOCKED_EPOCH = "or v_binding.writer_epoch is distinct from p_epoch"
 _LOCKED_OWNER = "or v_binding.lease_owner is distinct from p_owner"
 
@@ -78,11 +78,13 @@ FAULTS = (
     _fault("claim: the epoch", "if not v_is_repeat and v_binding.writer_epoch <> p_expected_epoch", "if false"),
     _fault("claim: raises the epoch", "set writer_epoch = claim_v1.epoch, lease_owner", "set lease_owner"),
     _fault("claim: knows its repeat", "v_is_repeat := v_binding.writer_epoch = epoch", "v_is_repeat := false"),
-    _fault("claim: settles", _SETTLES, "b.quiet_until end"),
+    _fault("claim: settles", _SETTLES, "b.settle_until end"),
     _fault("renew: compares", _FENCE + _RENEW, _RENEW),
     _fault("release: compares", _FENCE + _RELEASE, _RELEASE),
     _fault("release: again", "if v_binding.writer_epoch = p_epoch and v_binding.lease_owner is null", "if false"),
-    _fault("close_order: compares", _FENCE + "perform ledger.close_order_locked", "perform ledger.close_order_locked"),
+    _fault(
+        "close_command: compares", _FENCE + "perform ledger.close_command_locked", "perform ledger.close_command_locked"
+    ),
     _fault("repeat: known ids", "v_repeated or coalesce(v_next = p_event_ids[i], false)", "false"),
     _fault("repeat: content", "if v_same <> cardinality(p_event_ids)", "if false"),
     _fault("repeat: fields beside the body", _BESIDE, "is not null"),
@@ -90,11 +92,17 @@ FAULTS = (
     _fault("repeat: mark", _MARK_REPEATED, "perform 1\n"),
     _fault("one outcome", "create unique index event_one_outcome", "create index event_one_outcome"),
     _fault("one success", "create unique index event_one_success", "create index event_one_success"),
-    _fault("quiet period", "or v_quiet_until > clock_timestamp())", ")"),
-    _fault("unknown: rests", "if p_settle is not null then\n            v_quiet_until", "if false then v_quiet_until"),
-    _fault("a doubt is told", "if v_run is not null and v_told <> (p_mark", "if false and v_told <> (p_mark"),
+    _fault("quiet period", "or v_settle_until > clock_timestamp())", ")"),
+    _fault(
+        "unknown: rests", "if p_settle is not null then\n            v_settle_until", "if false then v_settle_until"
+    ),
+    _fault(
+        "a doubt is told",
+        "if v_run is not null and v_has_outcome <> (p_marker",
+        "if false and v_has_outcome <> (p_marker",
+    ),
     _fault("marks go ahead", "if (v_ordinal, v_attempt) >= (p_ordinal, p_attempt) then", "if false then"),
-    _fault("the attempt is marked", "then p_mark_attempt end;", "then 1 end;"),
+    _fault("the attempt is marked", "then p_marker_attempt end;", "then 1 end;"),
     _fault("chain: a field", _CHAINED_TIME, "pg_catalog.int8send(0)"),
     _fault("chain: the one before", "'\\x01'::bytea || p_prev_hash", "'\\x01'::bytea || ''::bytea"),
     _fault("the head's hash", _HEAD + ", head_hash = append_events.head_hash", _HEAD),

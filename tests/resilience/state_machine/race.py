@@ -10,9 +10,9 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent
-from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, QuietPeriodError
+from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, SettlePeriodError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Appended, InFlight, Lease
+from ledger.store.queries.records import AppendResult, InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.resilience.state_machine import facts
 from tests.resilience.state_machine.database import LONG
@@ -28,7 +28,7 @@ class Track:
     id: int
     binding: DestinationBinding
     leases: list[Lease] = field(default_factory=list)
-    appended: list[tuple[Lease, Sequence[NewEvent], Appended]] = field(default_factory=list)
+    appended: list[tuple[Lease, Sequence[NewEvent], AppendResult]] = field(default_factory=list)
     marked: set[InFlight] = field(default_factory=set)
     fenced: int = 0
 
@@ -75,7 +75,7 @@ class Contestant:
                 return  # dies with the operation before in flight, or with nothing
             try:
                 await self._append(lease, events, following)
-            except QuietPeriodError:
+            except SettlePeriodError:
                 await self._append(lease, events, None)
                 return
             kind = self.chance.choice(("operation.applied", "operation.applied", "operation.failed"))
@@ -91,10 +91,10 @@ class Contestant:
             self.track.marked.add(mark)
 
     async def _starts(self, run_id: str) -> int:
-        return (await self.ledger.run_state(self.track.id, run_id)).starts
+        return (await self.ledger.get_run_snapshot(self.track.id, run_id)).starts
 
     async def _next(self, run_id: str, pending: Sequence[NewEvent]) -> InFlight | None:
-        told = [e async for e in self.ledger.events(self.track.id, run_id=run_id) if e.kind in OUTCOME_KINDS]
+        told = [e async for e in self.ledger.iter_events(self.track.id, run_id=run_id) if e.kind in OUTCOME_KINDS]
         for ordinal in range(facts.CREATES):
             mine = [e.kind for e in told if e.ordinal == ordinal] + [e.kind for e in pending if e.ordinal == ordinal]
             if not SUCCESSES & set(mine):
@@ -105,7 +105,7 @@ class Contestant:
 async def time_passes(admin: Any, track: Track, over: asyncio.Event, chance: random.Random) -> None:
     """Until it is over, leases run out and destinations settle at any moment."""
     while not over.is_set():
-        column = chance.choice(("lease_expires_at", "lease_expires_at", "quiet_until"))
+        column = chance.choice(("lease_expires_at", "lease_expires_at", "settle_until"))
         await admin.execute(
             f"update ledger.binding set {column} = clock_timestamp() - interval '1 ms'"
             f" where id = $1 and {column} is not null",

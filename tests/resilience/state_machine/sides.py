@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
-from ledger.store.queries.records import InFlight, Lease, OrderState
+from ledger.store.queries.records import CommandState, InFlight, Lease
 from tests.resilience.state_machine import facts
 from tests.resilience.state_machine.model import SUCCESSES, BindingModel, Mark
 from tests.resilience.state_machine.tables import Tables
@@ -20,7 +20,7 @@ class Call:
     events: tuple[NewEvent, ...]
     mark: Mark
     settle: bool
-    closes: tuple[tuple[int, OrderState], ...]
+    closes: tuple[tuple[int, CommandState], ...]
     answer: tuple[int, int]
 
 

@@ -16,7 +16,7 @@ from tests.resilience.state_machine.model import SUCCESSES
 
 _BINDING = """
 select *, coalesce(lease_expires_at > clock_timestamp(), false) as live,
-       coalesce(quiet_until > clock_timestamp(), false) as quiet
+       coalesce(settle_until > clock_timestamp(), false) as quiet
 from ledger.binding where id = $1
 """
 _EVENTS = """

@@ -80,7 +80,7 @@ FENCE = [
     Call("a lease that is held", claim('{"epoch": 2, "role": "ledger_writer"}'), "LG003"),
     Call("another's lease, prolonged", "select ledger.renew_v1(2, 'writer-1', 1, 60)", "LG001"),
     Call("another's lease, given back", "select ledger.release_v1(2, 'writer-1', 1)", "LG001"),
-    Call("another's order", "select ledger.close_order_v1(1, 'writer-2', 1, 1, 'done')", "LG001"),
+    Call("another's order", "select ledger.close_command_v1(1, 'writer-2', 1, 1, 'done')", "LG001"),
     Call("a success at another's binding", success(holder="2, 'writer-1', 1"), "LG001"),
     Call("a success of an epoch to come", success(holder="1, 'writer-1', 2"), "LG001"),
     Call("a success of no epoch", success(holder="1, 'writer-1', null"), "LG001"),
@@ -204,19 +204,21 @@ FORGERIES = [
     ),
     Call(
         "an order of one's own",
-        "select ledger.submit_order_v1(1, gen_random_uuid(), 'apply', 'committed-run', '{}')",
+        "select ledger.submit_command_v1(1, gen_random_uuid(), 'apply', 'committed-run', '{}')",
         "LG021",
     ),
-    Call("a commit as an order", "select ledger.submit_order_v1(1, gen_random_uuid(), 'commit', 'r', '{}')", "LG021"),
-    Call("an order for no run", "select ledger.submit_order_v1(1, gen_random_uuid(), 'stop', 'nobody', '{}')", "LG015"),
+    Call("a commit as an order", "select ledger.submit_command_v1(1, gen_random_uuid(), 'commit', 'r', '{}')", "LG021"),
+    Call(
+        "an order for no run", "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'nobody', '{}')", "LG015"
+    ),
     Call(
         "a large order",
-        "select ledger.submit_order_v1(1, gen_random_uuid(), 'stop', 'committed-run', repeat(' ', 262145))",
+        "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'committed-run', repeat(' ', 262145))",
         "LG021",
     ),
     Call(
         "an order that is no object",
-        "select ledger.submit_order_v1(1, gen_random_uuid(), 'stop', 'committed-run', '[]')",
+        "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'committed-run', '[]')",
         "23514",
     ),
 ]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.store.db.migrate import migrate
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.store import (
     BINDING,
     TinyPlan,
@@ -29,7 +29,7 @@ RUN = "committed-run"
 
 async def _filled(admin_dsn: str, writer_dsn: str) -> None:
     async with (
-        await ServedLedger.open(writer_dsn, allow_unsafe_fsync=True) as ledger,
+        await ApiLedger.open(writer_dsn, allow_unsafe_fsync=True) as ledger,
         open_writer(writer_dsn) as writer,
     ):
         other = BINDING.model_copy(update={"branch": "other"})
@@ -48,10 +48,10 @@ async def _filled(admin_dsn: str, writer_dsn: str) -> None:
         await ledger.submit_commit(lease.binding_id, make_commit(RUN))
         await writer.append(lease, [run_started(lease, run_id=RUN), applied(lease, 0, run_id=RUN)])
         relay = await ledger.claim_relay(lease.binding_id, "held", owner="relay-1", ttl=86400.0)
-        first = [event async for event in ledger.events(lease.binding_id, until=1)]
+        first = [event async for event in ledger.iter_events(lease.binding_id, until=1)]
         await ledger.advance_relay(relay, position=1, hash_=first[0].hash, ttl=86400.0)
         await ledger.create_token("0" * 16, name="a token", role="reader", digest=bytes(32), seconds=None)
-        await ledger.worker_beat("worker-1", host="host", serves=[BINDING], held=1, ttl=86400.0)
+        await ledger.send_heartbeat("worker-1", host="host", serves=[BINDING], held=1, ttl=86400.0)
     async with connection_to(writer_dsn) as connection:
         await connection.execute(
             "select ledger.refuse_message_v1('topic', 0, 2147483649, sha256('x'), 'no JSON', null, null, null, null)"

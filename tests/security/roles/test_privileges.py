@@ -110,7 +110,7 @@ async def test_g08_look_alikes_of_tables_functions_operators_and_types_change_no
         )
     connection = await _hostile_session(filled["writer"])
     async with await Ledger.open(filled["reader"], allow_unsafe_fsync=True) as ledger:
-        row = await ledger.binding(BINDING)
+        row = await ledger.get_binding(BINDING)
         assert row is not None
         lease = Lease(row.id, row.url, row.branch, row.writer_epoch, OWNER, 60.0, None, 0.0)
         writer = await WriterStore.open(filled["writer"], allow_unsafe_fsync=True)

@@ -24,18 +24,18 @@ from ledger.store.db.errors import (
     EventConflictError,
     FencedWriterError,
     LeaseHeldError,
-    QuietPeriodError,
+    SettlePeriodError,
     StoreError,
 )
 from ledger.store.queries.records import (
-    Appended,
+    AppendResult,
     BindingRow,
+    CommandKind,
+    CommandState,
     ForeignWrite,
     InFlight,
     Lease,
-    Order,
-    OrderKind,
-    OrderState,
+    RunCommand,
 )
 
 _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
@@ -63,13 +63,13 @@ class MemoryLedger:
     url: str = "http://infrahub.example:8000"
     branch: str = "main"
     log: list[StoredEvent] = field(default_factory=list)
-    orders: list[Order] = field(default_factory=list)
+    orders: list[RunCommand] = field(default_factory=list)
     other_bindings: list[DestinationBinding] = field(default_factory=list)
     epoch: int = 0
     owner: str | None = None
     expires: float = 0.0
     in_flight: InFlight | None = None
-    quiet_until: float = 0.0
+    settle_until: float = 0.0
     plans: dict[str, list[bytes]] = field(default_factory=dict)
     coverage: dict[str, list[bytes] | None] = field(default_factory=dict)
     artifacts: dict[str, bytes] = field(default_factory=dict)
@@ -91,14 +91,14 @@ class MemoryLedger:
 
     # --- the inbox
 
-    def commit(self, commit: PlanCommit) -> Order:
+    def commit(self, commit: PlanCommit) -> RunCommand:
         """As submit_commit: the commit's row, once."""
         for order in self.orders:
             if order.kind == "commit" and order.run_id == commit.run_id:
                 return order
         return self._order("commit", commit.run_id, commit.model_dump(mode="json"))
 
-    def resume(self, run_id: str, policy: Policy | None = None, by: str = "ada", reason: str = "fixed") -> Order:
+    def resume(self, run_id: str, policy: Policy | None = None, by: str = "ada", reason: str = "fixed") -> RunCommand:
         """As submit_resume, without its refusals: a stop that came too late does not end what is ordered now."""
         for order in self.orders:
             if (order.run_id, order.kind, order.state) == (run_id, "stop", "open"):
@@ -106,14 +106,14 @@ class MemoryLedger:
         body = {"by": by, "reason": reason, "policy": (policy or Policy()).model_dump()}
         return self._order("resume", run_id, body)
 
-    def stop(self, run_id: str, by: str = "ada", reason: str = "wrong day") -> Order:
+    def stop(self, run_id: str, by: str = "ada", reason: str = "wrong day") -> RunCommand:
         """As submit_stop, without its refusals."""
         return self._order("stop", run_id, {"by": by, "reason": reason})
 
-    def _order(self, kind: OrderKind, run_id: str, body: dict[str, Any]) -> Order:
-        order = Order(
+    def _order(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
+        order = RunCommand(
             inbox_id=len(self.orders) + 1,
-            order_id=uuid.uuid4(),
+            command_id=uuid.uuid4(),
             kind=kind,
             run_id=run_id,
             state="open",
@@ -124,17 +124,19 @@ class MemoryLedger:
         self.orders.append(order)
         return order
 
-    def state_of(self, order: Order) -> str:
+    def state_of(self, order: RunCommand) -> str:
         """The order's state now."""
         return self.orders[order.inbox_id - 1].state
 
-    async def open_orders(self, binding_id: int) -> list[Order]:
+    async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         return [order for order in self.orders if order.state == "open"]
 
-    async def pending_stop(self, binding_id: int, run_id: str) -> Order | None:
-        return next((o for o in await self.open_orders(binding_id) if o.kind == "stop" and o.run_id == run_id), None)
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
+        return next(
+            (o for o in await self.list_open_commands(binding_id) if o.kind == "stop" and o.run_id == run_id), None
+        )
 
-    async def run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
+    async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
         found = (o for o in self.orders if o.kind == "commit" and o.run_id == run_id)
         order = next(found, None)
         return None if order is None else PlanCommit.model_validate(dict(order.body))
@@ -144,12 +146,12 @@ class MemoryLedger:
     async def register_binding(self, binding: DestinationBinding) -> int:
         return 1
 
-    async def binding(self, binding: DestinationBinding) -> BindingRow | None:
+    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
         if binding not in self.other_bindings:
             return None
         return BindingRow(2, binding.url, binding.branch, 0, bytes(32), 0, None, None, None, None, None, 0.0)
 
-    async def events(
+    async def iter_events(
         self, binding_id: int, *, after: int = 0, until: int | None = None, run_id: str | None = None
     ) -> AsyncIterator[StoredEvent]:
         for event in list(self.log):
@@ -169,11 +171,11 @@ class MemoryLedger:
         found: dict[str, Any] = json.loads([event.body for event in self.log if event.kind == kind][index])
         return found
 
-    async def stored_plan(self, checksum: str) -> AsyncIterator[bytes]:
+    async def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
         for line in self.plans[checksum]:
             yield line
 
-    async def foreign_writes(
+    async def find_foreign_writes(
         self, binding_id: int, *, source: str, after_position: int, object_keys: Sequence[bytes]
     ) -> list[ForeignWrite]:
         return [
@@ -182,10 +184,10 @@ class MemoryLedger:
             if write.source != source and write.position > after_position and write.object_key in object_keys
         ]
 
-    async def newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
+    async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
         return self.newer if self.newer is not None and self.newer > after_position else None
 
-    async def last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
+    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         return self.last_manifest if (binding_id, source) == self.last_manifest_of else None
 
     # --- storing beside the events
@@ -225,7 +227,7 @@ class MemoryLedger:
         self.epoch += 1
         self.owner, self.expires = owner, self.clock.now + ttl
         if self.in_flight is not None:
-            self.quiet_until = max(self.quiet_until, self.clock.now + settle)
+            self.settle_until = max(self.settle_until, self.clock.now + settle)
         opened = WriterOpened(epoch=self.epoch, process_id=body_process_id, host=body_host, role="ledger_writer")
         self._store(new_event("writer.opened", opened, url=self.url, branch=self.branch, n=self.epoch))
         return Lease(
@@ -236,7 +238,7 @@ class MemoryLedger:
             owner=owner,
             ttl=ttl,
             in_flight=self.in_flight,
-            quiet_for=max(self.quiet_until - self.clock.now, 0.0),
+            settle_for=max(self.settle_until - self.clock.now, 0.0),
         )
 
     async def renew(self, lease: Lease) -> None:
@@ -258,9 +260,9 @@ class MemoryLedger:
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         if meanwhile is not None:
             meanwhile()
             await asyncio.sleep(0)
@@ -270,8 +272,8 @@ class MemoryLedger:
         self._require(lease)
         if len(events) > 500:
             raise AssertionError("more than 500 events in one append")
-        if isinstance(in_flight, InFlight) and self.quiet_until > self.clock.now:
-            raise _refusal(QuietPeriodError, "too early", seconds=self.quiet_until - self.clock.now)
+        if isinstance(in_flight, InFlight) and self.settle_until > self.clock.now:
+            raise _refusal(SettlePeriodError, "too early", seconds=self.settle_until - self.clock.now)
         self._require_new(events)
         self.appends.append(([event.kind for event in events], in_flight))
         first = len(self.log) + 1
@@ -280,12 +282,12 @@ class MemoryLedger:
         if in_flight != "keep":
             self.in_flight = in_flight
         if settle is not None:
-            self.quiet_until = max(self.quiet_until, self.clock.now + settle)
-        for inbox_id, state in close_orders:
+            self.settle_until = max(self.settle_until, self.clock.now + settle)
+        for inbox_id, state in close_commands:
             self._close(inbox_id, state)
-        return Appended(first_position=first, last_position=len(self.log), head_hash=b"")
+        return AppendResult(first_position=first, last_position=len(self.log), head_hash=b"")
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None:
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
         self._require(lease)
         self._close(inbox_id, state)
 
@@ -293,7 +295,7 @@ class MemoryLedger:
         """The lease runs out."""
         self.clock.now = max(self.clock.now, self.expires) + 0.001
 
-    def _close(self, inbox_id: int, state: OrderState) -> None:
+    def _close(self, inbox_id: int, state: CommandState) -> None:
         self.orders[inbox_id - 1] = replace(self.orders[inbox_id - 1], state=state)
 
     def _require(self, lease: Lease) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from ledger.store.ledger import Ledger
 
-_BY_PAGES = ("hashed_pages", "planned_pages", "hashed_documents")
+_BY_PAGES = ("iter_encoded_events", "iter_plan_batches", "iter_encoded_documents")
 
 
 class OneByOne:

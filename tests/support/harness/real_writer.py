@@ -131,12 +131,12 @@ class WriterOnLedger:
 
     async def head(self) -> int:
         """The binding's position now."""
-        row = await self.ledger.binding(self.binding)
+        row = await self.ledger.get_binding(self.binding)
         return 0 if row is None else row.head_position
 
     async def events(self, run_id: str | None = None) -> list[StoredEvent]:
         """What is recorded."""
-        return [event async for event in self.ledger.events(await self.binding_id(), run_id=run_id)]
+        return [event async for event in self.ledger.iter_events(await self.binding_id(), run_id=run_id)]
 
     async def kinds(self, run_id: str) -> list[str]:
         """The kinds of a run's events."""

@@ -46,5 +46,5 @@ class ThroughKafka:
         async with CommitPublisher(self.topic.publish_settings) as publisher:
             place = await publisher.publish(commit)
         await self.topic.read_to_the_end(MessageTaker(self.writer.ledger, [self.writer.binding]).take)
-        reason = await self.writer.ledger.message_refusal(place)
+        reason = await self.writer.ledger.get_message_refusal(place)
         return "taken" if reason is None else reason.split(":")[0]

@@ -69,7 +69,7 @@ class Accounts:
     async def committed(self) -> list[str]:
         """Runs in the log, in order."""
         binding_id = await self.ledger.register_binding(BINDING)
-        return [e.run_id or "" async for e in self.ledger.events(binding_id) if e.kind == "plan.committed"]
+        return [e.run_id or "" async for e in self.ledger.iter_events(binding_id) if e.kind == "plan.committed"]
 
     def has_taken(self, count: int) -> Callable[[], Awaitable[bool]]:
         """Whether the inbox has so many rows."""
@@ -83,6 +83,6 @@ class Accounts:
         """Whether the topic is known to hold everything up to ``position``."""
 
         async def is_so() -> bool:
-            return any(each.relayed_position >= position for each in await self.ledger.relay_cursors(topic))
+            return any(each.relayed_position >= position for each in await self.ledger.list_relay_cursors(topic))
 
         return is_so

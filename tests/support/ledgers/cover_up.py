@@ -19,7 +19,7 @@ _FITTED_INBOX = (
     " where e.binding_id = i.binding_id and e.run_id = i.run_id and e.kind = 'plan.committed'",
     # each resumption that the log still has was ordered when its run had ended, in the words that the log has
     f"""
-    insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position, state, closed_at)
+    insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position, state, closed_at)
     select e.binding_id, 2000000 + e.position, gen_random_uuid(), 'resume', e.run_id,
            json_build_object('by', e.body::json ->> 'by', 'reason', e.body::json ->> 'reason',
                              'policy', e.body::json -> 'policy')::text,
@@ -33,12 +33,12 @@ _FITTED_INBOX = (
       and coalesce(e.body::json ->> 'by', 'writer') <> 'writer'
     """,
     "update ledger.inbox set inbox_id = inbox_id + 1000000",
-    "update ledger.inbox i set inbox_id = n.turn from (select binding_id, order_id, row_number() over"
+    "update ledger.inbox i set inbox_id = n.turn from (select binding_id, command_id, row_number() over"
     " (partition by binding_id order by position, inbox_id) as turn from ledger.inbox) n"
-    " where n.binding_id = i.binding_id and n.order_id = i.order_id",
+    " where n.binding_id = i.binding_id and n.command_id = i.command_id",
     f"""
     update ledger.inbox i set state = s.state, closed_at = case s.state when 'open' then null else i.received_at end
-    from (select o.binding_id, o.order_id, case
+    from (select o.binding_id, o.command_id, case
               when l.kind is null then 'open'
               when l.kind = 'plan.refused' then 'refused'
               when b.body like '%"WriterDiedError"%' and o.body not like '%"on_crash":"stop"%' then 'open'
@@ -51,7 +51,7 @@ _FITTED_INBOX = (
                 and (o.until is null or e.position <= o.until) and e.kind in {_ENDS}
               order by e.position desc limit 1) l on true
           left join ledger.event b on b.binding_id = o.binding_id and b.position = l.position - 1) s
-    where s.binding_id = i.binding_id and s.order_id = i.order_id
+    where s.binding_id = i.binding_id and s.command_id = i.command_id
     """,
     "update ledger.binding b set writer_epoch = coalesce((select e.writer_epoch from ledger.event e"
     " where e.binding_id = b.id and e.kind = 'writer.opened' order by e.position desc limit 1), 0)",

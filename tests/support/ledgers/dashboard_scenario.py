@@ -17,9 +17,9 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.events.catalog import Cut, OperationFailed, OperationUnknown, PlanRefused, new_event
+from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, tag, tell, told_plan
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, make_commit, make_plan, recorder
@@ -65,10 +65,10 @@ async def show(recording: Recorder) -> None:
     )
     await ledger.submit_commit(other, lost)
     for offset, text in enumerate(HOSTILE):
-        place = MessagePlace("plan-commits", 0, offset)
+        place = MessageLocation("plan-commits", 0, offset)
         await ledger.refuse_message(place, digest=bytes(32), findings=[_finding(text)], binding=None)
-    await ledger.worker_beat("worker-1", host=PICTURE, serves=[stranger], held=1, ttl=86_400.0)
-    row = next(row for row in await ledger.bindings() if row.id == recording.binding_id)
+    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[stranger], held=1, ttl=86_400.0)
+    row = next(row for row in await ledger.list_bindings() if row.id == recording.binding_id)
     key = SigningKey("shown", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
     await publish_checkpoint(ledger, row, [key])
 
@@ -106,7 +106,7 @@ async def _refused_run(recording: Recorder) -> None:
     await commit(recording, REFUSED_RUN, actor=HOSTILE_ACTOR, reason="ticket 9")
     findings = [_finding(text) for text in HOSTILE] * 3
     whole = [finding.model_dump(mode="json") for finding in findings] * 5
-    cut = Cut(total=len(whole), sha256=await recording.ledger.store_detail(canonical_json_bytes(whole)))
+    cut = Truncation(total=len(whole), sha256=await recording.ledger.store_detail(canonical_json_bytes(whole)))
     await recording.event("plan.refused", PlanRefused(findings=findings, cut=cut), REFUSED_RUN.run_id, n=0)
 
 

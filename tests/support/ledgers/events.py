@@ -24,7 +24,7 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.events.chain import GENESIS, event_hash
-from ledger.events.commit import PlanCommit, Policy, commit_id, utc_text
+from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.format.canonical import canonical_json_bytes
 
 URL = "http://infrahub.example:8000"
@@ -94,7 +94,7 @@ class EventLog:
             source=source,
             artifact=f"{source}/{run_id}",
             actor="somebody",
-            committed_at=utc_text(START),
+            committed_at=format_utc(START),
         )
         return self.append("plan.committed", PlanCommitted(commit=commit), run_id=run_id)
 

@@ -27,12 +27,12 @@ from ledger.events.catalog import (
     RunStopped,
     new_event,
 )
-from ledger.events.commit import PlanCommit, Policy, commit_id, utc_text
+from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
 from ledger.plan.artifact.checksum import artifact_digest, checksummed_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import Appended, Lease, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
 
@@ -113,7 +113,7 @@ def make_commit(plan: RecordedPlan) -> PlanCommit:
         source=plan.source,
         artifact=f"{plan.source}/{plan.run_id}",
         actor="somebody",
-        committed_at=utc_text(datetime(2026, 11, 29, 12, 0, tzinfo=UTC)),
+        committed_at=format_utc(datetime(2026, 11, 29, 12, 0, tzinfo=UTC)),
     )
 
 
@@ -160,7 +160,7 @@ class Recorder:
         by: str | None = None,
         reason: str | None = None,
         overlaps: Sequence[Overlap] = (),
-    ) -> Appended:
+    ) -> AppendResult:
         """``run.started``; ``by`` and ``reason`` are those of the order to resume a refused run."""
         body = RunStarted(
             plan_checksum=plan.checksum,
@@ -177,18 +177,18 @@ class Recorder:
         """As an operator orders it, under the usual policy."""
         await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, by=by, reason=reason, policy=Policy())
 
-    async def refused(self, plan: RecordedPlan) -> Appended:
+    async def refused(self, plan: RecordedPlan) -> AppendResult:
         """``plan.refused``, as stale."""
         finding = Finding(name="StalePlanError", checked="c", expected="e", found="f", next_action="n")
         return await self.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
 
-    async def resumed(self, plan: RecordedPlan, ordinal: int) -> Appended:
+    async def resumed(self, plan: RecordedPlan, ordinal: int) -> AppendResult:
         """Ordered, and ``run.resumed``."""
         await self.ordered_to_resume(plan, by="somebody", reason="again")
         body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
-    async def outcome(self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1) -> Appended:
+    async def outcome(self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1) -> AppendResult:
         """One outcome."""
         bodies: Mapping[str, Body] = {
             "applied": OperationApplied(node_id=f"node-{ordinal}", sent_ms=1, duration_ms=2),
@@ -199,7 +199,7 @@ class Recorder:
         event = _outcome(plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
         return await self.writer.append(self.lease, [event])
 
-    async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keeps_order: bool) -> Appended:
+    async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keeps_order: bool) -> AppendResult:
         """What a successor records of the operation in flight and its run; the order stays open to be carried on."""
         unknown = OperationUnknown(error=WRITER_DIED, message="gone", sent=True, next_action="resume")
         events = [
@@ -207,9 +207,9 @@ class Recorder:
             new_event("run.interrupted", _ENDED, url=URL, branch=BRANCH, n=n, run_id=plan.run_id),
         ]
         closed = [] if keeps_order else await self._ended_orders("run.interrupted", plan.run_id)
-        return await self.writer.append(self.lease, events, close_orders=closed)
+        return await self.writer.append(self.lease, events, close_commands=closed)
 
-    async def ended(self, plan: RecordedPlan, kind: str, *, n: str | int = 0) -> Appended:
+    async def ended(self, plan: RecordedPlan, kind: str, *, n: str | int = 0) -> AppendResult:
         """A terminal event."""
         if kind == "run.stopped":
             return await self.event(
@@ -217,15 +217,15 @@ class Recorder:
             )
         return await self.event(kind, _ENDED, plan.run_id, n=n)
 
-    async def event(self, kind: str, body: Body, run_id: str, *, n: str | int) -> Appended:
+    async def event(self, kind: str, body: Body, run_id: str, *, n: str | int) -> AppendResult:
         """Any event of a run; one that ends it closes what was ordered for it."""
         event = new_event(kind, body, url=URL, branch=BRANCH, n=n, run_id=run_id)
-        return await self.writer.append(self.lease, [event], close_orders=await self._ended_orders(kind, run_id))
+        return await self.writer.append(self.lease, [event], close_commands=await self._ended_orders(kind, run_id))
 
-    async def _ended_orders(self, kind: str, run_id: str) -> list[tuple[int, OrderState]]:
+    async def _ended_orders(self, kind: str, run_id: str) -> list[tuple[int, CommandState]]:
         if kind not in TERMINAL_KINDS:
             return []
-        orders = [order for order in await self.ledger.open_orders(self.binding_id) if order.run_id == run_id]
+        orders = [order for order in await self.ledger.list_open_commands(self.binding_id) if order.run_id == run_id]
         refused = kind == "plan.refused"
         return [(order.inbox_id, "refused" if refused and order.kind != "stop" else "done") for order in orders]
 

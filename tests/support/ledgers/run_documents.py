@@ -31,7 +31,7 @@ def run_document(**changes: Any) -> dict[str, Any]:
         "overlaps_total": 0,
         "happened": [],
         "attempts": [],
-        "open_orders": [],
+        "open_commands": [],
         "served": False,
         "writer": None,
         "in_flight": None,

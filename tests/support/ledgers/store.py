@@ -204,7 +204,7 @@ async def let_lease_run_out(admin: Any, binding_id: int) -> None:
 async def let_it_settle(admin: Any, binding_id: int) -> None:
     """Move the end of the quiet period into the past."""
     await admin.execute(
-        "update ledger.binding set quiet_until = clock_timestamp() - interval '1 ms' where id = $1", binding_id
+        "update ledger.binding set settle_until = clock_timestamp() - interval '1 ms' where id = $1", binding_id
     )
 
 
@@ -218,12 +218,12 @@ async def until(condition: Callable[[], Any], *, within: float = 20.0) -> None:
 async def chain_is_whole(ledger: Ledger, binding_id: int) -> int:
     """Recompute a binding's chain without its SQL; returns the number of events."""
     position, previous = 0, bytes(32)
-    async for event in ledger.events(binding_id):
+    async for event in ledger.iter_events(binding_id):
         position += 1
         assert event.position == position
         assert event.prev_hash == previous
         assert event.hash == event_hash(event)
         previous = event.hash
-    row = next(row for row in await ledger.bindings() if row.id == binding_id)
+    row = next(row for row in await ledger.list_bindings() if row.id == binding_id)
     assert (row.head_position, row.head_hash) == (position, previous)
     return position

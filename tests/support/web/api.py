@@ -21,7 +21,7 @@ from ledger.app.tokens import Role, new_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
 from ledger.runtime.http_server import get_listener_url
-from ledger.store.ledger import ServedLedger
+from ledger.store.ledger import ApiLedger
 
 BASE = "/api/v1"
 
@@ -49,7 +49,7 @@ def connections(dsns: Mapping[str, str]) -> Connections:
 async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
     """A token for each role."""
     tokens = {}
-    async with await ServedLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
+    async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
             token = new_token()
             await ledger.create_token(

@@ -27,10 +27,10 @@ class _Account:
     lines: Sequence[dict[str, Any]]
     asked: int = 0
 
-    async def plan(self, checksum: str) -> StoredPlan:
+    async def get_plan(self, checksum: str) -> StoredPlan:
         return StoredPlan(checksum, b"{}", self.operations, len(self.lines))
 
-    async def coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
+    async def get_coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
         self.asked += 1
         assert 0 <= ordinal < len(self.lines)
         return json.dumps(self.lines[ordinal]).encode()

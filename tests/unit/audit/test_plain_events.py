@@ -16,7 +16,7 @@ from ledger.audit.verification.plan_lines import OutcomeOrder, PlannedOrder, pla
 from ledger.audit.verification.projections import FoldedProjection, Sum
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import ChainVerifier, event_hash
-from ledger.events.encoding import event_of, hashed_bytes, position_of
+from ledger.events.encoding import decode_event, decode_position, encode_event
 from ledger.projections.registry import PROJECTIONS
 from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog, operation_id, rechained
 
@@ -34,7 +34,7 @@ def _stretch(events: list[StoredEvent]) -> Stretch | None:
     before = ChainVerifier(URL, BRANCH)
     before.feed(events[0])
     plain = PlainEvents(URL, BRANCH)
-    hashed, hashes = [hashed_bytes(event) for event in events[1:]], [event.hash for event in events[1:]]
+    hashed, hashes = [encode_event(event) for event in events[1:]], [event.hash for event in events[1:]]
     return plain.stretch(hashed, hashes, before) if all(plain.marks(hashed)) else None
 
 
@@ -105,13 +105,13 @@ def test_g08_no_byte_of_an_event_can_be_another_without_being_read_as_what_it_is
     events = _log(1)
     before = ChainVerifier(URL, BRANCH)
     before.feed(events[0])
-    whole = hashed_bytes(events[1])
+    whole = encode_event(events[1])
     for at in range(len(whole)):
         data = whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
         own_hash = hashlib.sha256(data).digest()
         stretch = PlainEvents(URL, BRANCH).stretch([data], [own_hash], before)
         if stretch is not None:
-            event = event_of(data, own_hash)
+            event = decode_event(data, own_hash)
             assert not ChainVerifier(URL, BRANCH, before.position, before.head).feed(event)
             said = (event.run_id, event.position, event.ordinal, (event.operation_id or "").encode(), event.kind)
             told = (stretch.run_id, stretch.first_position, stretch.first_ordinal, stretch.operations[0])
@@ -121,7 +121,7 @@ def test_g08_no_byte_of_an_event_can_be_another_without_being_read_as_what_it_is
 @pytest.mark.rules("G8")
 def test_g08_a_time_that_no_calendar_has_is_left_to_who_can_say_so() -> None:
     events = _log(1)
-    far = hashed_bytes(events[1])
+    far = encode_event(events[1])
     at = len(far) - len(events[1].body) - 16
     far = far[:at] + (2**62).to_bytes(8, "big") + far[at + 8 :]
     before = ChainVerifier(URL, BRANCH)
@@ -171,7 +171,7 @@ def _behind(before: list[StoredEvent], events: list[StoredEvent]) -> Stretch:
     for event in before:
         verifier.feed(event)
     stretch = PlainEvents(URL, BRANCH).stretch(
-        [hashed_bytes(event) for event in events], [event.hash for event in events], verifier
+        [encode_event(event) for event in events], [event.hash for event in events], verifier
     )
     assert stretch is not None
     return stretch
@@ -198,14 +198,14 @@ def _behind(before: list[StoredEvent], events: list[StoredEvent]) -> Stretch:
     )
 )
 def test_an_event_comes_back_from_its_hashed_bytes(event: StoredEvent) -> None:
-    assert event_of(hashed_bytes(event), event.hash) == event
-    assert position_of(hashed_bytes(event)) == event.position
+    assert decode_event(encode_event(event), event.hash) == event
+    assert decode_position(encode_event(event)) == event.position
 
 
 @given(st.binary(max_size=300))
 def test_other_bytes_are_no_event(data: bytes) -> None:
     with pytest.raises((ValueError, OverflowError)):
-        event_of(data, bytes(32))
+        decode_event(data, bytes(32))
 
 
 _IDS = [operation_id(number).encode() for number in range(5)]

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from ledger.audit.history.timeline import build_timeline, format_policy
-from ledger.store.queries.pages import RunMark
+from ledger.store.queries.pages import LifecycleEvent
 
 AT = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
 
-def _mark(kind: str, body: Any) -> RunMark:
-    return RunMark(position=7, kind=kind, recorded_at=AT, body=json.dumps(body).encode())
+def _mark(kind: str, body: Any) -> LifecycleEvent:
+    return LifecycleEvent(position=7, kind=kind, recorded_at=AT, body=json.dumps(body).encode())
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.audit.checkpoints.published import count_events_after_checkpoint, count_uncovered_events
 from ledger.events.catalog import CheckpointPublished
-from ledger.store.queries.checkpoints import CheckpointMark
+from ledger.store.queries.checkpoints import CheckpointEvent
 
 
 @pytest.mark.rules("G8")
@@ -35,7 +35,7 @@ def test_g08_a_checkpoint_that_is_none_covers_nothing() -> None:
     body = CheckpointPublished(
         position=10, head_hash="", tree_root="", frontier=[], signed_at="", keys=[], note=""
     ).canonical_bytes()
-    mark = CheckpointMark(11, uuid.UUID(int=0), "checkpoint.published", datetime.now(UTC), body)
+    mark = CheckpointEvent(11, uuid.UUID(int=0), "checkpoint.published", datetime.now(UTC), body)
     assert count_uncovered_events(12, None) == 12
     assert count_uncovered_events(12, mark) == 1
-    assert count_uncovered_events(12, CheckpointMark(11, mark.event_id, mark.kind, mark.recorded_at, b"{}")) == 12
+    assert count_uncovered_events(12, CheckpointEvent(11, mark.event_id, mark.kind, mark.recorded_at, b"{}")) == 12

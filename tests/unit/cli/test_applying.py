@@ -48,13 +48,13 @@ class _Ledger:
     log: list[_Event] = field(default_factory=list)
     read: list[int] = field(default_factory=list)
 
-    async def binding(self, binding: DestinationBinding) -> _Row:
+    async def get_binding(self, binding: DestinationBinding) -> _Row:
         return _Row()
 
-    async def open_orders(self, binding_id: int) -> list[_Order]:
+    async def list_open_commands(self, binding_id: int) -> list[_Order]:
         return self.orders
 
-    async def events(self, binding_id: int, *, after: int, run_id: str) -> AsyncIterator[_Event]:
+    async def iter_events(self, binding_id: int, *, after: int, run_id: str) -> AsyncIterator[_Event]:
         for event in self.log:
             if event.position > after:
                 self.read.append(event.position)
@@ -194,7 +194,7 @@ def test_g11_a_refused_run_is_resumed_with_what_lifts_its_refusal_and_what_it_ad
 
 
 def test_a_run_that_waits_is_carried_out_by_who_is_there_or_else_by_a_command() -> None:
-    waits = {"open_orders": [{"kind": "resume", "by": "ana", "reason": "", "received_at": "2026-11-30T03:00:00"}]}
+    waits = {"open_commands": [{"kind": "resume", "by": "ana", "reason": "", "received_at": "2026-11-30T03:00:00"}]}
     for state, changes in (("open", {}), ("stopped", waits), ("interrupted", waits)):
         alone = RunResult(document=run_document(state=state, **changes), findings=[])
         assert [line.split()[1] for line in next_commands(alone, "tags/r", "fresh")] == ["work", "apply"]

@@ -68,9 +68,9 @@ def test_an_order_that_is_being_carried_out_waits_no_more_but_a_stop_does(capsys
         {"kind": kind, "by": by, "reason": reason, "received_at": "2026-11-30T02:52:00+00:00"}
         for kind, by, reason in (("resume", "ana", ""), ("stop", "jo", "freeze"))
     ]
-    waits = [line for line in _told(capsys, running=True, writer=WRITER, open_orders=orders) if "waiting" in line]
+    waits = [line for line in _told(capsys, running=True, writer=WRITER, open_commands=orders) if "waiting" in line]
     assert waits == ["  waiting: stop, ordered 2026-11-30T02:52:00Z by jo: freeze"]
-    waits = [line for line in _told(capsys, open_orders=orders) if "waiting" in line]
+    waits = [line for line in _told(capsys, open_commands=orders) if "waiting" in line]
     assert waits[0] == "  waiting: resume, ordered 2026-11-30T02:52:00Z by ana"
     assert len(waits) == 2
 

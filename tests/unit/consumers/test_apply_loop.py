@@ -152,7 +152,7 @@ async def test_g05_a_refusal_before_the_send_stops_the_run_as_failed_and_unwritt
         "failed_operation_wrote": False,
         "last_ordinal": 1,
     }
-    assert bench.ledger.quiet_until == 0
+    assert bench.ledger.settle_until == 0
 
 
 @pytest.mark.rules("P127", "P128", "P129", "P130", "P131", "P134", "G5")
@@ -169,7 +169,7 @@ async def test_g05_a_lost_answer_stops_the_run_as_interrupted_and_starts_settlin
     assert ended["failed_operation"] == operations[1].operation_id
     assert ended["failed_operation_wrote"] is None
     assert (ended["applied"], ended["not_attempted"]) == (1, 1)
-    assert bench.ledger.quiet_until == bench.ledger.clock.now + 30
+    assert bench.ledger.settle_until == bench.ledger.clock.now + 30
     assert bench.ledger.in_flight is None
 
 
@@ -179,7 +179,7 @@ async def test_g05_a_request_that_never_left_is_unknown_but_needs_no_settling(be
     bench.destination.answers = {operations[0].operation_id: [unknown(sent=False, found="connection refused")]}
     assert (await bench.drain()).ending == "run.interrupted"
     assert bench.ledger.body("operation.unknown")["sent"] is False
-    assert bench.ledger.quiet_until == 0
+    assert bench.ledger.settle_until == 0
 
 
 @pytest.mark.rules("G6", "P113")

@@ -10,7 +10,7 @@ import pytest
 from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
 from ledger.destination import PeerResolver
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, QuietPeriodError, StoreError
+from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused
 from tests.support.harness.memory_writer import Bench
@@ -70,7 +70,7 @@ async def test_g04_a_mark_that_comes_too_early_for_the_destination_holds_back_wh
         return bench.destination.write(written)
 
     bench.destination.answers = {operation.operation_id: [look]}
-    bench.ledger.fail_next_append = [None, _error(QuietPeriodError, seconds=0.02)]
+    bench.ledger.fail_next_append = [None, _error(SettlePeriodError, seconds=0.02)]
     assert (await bench.drain()).ending == "run.applied"
     assert marks == [InFlight("run-1", 0, 1)]
     assert bench.destination.begun == [operation.operation_id]

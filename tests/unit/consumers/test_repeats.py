@@ -43,5 +43,5 @@ async def test_g05_what_was_never_sent_is_begun_again_after_a_wait_that_grows(be
     assert (await bench.drain()).ending == "run.applied"
     waits = [later - earlier for earlier, later in itertools.pairwise(begun_at)]
     assert [round(wait) for wait in waits] == [12, 24]
-    assert bench.ledger.quiet_until == 0, "nothing has to settle for anybody else"
+    assert bench.ledger.settle_until == 0, "nothing has to settle for anybody else"
     assert any(progress.phase == "settling" for progress in bench.shown)

@@ -10,7 +10,7 @@ import pytest
 from consumers.writer.state.failpoints import PausePoint
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
-from ledger.store.queries.records import Order
+from ledger.store.queries.records import RunCommand
 from tests.support.fakes.scripted_destination import refused
 from tests.support.harness.memory_writer import Bench
 from tests.support.plans.committed import tag
@@ -67,7 +67,7 @@ async def test_a_resumption_that_had_not_begun_is_still_its_orderers(bench: Benc
     operations = bench.commit([tag("a")])
     bench.destination.answers[operations[0].operation_id] = [refused()]
     await bench.drain()
-    order: Order = bench.ledger.resume("run-1", by="grace", reason="fixed")
+    order: RunCommand = bench.ledger.resume("run-1", by="grace", reason="fixed")
 
     async def die() -> None:
         bench.ledger.epoch += 1

@@ -112,7 +112,7 @@ def test_a_lease_that_was_heard_of_is_not_tried_for_until_it_has_run_out_or_was_
         lease_taken_at=None,
         lease_expires_in=60.0,
         in_flight=None,
-        quiet_for=0.0,
+        settle_for=0.0,
     )
     mine.hear([], [row])
     assert (mine.may_claim(BINDINGS[0]), mine.may_claim(BINDINGS[1])) == (False, True)
@@ -128,14 +128,14 @@ async def test_a_ledger_that_is_away_costs_evenness_and_nothing_else() -> None:
     class Away:
         beats = 0
 
-        async def worker_beat(self, worker_id: str, **_: object) -> list[OtherWorker]:
+        async def send_heartbeat(self, worker_id: str, **_: object) -> list[OtherWorker]:
             self.beats += 1
             raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
 
-        async def bindings(self) -> list[BindingRow]:
+        async def list_bindings(self) -> list[BindingRow]:
             raise AssertionError("nobody answers")
 
-        async def worker_gone(self, worker_id: str) -> None:
+        async def remove_worker(self, worker_id: str) -> None:
             raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
 
     register, stop = Away(), asyncio.Event()

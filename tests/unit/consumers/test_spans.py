@@ -21,7 +21,7 @@ from consumers.intake.handler import MessageTaker, ReceivedMessage
 from ledger.kafka.commit_message import encode_commit
 from ledger.runtime import spans
 from ledger.runtime.tracing import export_spans, is_tracing_configured
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 from tests.support.fakes.scripted_destination import refused
 from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
 from tests.support.harness.memory_writer import Bench
@@ -119,7 +119,7 @@ class _Inbox:
 
 def _received(bench: Bench, run_id: str) -> ReceivedMessage:
     message = encode_commit(bench.commit_of(run_id))
-    return ReceivedMessage(MessagePlace("plan-commits", 0, 0), message.key, message.value, message.headers)
+    return ReceivedMessage(MessageLocation("plan-commits", 0, 0), message.key, message.value, message.headers)
 
 
 async def test_the_intake_is_below_the_commit_that_it_takes(bench: Bench, exporter: InMemorySpanExporter) -> None:

@@ -248,7 +248,7 @@ async def test_g05_a_look_up_that_left_is_no_write_that_may_have(bench: Bench) -
     body = bench.ledger.body("operation.unknown")
     assert (body["error"], body["sent"]) == ("DispatchRefusedError", False)
     assert "may have written" not in body["message"]
-    assert bench.ledger.quiet_until <= bench.ledger.clock.now
+    assert bench.ledger.settle_until <= bench.ledger.clock.now
 
 
 @pytest.mark.rules("G2")

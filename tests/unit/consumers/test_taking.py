@@ -17,7 +17,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import encode_commit
 from ledger.store.db.errors import CommitConflictError, LedgerUnavailableError, UnknownBindingError
-from ledger.store.queries.records import MessagePlace, Receipt
+from ledger.store.queries.records import MessageLocation, Receipt
 from tests.support.ledgers.store import BINDING, make_commit
 
 
@@ -36,7 +36,7 @@ class _Inbox:
         self.registered += 1
         return self.id
 
-    async def binding(self, binding: DestinationBinding) -> None:
+    async def get_binding(self, binding: DestinationBinding) -> None:
         return None
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
@@ -45,7 +45,7 @@ class _Inbox:
         if binding_id != self.id:
             raise UnknownBindingError(checked="id", expected="known", found="not", next_action="register")
         self.taken.append(commit.run_id)
-        return Receipt(order_id=uuid.uuid4(), inbox_id=len(self.taken), first=True, position=1)
+        return Receipt(command_id=uuid.uuid4(), inbox_id=len(self.taken), first=True, position=1)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         self.together.append(len(commits))
@@ -53,7 +53,7 @@ class _Inbox:
             raise CommitConflictError(checked="x", expected="x", found="x", next_action="x")
         return [await self.submit_commit(binding_id, commit) for commit in commits]
 
-    async def refuse_message(self, place: MessagePlace, **_: Any) -> bool:
+    async def refuse_message(self, place: MessageLocation, **_: Any) -> bool:
         self.refused.append(place.offset)
         return True
 
@@ -61,7 +61,8 @@ class _Inbox:
 def _messages(count: int) -> Sequence[ReceivedMessage]:
     messages = [encode_commit(make_commit(f"run-{number}", f"{number:064x}")) for number in range(count)]
     return [
-        ReceivedMessage(MessagePlace("commits", 0, n), m.key, m.value, tuple(m.headers)) for n, m in enumerate(messages)
+        ReceivedMessage(MessageLocation("commits", 0, n), m.key, m.value, tuple(m.headers))
+        for n, m in enumerate(messages)
     ]
 
 
@@ -172,7 +173,7 @@ async def test_g10_messages_of_two_destinations_are_taken_alone_and_that_is_told
     inbox = _Inbox()
     other = BINDING.model_copy(update={"branch": "other"})
     message = encode_commit(make_commit("run-9", "9" * 64, binding=other))
-    foreign = ReceivedMessage(MessagePlace("commits", 0, 9), message.key, message.value, tuple(message.headers))
+    foreign = ReceivedMessage(MessageLocation("commits", 0, 9), message.key, message.value, tuple(message.headers))
     with capture_logs() as logs:
         await MessageTaker(inbox, [BINDING, other]).take_together([*_messages(2), foreign])
     assert (inbox.together, inbox.taken) == ([], ["run-0", "run-1", "run-9"])

@@ -26,16 +26,16 @@ from ledger.dashboard.rendering.templating import (
     number,
 )
 from ledger.dashboard.rendering.verdicts import MOST_BUCKETS, activity, newest, verdict
-from ledger.projections.binding_status import RunMark
+from ledger.projections.binding_status import LifecycleEvent
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
 
-def _mark(kind: str, position: int) -> RunMark:
-    return RunMark(run_id=f"run-{position}", kind=kind, position=position, at="2026-11-30T12:00:00+00:00")
+def _mark(kind: str, position: int) -> LifecycleEvent:
+    return LifecycleEvent(run_id=f"run-{position}", kind=kind, position=position, at="2026-11-30T12:00:00+00:00")
 
 
-def _binding(*, live: bool = True, orders: int = 0, **marks: RunMark) -> BindingView:
+def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> BindingView:
     return BindingView(
         id=1,
         url="http://infrahub.example",
@@ -45,8 +45,8 @@ def _binding(*, live: bool = True, orders: int = 0, **marks: RunMark) -> Binding
         projected_position=9,
         writer=WriterView(epoch=1, host="host", taken_at=NOW, lease_expires_in=9.0, live=live),
         in_flight=None,
-        quiet_for=0,
-        open_orders=orders,
+        settle_for=0,
+        open_commands=orders,
         oldest_open_order_at=NOW if orders else None,
         last_commit=marks.get("last_commit"),
         last_start=marks.get("last_start"),
@@ -64,7 +64,7 @@ def _run(**fields: Any) -> RunView:
         "source": "netbox",
         "state": "applied",
         "running": False,
-        "order_state": "done",
+        "command_state": "done",
         "may_have_partially_written": False,
         "received_at": NOW,
     }

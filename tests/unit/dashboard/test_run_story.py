@@ -17,8 +17,8 @@ from ledger.dashboard.rendering.run_view import (
     without_advice,
     writers_of,
 )
-from ledger.store.queries.pages import RunMark
-from ledger.store.queries.timeline import OpeningMark
+from ledger.store.queries.pages import LifecycleEvent
+from ledger.store.queries.timeline import WriterOpenedEvent
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
@@ -59,7 +59,7 @@ def _run(**fields: Any) -> RunView:
         "run_id": "run-1",
         "source": "netbox",
         "state": "open",
-        "order_state": "open",
+        "command_state": "open",
         "may_have_partially_written": False,
         "received_at": NOW,
     }
@@ -67,8 +67,8 @@ def _run(**fields: Any) -> RunView:
     return RunView(**(plain | known | counts | fields))
 
 
-def _mark(kind: str, seconds: float, body: bytes = b"{}") -> RunMark:
-    return RunMark(7, kind, NOW - timedelta(seconds=seconds), body, 1)
+def _mark(kind: str, seconds: float, body: bytes = b"{}") -> LifecycleEvent:
+    return LifecycleEvent(7, kind, NOW - timedelta(seconds=seconds), body, 1)
 
 
 def test_a_pace_counts_from_the_last_start_or_resumption() -> None:
@@ -90,7 +90,7 @@ def test_a_pace_counts_from_the_last_start_or_resumption() -> None:
 
 def test_writers_come_with_what_they_said_of_themselves_newest_first() -> None:
     said = [b'{"host":"a","process_id":"p"}', b'{"host":7}', b"none"]
-    marks = [OpeningMark(1, epoch, epoch * 10, NOW, body) for epoch, body in enumerate(said, 1)]
+    marks = [WriterOpenedEvent(1, epoch, epoch * 10, NOW, body) for epoch, body in enumerate(said, 1)]
     assert [(writer.epoch, writer.host, writer.process_id) for writer in writers_of(marks)] == [
         (3, "?", "?"),
         (2, "?", "?"),
@@ -101,7 +101,7 @@ def test_writers_come_with_what_they_said_of_themselves_newest_first() -> None:
 def test_a_stop_orders_nobody_to_go_on() -> None:
     def order(kind: str, state: str) -> OrderView:
         plain: dict[str, Any] = dict.fromkeys(OrderView.model_fields)
-        known = {"inbox_id": 1, "order_id": "o", "run_id": "run-1", "position": 1, "received_at": NOW, "body": {}}
+        known = {"inbox_id": 1, "command_id": "o", "run_id": "run-1", "position": 1, "received_at": NOW, "body": {}}
         return OrderView(**(plain | known | {"kind": kind, "state": state}))
 
     assert is_ordered([order("stop", "open"), order("resume", "open")])

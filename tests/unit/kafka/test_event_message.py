@@ -22,7 +22,7 @@ from ledger.kafka.event_message import (
     decode_event,
     encode_event,
 )
-from ledger.store.queries.records import MessagePlace
+from ledger.store.queries.records import MessageLocation
 from tests.support.ledgers.events import EventLog
 
 pytestmark = pytest.mark.rules("G8")
@@ -45,7 +45,7 @@ def audited(events: list[StoredEvent], *, change: Callable[[Message], Message] =
     audit = TopicAudit()
     for offset, event in enumerate(events):
         message = change(encode_event(event))
-        audit.feed(MessagePlace("ledger-events", 0, offset), message.key, message.value, message.headers)
+        audit.feed(MessageLocation("ledger-events", 0, offset), message.key, message.value, message.headers)
     return audit
 
 
@@ -130,7 +130,7 @@ def test_g10_a_message_that_is_no_event_is_a_finding_and_the_next_one_is_read(
     audit = audited(EVENTS[:1], change=change)
     assert (audit.is_intact, audit.messages, len(audit.findings)) == (False, 1, 1)
     message = encode_event(EVENTS[0])
-    audit.feed(MessagePlace("ledger-events", 0, 1), message.key, message.value, message.headers)
+    audit.feed(MessageLocation("ledger-events", 0, 1), message.key, message.value, message.headers)
     assert len(audit.bindings) == 1
 
 
@@ -139,5 +139,5 @@ def test_g10_no_bytes_at_all_bring_the_reader_down(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes]]
 ) -> None:
     audit = TopicAudit()
-    audit.feed(MessagePlace("ledger-events", 0, 0), key, value, headers)
+    audit.feed(MessageLocation("ledger-events", 0, 0), key, value, headers)
     assert not audit.is_intact

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from consumers.service.metrics import ServiceMetrics
 from ledger.api.http.metrics import ApiMetrics
 from ledger.metrics import catalog as table
-from ledger.metrics.catalog import METRICS, metrics_of
+from ledger.metrics.catalog import METRICS, get_metrics
 from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
 from scripts.docs.log_events import modules_with
 from scripts.docs.metrics import PAGE, render
@@ -44,7 +44,7 @@ def test_a_process_makes_every_metric_that_the_table_gives_it_and_no_other(proce
     made = registry()
     assert isinstance(made, CollectorRegistry)
     shown = {(family.name, family.type, family.documentation) for family in made.collect()}
-    assert shown == {(metric.name, str(metric.kind), metric.help) for metric in metrics_of(process)}
+    assert shown == {(metric.name, str(metric.kind), metric.help) for metric in get_metrics(process)}
 
 
 def _imports(tree: ast.Module) -> Iterator[str]:
@@ -66,7 +66,7 @@ def test_nothing_but_the_table_s_own_module_makes_metrics() -> None:
 
 
 def test_a_metric_that_another_process_shows_or_of_another_type_cannot_be_made() -> None:
-    meters = Meters(metrics_of(Process.SERVE))
+    meters = Meters(get_metrics(Process.SERVE))
     with pytest.raises(LookupError, match="apply_ledger_lease_held"):
         meters.gauge(table.LEASE_HELD)
     with pytest.raises(LookupError, match="apply_ledger_audits"):
@@ -96,5 +96,5 @@ def test_the_known_values_are_every_combination() -> None:
 def test_what_is_shown_is_read_by_prometheus_own_parser() -> None:
     families = list(text_string_to_metric_families(generate_latest(ApiMetrics().registry).decode()))
     names = {sample.name for family in families for sample in family.samples}
-    unlabelled = {name for metric in metrics_of(Process.SERVE) if not metric.labels for name in metric.series}
+    unlabelled = {name for metric in get_metrics(Process.SERVE) if not metric.labels for name in metric.series}
     assert unlabelled <= names

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.metrics import ledger_state
-from ledger.metrics.catalog import metrics_of
+from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
 from ledger.metrics.ledger_state import ASK_EVERY, LedgerStateMetrics
 from ledger.store.db.errors import LedgerUnavailableError
@@ -28,7 +28,7 @@ class _Reader:
     error: Exception | None = None
     gate: asyncio.Event | None = None
 
-    async def binding_states(self) -> list[BindingState]:
+    async def list_binding_states(self) -> list[BindingState]:
         self.asked += 1
         if self.gate is not None:
             await self.gate.wait()
@@ -36,7 +36,7 @@ class _Reader:
             raise self.error
         return self.states
 
-    async def projection_lags(self) -> list[ProjectionLag]:
+    async def list_projection_lags(self) -> list[ProjectionLag]:
         return self.lags
 
 
@@ -51,8 +51,8 @@ class _Clock:
 STATE = BindingState(
     binding=BINDING,
     head_position=7,
-    open_orders=2,
-    oldest_open_order=12.5,
+    open_commands=2,
+    oldest_open_command=12.5,
     checkpoint_position=5,
     checkpoint_age=60.0,
 )
@@ -63,7 +63,7 @@ class _Shown:
     """The gauges, and the clock that they go by."""
 
     clock: _Clock = field(default_factory=_Clock)
-    meters: Meters = field(default_factory=lambda: Meters(metrics_of(Process.SERVE)))
+    meters: Meters = field(default_factory=lambda: Meters(get_metrics(Process.SERVE)))
 
     def __post_init__(self) -> None:
         self.state = LedgerStateMetrics(self.meters, with_projections=True, clock=self.clock)
@@ -80,7 +80,7 @@ class _Shown:
 async def test_every_number_of_a_binding_is_shown() -> None:
     shown = _Shown()
     await shown.state.refresh(_Reader([STATE], [ProjectionLag(BINDING, "runs", 3)]))
-    names = ("head_position", "open_orders", "oldest_open_order_age_seconds", "checkpoint_position")
+    names = ("head_position", "open_commands", "oldest_open_order_age_seconds", "checkpoint_position")
     assert [shown.value(name) for name in names] == [7, 2, 12.5, 5]
     assert shown.value("checkpoint_age_seconds") == 60
     assert shown.value("projection_lag_events", projection="runs") == 3
@@ -122,7 +122,7 @@ async def test_a_database_that_is_unreachable_leaves_no_old_numbers() -> None:
     shown.clock.now += ASK_EVERY
     await shown.state.refresh(reader)
     assert shown.up == 0
-    for name in ("head_position", "open_orders", "checkpoint_position", "checkpoint_age_seconds"):
+    for name in ("head_position", "open_commands", "checkpoint_position", "checkpoint_age_seconds"):
         assert shown.value(name) is None, name
     assert shown.value("projection_lag_events", projection="runs") is None
     reader.error = None

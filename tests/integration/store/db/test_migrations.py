@@ -239,7 +239,7 @@ async def test_g12_a_password_reaches_the_server_as_a_verifier_alone(
         postgres_server.database_of(admin_dsn), user="ledger_reader", password="p@ss'word \\ %"
     )
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        assert await ledger.binding(BINDING) is None
+        assert await ledger.get_binding(BINDING) is None
     with pytest.raises(LedgerPermissionError) as refused:
         await Ledger.open(dsn.replace("word", "wrong"), allow_unsafe_fsync=True)
     assert "wrong" not in str(refused.value)

@@ -50,14 +50,14 @@ async def test_g08_a_restored_dump_verifies_and_takes_events_again(
         await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as before,
         await Ledger.open(restored["reader"], allow_unsafe_fsync=True) as after,
     ):
-        old, new = await before.binding(BINDING), await after.binding(BINDING)
+        old, new = await before.get_binding(BINDING), await after.get_binding(BINDING)
         assert old is not None
         assert new is not None
         assert (new.head_position, new.head_hash) == (old.head_position, old.head_hash)
         report = await verify_binding(after, BINDING)
         assert report.is_intact, report.findings
-        assert await after.unguarded_tables() == []
-        assert await after.missing_keys() == []
+        assert await after.find_unguarded_tables() == []
+        assert await after.find_missing_keys() == []
     async with connection_to(admin) as connection:
         await connection.execute("update ledger.binding set lease_expires_at = clock_timestamp()")
     async with recorder(restored) as recording:

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from ledger.store.db.connect import Limits
 from ledger.store.db.errors import LedgerUnavailableError
-from ledger.store.db.notifications import CHANNEL, Doorbell, Ringer
+from ledger.store.db.notifications import CHANNEL, CommandListener, CommandNotifier
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import make_commit
 from tests.support.proxies.postgres import relay_to
@@ -30,11 +30,11 @@ _MESSAGES_OF_A_LOGIN = 3
 
 
 @asynccontextmanager
-async def listening(dsns: dict[str, str]) -> AsyncIterator[Doorbell]:
-    bell, stop = Doorbell(dsns["writer"], look_every=0.2), asyncio.Event()
+async def listening(dsns: dict[str, str]) -> AsyncIterator[CommandListener]:
+    bell, stop = CommandListener(dsns["writer"], look_every=0.2), asyncio.Event()
     task = asyncio.create_task(bell.run_until(stop))
     try:
-        await until(lambda: bell.is_heard)
+        await until(lambda: bell.is_listening)
         yield bell
     finally:
         stop.set()
@@ -70,7 +70,7 @@ async def test_g10_a_lost_connection_is_made_anew_and_what_came_meanwhile_is_loo
         rung = bell.of(binding_id)
         assert await admin.fetchval(_END_LISTENERS) == 1
         await rung.wait()
-        assert bell.is_heard
+        assert bell.is_listening
 
 
 async def test_a_burst_is_told_in_few_statements_and_a_lost_hint_is_no_error() -> None:
@@ -81,12 +81,12 @@ async def test_a_burst_is_told_in_few_statements_and_a_lost_hint_is_no_error() -
         if len(sent) == 1:
             raise LedgerUnavailableError(checked="x", expected="x", found="x", next_action="x")
 
-    ringer = Ringer(send)
+    notifier = CommandNotifier(send)
     for number in range(100):
-        ringer.ring(number % 3)
+        notifier.ring(number % 3)
     await until(lambda: len(sent) == 1)
-    ringer.ring(7)
-    await ringer.close()
+    notifier.ring(7)
+    await notifier.close()
     assert sent == [[0, 1, 2], [7]]
 
 
@@ -99,7 +99,7 @@ async def test_a_hint_that_fails_by_a_defect_is_told_and_keeps_nobody_from_closi
 
     with capture_logs() as logs:
         async with await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True) as brief:
-            brief._session.ringer = Ringer(send)
+            brief._session.notifier = CommandNotifier(send)
             await brief.submit_commit(binding_id, make_commit("run-1", "1" * 64))
     assert brief._session._pool._closed
     assert [(line["log_level"], line["exc_info"]) for line in logs] == [("error", True)]
@@ -115,8 +115,8 @@ async def test_who_is_cancelled_while_the_last_hint_is_sent_closes_all_the_same(
         await asyncio.Event().wait()
 
     brief = await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True)
-    brief._session.ringer = Ringer(send)
-    brief._session.ringer.ring(binding_id)
+    brief._session.notifier = CommandNotifier(send)
+    brief._session.notifier.ring(binding_id)
     closing = asyncio.create_task(brief.close())
     await sending.wait()
     closing.cancel()
@@ -144,11 +144,11 @@ async def test_hints_of_what_nobody_waits_for_are_left_alone(
 async def test_a_server_that_falls_silent_before_it_listens_is_tried_again(ledger_dsns: dict[str, str]) -> None:
     limits, stop = Limits(statement=0.2, grace=0.0), asyncio.Event()
     async with relay_to(ledger_dsns["writer"]) as (relay, dsn):
-        bell = Doorbell(dsn, look_every=0.05, limits=limits)
+        bell = CommandListener(dsn, look_every=0.05, limits=limits)
         relay.arm("hold", after=_MESSAGES_OF_A_LOGIN)
         task = asyncio.create_task(bell.run_until(stop))
         await relay.met.wait()
-        await until(lambda: bell.is_heard)
+        await until(lambda: bell.is_listening)
         assert relay.accepted == 2
         stop.set()
         await task

@@ -15,10 +15,10 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.db.errors import (
     BodyTooLargeError,
+    CommandConflictError,
     CommitConflictError,
     FencedWriterError,
     InvalidCallError,
-    OrderConflictError,
     PolicyConflictError,
     RunChecksumConflictError,
     RunFinishedError,
@@ -57,8 +57,8 @@ async def test_g07_a_commit_delivered_twice_changes_nothing_the_second_time(ledg
     second = await ledger.submit_commit(binding_id, again)
     assert first.first
     assert not second.first
-    assert (second.order_id, second.inbox_id, second.position) == (first.order_id, first.inbox_id, 1)
-    assert await ledger.run_commit(binding_id, RUN) == make_commit()
+    assert (second.command_id, second.inbox_id, second.position) == (first.command_id, first.inbox_id, 1)
+    assert await ledger.get_run_commit(binding_id, RUN) == make_commit()
     assert await chain_is_whole(ledger, binding_id) == 1
 
 
@@ -66,18 +66,18 @@ async def test_g07_a_commit_delivered_twice_changes_nothing_the_second_time(ledg
 async def test_g07_a_commit_delivered_at_once_by_many_is_one_order(ledger: Ledger, binding_id: int) -> None:
     receipts = await asyncio.gather(*(ledger.submit_commit(binding_id, make_commit()) for _ in range(8)))
     assert sum(receipt.first for receipt in receipts) == 1
-    assert len({receipt.order_id for receipt in receipts}) == 1
+    assert len({receipt.command_id for receipt in receipts}) == 1
     assert await chain_is_whole(ledger, binding_id) == 1
 
 
 async def test_the_commit_stands_in_the_log_as_it_was_received(ledger: Ledger, binding_id: int) -> None:
     commit = make_commit(reason="a reason with ☃", binding=DestinationBinding(url=BINDING.url + "/", branch="main"))
     receipt = await ledger.submit_commit(binding_id, commit)
-    events = [event async for event in ledger.events(binding_id)]
+    events = [event async for event in ledger.iter_events(binding_id)]
     assert [(event.kind, event.position, event.writer_epoch) for event in events] == [("plan.committed", 1, None)]
     assert json.loads(events[0].body) == {"commit": commit.model_dump(mode="json")}
-    (order,) = await ledger.open_orders(binding_id)
-    assert (order.order_id, order.kind, order.run_id, order.state) == (receipt.order_id, "commit", RUN, "open")
+    (order,) = await ledger.list_open_commands(binding_id)
+    assert (order.command_id, order.kind, order.run_id, order.state) == (receipt.command_id, "commit", RUN, "open")
     assert order.body == commit.model_dump(mode="json")
 
 
@@ -103,7 +103,7 @@ async def test_g01_a_run_committed_with_another_artifact_is_refused_even_when_it
         with pytest.raises(CommitConflictError) as refused:
             await ledger.submit_commit(binding_id, make_commit(artifact_digest="e" * 64))
         assert refused.value.facts["fields"] == ["artifact_digest"]
-        await writer.append(lease, [run_applied(lease)], close_orders=[(1, "done")])
+        await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
     assert not (await ledger.submit_commit(binding_id, make_commit(config_version="later"))).first
 
 
@@ -122,7 +122,7 @@ async def test_another_policy_for_an_open_run_is_refused_and_for_an_ended_one_is
     await ledger.submit_commit(binding_id, make_commit())
     with pytest.raises(PolicyConflictError):
         await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))
-    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_orders=[(1, "done")])
+    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     assert not (await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))).first
     await writer.append(lease, [run_resumed(lease, n=1)])
     with pytest.raises(PolicyConflictError):
@@ -184,14 +184,14 @@ async def test_resume_takes_what_ended_and_is_not_applied(
     await ledger.submit_commit(binding_id, make_commit())
     with pytest.raises(RunStillOpenError):
         await resume()
-    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_orders=[(1, "done")])
+    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     assert await resume()
     assert not await resume()
-    with pytest.raises(OrderConflictError):
+    with pytest.raises(CommandConflictError):
         await resume(Policy())
-    (order,) = await ledger.open_orders(binding_id)
+    (order,) = await ledger.list_open_commands(binding_id)
     assert (order.kind, order.body["policy"]["on_unknown"], order.position) == ("resume", "converge", 4)
-    await writer.append(lease, [run_resumed(lease, n=1), run_applied(lease, n=1)], close_orders=[(2, "done")])
+    await writer.append(lease, [run_resumed(lease, n=1), run_applied(lease, n=1)], close_commands=[(2, "done")])
     with pytest.raises(RunFinishedError) as refused:
         await resume()
     assert refused.value.facts["state"] == "run.applied"
@@ -206,13 +206,13 @@ async def test_stop_takes_what_is_open_or_about_to_be_resumed(
     with pytest.raises(UnknownRunError):
         await stop()
     await ledger.submit_commit(binding_id, make_commit())
-    assert await ledger.pending_stop(binding_id, RUN) is None
+    assert await ledger.get_pending_stop(binding_id, RUN) is None
     assert await stop()
     assert not await stop()
-    pending = await ledger.pending_stop(binding_id, RUN)
+    pending = await ledger.get_pending_stop(binding_id, RUN)
     assert pending is not None
     assert pending.body == {"by": "me", "reason": "enough"}
-    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_orders=[(1, "done"), (2, "done")])
+    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done"), (2, "done")])
     with pytest.raises(RunFinishedError):
         await stop()
     await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="go", policy=Policy())
@@ -238,14 +238,14 @@ async def test_a_stop_that_came_too_late_does_not_stop_what_is_ordered_after_it(
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     late = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="too late")
-    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_orders=[(1, "done")])
+    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="go", policy=Policy())
-    assert await ledger.pending_stop(binding_id, RUN) is None
-    assert [order.kind for order in await ledger.open_orders(binding_id)] == ["resume"]
+    assert await ledger.get_pending_stop(binding_id, RUN) is None
+    assert [order.kind for order in await ledger.list_open_commands(binding_id)] == ["resume"]
     again = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="now")
     assert again.first
     assert again.inbox_id > late.inbox_id
-    await writer.close_order(lease, late.inbox_id, "done")
+    await writer.close_command(lease, late.inbox_id, "done")
 
 
 @pytest.mark.rules("G7")
@@ -253,16 +253,16 @@ async def test_g07_an_order_sent_again_under_its_own_id_is_found_after_it_was_wo
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    order_id = uuid.uuid4()
-    first = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="r", order_id=order_id)
-    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_orders=[(first.inbox_id, "done")])
-    again = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="r", order_id=order_id)
+    command_id = uuid.uuid4()
+    first = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="r", command_id=command_id)
+    await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(first.inbox_id, "done")])
+    again = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="r", command_id=command_id)
     assert (again.first, again.inbox_id) == (False, first.inbox_id)
-    order = await ledger.order(binding_id, order_id)
+    order = await ledger.get_command(binding_id, command_id)
     assert order is not None
     assert order.state == "done"
-    with pytest.raises(OrderConflictError):
-        await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="", policy=Policy(), order_id=order_id)
+    with pytest.raises(CommandConflictError):
+        await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="", policy=Policy(), command_id=command_id)
 
 
 @pytest.mark.rules("G2")
@@ -270,16 +270,16 @@ async def test_g02_only_the_writer_that_holds_the_binding_closes_an_order(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    await writer.close_order(lease, 1, "refused")
-    await writer.close_order(lease, 1, "refused")
-    with pytest.raises(OrderConflictError):
-        await writer.close_order(lease, 1, "done")
-    with pytest.raises(OrderConflictError):
-        await writer.close_order(lease, 99, "done")
-    assert await ledger.open_orders(binding_id) == []
+    await writer.close_command(lease, 1, "refused")
+    await writer.close_command(lease, 1, "refused")
+    with pytest.raises(CommandConflictError):
+        await writer.close_command(lease, 1, "done")
+    with pytest.raises(CommandConflictError):
+        await writer.close_command(lease, 99, "done")
+    assert await ledger.list_open_commands(binding_id) == []
     await writer.release(lease)
     with pytest.raises(FencedWriterError):
-        await writer.close_order(lease, 1, "refused")
+        await writer.close_command(lease, 1, "refused")
 
 
 @pytest.mark.rules("G3")
@@ -287,29 +287,29 @@ async def test_g03_an_order_is_closed_with_the_event_that_ends_it_or_not_at_all(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(OrderConflictError):
-        await writer.append(lease, [run_applied(lease)], close_orders=[(1, "done"), (99, "done")])
-    assert [order.inbox_id for order in await ledger.open_orders(binding_id)] == [1]
-    assert (await ledger.run_state(binding_id, RUN)).terminal is None
-    first = await writer.append(lease, [run_applied(lease)], close_orders=[(1, "done")])
-    assert await writer.append(lease, [run_applied(lease)], close_orders=[(1, "done")]) == first
-    assert await ledger.open_orders(binding_id) == []
+    with pytest.raises(CommandConflictError):
+        await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done"), (99, "done")])
+    assert [order.inbox_id for order in await ledger.list_open_commands(binding_id)] == [1]
+    assert (await ledger.get_run_snapshot(binding_id, RUN)).terminal is None
+    first = await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
+    assert await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")]) == first
+    assert await ledger.list_open_commands(binding_id) == []
 
 
 @pytest.mark.rules("G3")
 async def test_g03_run_facts_say_how_a_run_stands_at_each_step(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
-    facts = await ledger.run_state(binding_id, RUN)
+    facts = await ledger.get_run_snapshot(binding_id, RUN)
     assert (facts.committed_position, facts.terminal, facts.is_open, facts.starts) == (None, None, False, 0)
     await ledger.submit_commit(binding_id, make_commit())
-    facts = await ledger.run_state(binding_id, RUN)
+    facts = await ledger.get_run_snapshot(binding_id, RUN)
     assert (facts.committed_position, facts.is_open, facts.started, facts.starts) == (2, True, False, 0)
     await writer.append(lease, [run_started(lease), applied(lease, 0), unknown(lease, 1), run_stopped(lease)])
-    facts = await ledger.run_state(binding_id, RUN)
+    facts = await ledger.get_run_snapshot(binding_id, RUN)
     assert (facts.terminal, facts.terminal_position, facts.is_open, facts.starts) == ("run.stopped", 6, False, 1)
     await writer.append(lease, [run_resumed(lease, n=1), applied(lease, 1, attempt=2)])
-    facts = await ledger.run_state(binding_id, RUN)
+    facts = await ledger.get_run_snapshot(binding_id, RUN)
     assert (facts.terminal, facts.is_open, facts.starts, facts.started) == ("run.stopped", True, 2, True)
     outcomes = {fact.ordinal: (fact.kind, fact.attempt) for fact in facts.outcomes.values()}
     assert outcomes == {0: ("operation.applied", 1), 1: ("operation.applied", 2)}
@@ -321,10 +321,10 @@ async def test_a_binding_has_one_spelling_and_one_row(ledger: Ledger, binding_id
     assert set(ids) == {binding_id}
     other = DestinationBinding(url=BINDING.url, branch="new")
     assert len(set(await asyncio.gather(*(ledger.register_binding(other) for _ in range(6))))) == 1
-    assert [row.branch for row in await ledger.bindings()] == ["main", "new"]
-    row = await ledger.binding(spelled)
+    assert [row.branch for row in await ledger.list_bindings()] == ["main", "new"]
+    row = await ledger.get_binding(spelled)
     assert row is not None
-    assert (row.head_position, row.head_hash, row.writer_epoch, row.quiet_for) == (0, bytes(32), 0, 0.0)
+    assert (row.head_position, row.head_hash, row.writer_epoch, row.settle_for) == (0, bytes(32), 0, 0.0)
     assert row.binding == BINDING
 
 
@@ -342,7 +342,7 @@ async def test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it(
     await ledger.submit_commit(binding_id, make_commit())
     with pytest.raises(asyncpg.UniqueViolationError) as refused:
         await admin.execute(
-            "insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, state, closed_at, body, position,"
+            "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, state, closed_at, body, position,"
             " commit_id, plan_checksum, artifact_digest, source)"
             f" select binding_id, inbox_id + 1, gen_random_uuid(), kind, {run_id}, 'done', now(), body, position,"
             f" {commit_id}, plan_checksum, artifact_digest, source from ledger.inbox"

@@ -26,7 +26,7 @@ create trigger note_statement after insert on ledger.inbox for each row execute 
 
 
 async def _runs(ledger: Ledger, binding_id: int) -> list[str]:
-    return [order.run_id for order in await ledger.open_orders(binding_id)]
+    return [order.run_id for order in await ledger.list_open_commands(binding_id)]
 
 
 @pytest.mark.rules("G7", "G8")
@@ -39,7 +39,7 @@ async def test_g07_several_are_orders_in_their_order_and_a_repeat_among_them_is_
     assert [receipt.first for receipt in receipts] == [True, False, True, False]
     assert receipts[0].inbox_id == receipts[3].inbox_id
     assert await _runs(ledger, binding_id) == ["run-0", "run-1", "run-2"]
-    events = [event async for event in ledger.events(binding_id)]
+    events = [event async for event in ledger.iter_events(binding_id)]
     assert [(event.kind, event.run_id) for event in events] == [("plan.committed", f"run-{n}") for n in range(3)]
     assert await chain_is_whole(ledger, binding_id) == 3
 

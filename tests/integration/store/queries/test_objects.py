@@ -75,7 +75,7 @@ async def test_what_other_sources_applied_to_the_same_objects_since_a_position(
     keys = ours.object_keys
 
     async def foreign(source: str, after: int) -> list[ForeignWrite]:
-        return await ledger.foreign_writes(lease.binding_id, source=source, after_position=after, object_keys=keys)
+        return await ledger.find_foreign_writes(lease.binding_id, source=source, after_position=after, object_keys=keys)
 
     assert [(w.object_key, w.run_id, w.position) for w in await foreign("ours", 0)] == [
         (keys[1], "theirs-1", seen[0]),
@@ -87,18 +87,18 @@ async def test_what_other_sources_applied_to_the_same_objects_since_a_position(
     assert write.line.endswith(b"\n")
     assert await foreign("ours", later[0]) == []
     assert {w.source for w in await foreign("theirs", 0)} == {"ours"}
-    assert await ledger.foreign_writes(lease.binding_id, source="ours", after_position=0, object_keys=[]) == []
+    assert await ledger.find_foreign_writes(lease.binding_id, source="ours", after_position=0, object_keys=[]) == []
 
 
 @pytest.mark.rules("G3")
 async def test_only_what_was_applied_counts_as_written(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     await history.run("theirs", "theirs", plan, applied=[1], ended=False)
-    writes = await ledger.foreign_writes(
+    writes = await ledger.find_foreign_writes(
         lease.binding_id, source="ours", after_position=0, object_keys=plan.object_keys
     )
     assert [write.object_key for write in writes] == [plan.object_keys[1]]
-    assert set(await ledger.last_writers(lease.binding_id, plan.object_keys)) == {plan.object_keys[1]}
+    assert set(await ledger.get_last_writers(lease.binding_id, plan.object_keys)) == {plan.object_keys[1]}
 
 
 async def test_the_last_writer_of_an_object_is_the_source_that_applied_last(
@@ -111,11 +111,11 @@ async def test_the_last_writer_of_an_object_is_the_source_that_applied_last(
         plan.object_keys[0]: LastWrite("one", "run-1", first[0]),
         plan.object_keys[1]: LastWrite("two", "run-2", second[1]),
     }
-    assert await ledger.last_writers(lease.binding_id, [*plan.object_keys, b"x" * 32]) == expected
-    assert await ledger.last_writers(lease.binding_id, None) == expected
+    assert await ledger.get_last_writers(lease.binding_id, [*plan.object_keys, b"x" * 32]) == expected
+    assert await ledger.get_last_writers(lease.binding_id, None) == expected
     other = await ledger.register_binding(BINDING.model_copy(update={"branch": "other"}))
-    assert await ledger.last_writers(other, None) == {}
-    assert await ledger.last_writers(other, plan.object_keys) == {}
+    assert await ledger.get_last_writers(other, None) == {}
+    assert await ledger.get_last_writers(other, plan.object_keys) == {}
 
 
 @pytest.mark.rules("G7")
@@ -126,7 +126,7 @@ async def test_a_newer_apply_of_the_same_source_makes_a_plan_stale(
     positions = await history.run("run-1", "one", plan)
 
     async def newer(source: str, run_id: str, after: int) -> int | None:
-        return await ledger.newer_apply(lease.binding_id, source=source, run_id=run_id, after_position=after)
+        return await ledger.find_newer_apply(lease.binding_id, source=source, run_id=run_id, after_position=after)
 
     assert await newer("one", "run-0", 0) == positions[1]
     assert await newer("one", "run-0", positions[1]) is None
@@ -137,12 +137,12 @@ async def test_a_newer_apply_of_the_same_source_makes_a_plan_stale(
 async def test_the_last_manifest_is_that_of_the_last_run_applied_to_its_end(
     history: History, ledger: Ledger, lease: Lease
 ) -> None:
-    assert await ledger.last_applied_manifest(lease.binding_id, "one") is None
+    assert await ledger.get_last_applied_manifest(lease.binding_id, "one") is None
     await history.run("run-1", "one", TinyPlan.of(["a"]))
     await history.run("run-2", "one", TinyPlan.of(["b"]))
     await history.run("run-3", "one", TinyPlan.of(["c"]), ended=False)
     await history.run("run-4", "two", TinyPlan.of(["d"]))
-    assert await ledger.last_applied_manifest(lease.binding_id, "one") == b'{"run_id":"run-2"}'
+    assert await ledger.get_last_applied_manifest(lease.binding_id, "one") == b'{"run_id":"run-2"}'
 
 
 def nodes(plan: dict[str, Any]) -> list[dict[str, Any]]:

@@ -31,20 +31,20 @@ COVERAGE = [b'{"action":"none"}\n', '{"identity":{"name":"é"}}\n'.encode()]
 async def test_g08_a_plan_comes_back_byte_for_byte_and_is_its_checksum(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await plan.store(ledger, COVERAGE)
-    lines = [line async for line in ledger.stored_plan(plan.checksum)]
-    stored = await ledger.plan(plan.checksum)
+    lines = [line async for line in ledger.iter_plan_lines(plan.checksum)]
+    stored = await ledger.get_plan(plan.checksum)
     assert stored is not None
     assert tuple(lines) == plan.lines
     assert hashlib.sha256(stored.body + b"".join(lines)).hexdigest() == plan.checksum
     assert (stored.operations_count, stored.coverage_count) == (3, 2)
-    assert [line async for line in ledger.stored_coverage(plan.checksum)] == COVERAGE
+    assert [line async for line in ledger.iter_coverage_lines(plan.checksum)] == COVERAGE
 
 
 @pytest.mark.rules("G7")
 async def test_g07_a_plan_stored_again_or_by_many_at_once_is_one_plan(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await asyncio.gather(*(plan.store(ledger, COVERAGE) for _ in range(4)))
-    assert [line async for line in ledger.stored_plan(plan.checksum)] == list(plan.lines)
+    assert [line async for line in ledger.iter_plan_lines(plan.checksum)] == list(plan.lines)
 
 
 @pytest.mark.rules("G1", "G8")
@@ -60,9 +60,9 @@ async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_l
     for other in changed:
         with pytest.raises(PlanConflictError):
             await other.store(ledger)
-        assert await ledger.plan(other.checksum) is None
+        assert await ledger.get_plan(other.checksum) is None
     with pytest.raises(PlanNotStoredError):
-        [line async for line in ledger.stored_plan(plan.checksum)]
+        [line async for line in ledger.iter_plan_lines(plan.checksum)]
     await plan.store(ledger)
 
 
@@ -80,25 +80,25 @@ async def test_g08_another_body_or_coverage_under_a_stored_checksum_is_an_alarm(
 async def test_an_empty_plan_and_a_plan_without_coverage_are_stored(ledger: Ledger) -> None:
     empty = TinyPlan.of([])
     await empty.store(ledger, [])
-    assert [line async for line in ledger.stored_plan(empty.checksum)] == []
+    assert [line async for line in ledger.iter_plan_lines(empty.checksum)] == []
     bare = TinyPlan.of(["a"])
     await bare.store(ledger)
-    stored = await ledger.plan(bare.checksum)
+    stored = await ledger.get_plan(bare.checksum)
     assert stored is not None
     assert stored.coverage_count is None
-    assert [line async for line in ledger.stored_coverage(bare.checksum)] == []
+    assert [line async for line in ledger.iter_coverage_lines(bare.checksum)] == []
 
 
 async def test_a_plan_of_many_pages_comes_back_in_order(ledger: Ledger) -> None:
     plan = TinyPlan.of([f"name {n}" for n in range(10_001)])
     await plan.store(ledger)
-    assert tuple([line async for line in ledger.stored_plan(plan.checksum)]) == plan.lines
+    assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
 async def test_lines_are_bounded_in_bytes_as_well(ledger: Ledger) -> None:
     plan = TinyPlan.of([letter * (5 * 1024 * 1024) for letter in "abc"])
     await plan.store(ledger)
-    assert tuple([line async for line in ledger.stored_plan(plan.checksum)]) == plan.lines
+    assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
 @pytest.mark.rules("G8")
@@ -173,7 +173,7 @@ async def test_g07_a_plan_whose_commit_is_lost_is_stored_once(ledger_dsns: dict[
         await plan.store(ledger)
         assert relay.met.is_set()
         assert relay.accepted == 2
-        assert tuple([line async for line in ledger.stored_plan(plan.checksum)]) == plan.lines
+        assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
 @pytest.mark.rules("G1", "G7")
@@ -189,11 +189,11 @@ async def test_g01_an_artifact_is_stored_once_with_its_raw_bytes(ledger: Ledger,
     }
     with pytest.raises(ConstraintRefusedError):
         await ledger.store_artifact(**values)
-    assert await ledger.stored_artifact(binding_id, "run") is None
+    assert await ledger.get_artifact(binding_id, "run") is None
     await plan.store(ledger)
     await ledger.store_artifact(**values)
     await ledger.store_artifact(**values)
-    stored = await ledger.stored_artifact(binding_id, "run")
+    stored = await ledger.get_artifact(binding_id, "run")
     assert isinstance(stored, StoredArtifact)
     assert (stored.manifest, stored.digest, stored.checksum) == (values["manifest"], "a" * 64, plan.checksum)
     for change in ({"manifest": b"{}"}, {"digest": "b" * 64}, {"source": "other"}):
@@ -207,5 +207,5 @@ async def test_g07_a_detail_is_found_by_its_digest_and_stored_once(ledger: Ledge
     data = b"[" + b"1," * 200_000 + b"1]"
     digests = await asyncio.gather(*(ledger.store_detail(data) for _ in range(4)))
     assert set(digests) == {hashlib.sha256(data).hexdigest()}
-    assert await ledger.detail(digests[0]) == data
-    assert await ledger.detail("0" * 64) is None
+    assert await ledger.get_detail(digests[0]) == data
+    assert await ledger.get_detail("0" * 64) is None

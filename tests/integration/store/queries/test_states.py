@@ -33,16 +33,21 @@ async def test_the_state_is_that_of_the_ledger(ledger_dsns: dict[str, str]) -> N
         await ledger.register_binding(OTHER)
         await recording.whole_run(make_plan("run-1"))
         await recording.commit(make_plan("run-2", creates=1), store=False)
-        first, second = await ledger.binding_states()
-        row = await ledger.binding(BINDING)
+        first, second = await ledger.list_binding_states()
+        row = await ledger.get_binding(BINDING)
         assert row is not None
-        assert (first.binding, first.head_position, first.open_orders) == (BINDING, row.head_position, 1)
-        assert 0 < first.oldest_open_order < 60
+        assert (first.binding, first.head_position, first.open_commands) == (BINDING, row.head_position, 1)
+        assert 0 < first.oldest_open_command < 60
         assert (first.checkpoint_position, first.checkpoint_age) == (0, None)
-        assert (second.binding, second.head_position, second.open_orders, second.oldest_open_order) == (OTHER, 0, 0, 0)
+        assert (second.binding, second.head_position, second.open_commands, second.oldest_open_command) == (
+            OTHER,
+            0,
+            0,
+            0,
+        )
 
         published = await publish_checkpoint(ledger, row, (KEY,))
-        [signed, _] = await ledger.binding_states()
+        [signed, _] = await ledger.list_binding_states()
         assert signed.checkpoint_position == published.event_position == signed.head_position
         assert signed.checkpoint_age is not None
         assert 0 <= signed.checkpoint_age < 60
@@ -51,18 +56,18 @@ async def test_the_state_is_that_of_the_ledger(ledger_dsns: dict[str, str]) -> N
 async def test_the_lag_of_a_projection_is_what_it_has_not_taken(ledger_dsns: dict[str, str]) -> None:
     async with recorder(ledger_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
-        [state] = await recording.ledger.binding_states()
-        lags = await recording.ledger.projection_lags()
+        [state] = await recording.ledger.list_binding_states()
+        lags = await recording.ledger.list_projection_lags()
         assert {lag.projection: lag.events for lag in lags} == {p.name: state.head_position for p in PROJECTIONS}
         async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as projections:
             await projections.catch_up()
         await recording.commit(make_plan("run-2", creates=1), store=False)
-        assert {lag.events for lag in await recording.ledger.projection_lags()} == {1}
+        assert {lag.events for lag in await recording.ledger.list_projection_lags()} == {1}
 
 
 FILL = """
 insert into ledger.binding (url, branch) select 'http://infrahub.example', 'branch-' || n from generate_series(1, 50) n;
-insert into ledger.inbox (binding_id, inbox_id, order_id, kind, run_id, body, position, state, closed_at)
+insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position, state, closed_at)
 select 1, n, gen_random_uuid(), 'resume', 'run-' || n, '{}', n, 'done', clock_timestamp()
 from generate_series(1, 3000) n;
 insert into ledger.event (binding_id, position, event_id, kind, schema_version, run_id, operation_id, ordinal, attempt,
@@ -101,7 +106,7 @@ async def test_a_process_shows_the_state_and_a_database_that_is_unreachable(ledg
         metrics = ServiceMetrics()
         async with SampledLedger(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampled:
             await sampled.refresh(metrics.ledger_state)
-        row = await recording.ledger.binding(BINDING)
+        row = await recording.ledger.get_binding(BINDING)
         assert row is not None
         names = {"url": BINDING.url, "branch": BINDING.branch}
         assert metrics.registry.get_sample_value("apply_ledger_head_position", names) == row.head_position
@@ -118,7 +123,7 @@ async def test_the_api_shows_the_state_with_the_lag_of_projections(postgres18_le
         await recording.whole_run(make_plan("run-1"))
         async with served(postgres18_ledger_dsns) as api, api.client() as client:
             shown = (await client.get("/metrics")).text
-        row = await recording.ledger.binding(BINDING)
+        row = await recording.ledger.get_binding(BINDING)
     assert row is not None
     names = f'branch="{BINDING.branch}",url="{BINDING.url}"'
     assert f"apply_ledger_head_position{{{names}}} {float(row.head_position)}" in shown
@@ -129,8 +134,8 @@ async def test_the_api_shows_the_state_with_the_lag_of_projections(postgres18_le
 
 async def test_a_role_that_may_only_read_can_ask(ledger_dsns: dict[str, str]) -> None:
     async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        assert await ledger.binding_states() == []
-        assert await ledger.projection_lags() == []
+        assert await ledger.list_binding_states() == []
+        assert await ledger.list_projection_lags() == []
 
 
 async def test_the_sizes_of_the_tables_can_be_asked_with_the_file_of_the_page(ledger_dsns: dict[str, str]) -> None:

@@ -171,7 +171,7 @@ async def test_g10_clients_that_are_given_up_while_the_broker_is_frozen_leave_no
     binding_id = await accounts.ledger.register_binding(BINDING)
     for commit in more:
         await accounts.ledger.submit_commit(binding_id, commit)
-    events = [event async for event in accounts.ledger.events(binding_id)]
+    events = [event async for event in accounts.ledger.iter_events(binding_id)]
     await publisher.publish(first)
     await sender.send(events)
     (broker,) = kafka.brokers
@@ -251,6 +251,6 @@ async def test_g08_a_broker_killed_and_restarted_under_the_relay_leaves_a_topic_
     audit = TopicAudit()
     await read_topic(settings, audit.feed)
     found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
-    row = await accounts.ledger.binding(BINDING)
+    row = await accounts.ledger.get_binding(BINDING)
     assert row is not None
     assert (audit.is_intact, found["events"], found["head_hash"]) == (True, 200, row.head_hash.hex())

@@ -16,9 +16,9 @@ import structlog
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.db.errors import (
+    CommandConflictError,
     LedgerBusyError,
     LedgerUnavailableError,
-    OrderConflictError,
     PolicyConflictError,
     RunFinishedError,
     RunStillOpenError,
@@ -31,7 +31,7 @@ from tests.resilience.faults.campaign.script import Timed
 from tests.resilience.faults.campaign.trail import Trail
 
 _OPEN_AGAIN_AFTER = 0.1
-_REFUSALS = (PolicyConflictError, UnknownRunError, RunFinishedError, RunStillOpenError, OrderConflictError)
+_REFUSALS = (PolicyConflictError, UnknownRunError, RunFinishedError, RunStillOpenError, CommandConflictError)
 """What an order may be answered with that comes at the wrong moment."""
 
 
@@ -81,7 +81,7 @@ async def _open(dsn: str) -> Ledger:
     """The ledger, when its database takes connections."""
     while True:
         try:
-            return await Ledger.open(dsn, ask_again_for=1.0)
+            return await Ledger.open(dsn, retry_for=1.0)
         except (LedgerUnavailableError, LedgerBusyError):
             await asyncio.sleep(_OPEN_AGAIN_AFTER)
 

@@ -32,7 +32,7 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
-from ledger.store.queries.records import Appended, InFlight, Lease, OrderState
+from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
 from tests.resilience.faults.campaign.trail import Strike, Trail
 from tests.support.harness.real_writer import TOKEN
 
@@ -145,13 +145,13 @@ class NotingStore:
         *,
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
-        close_orders: Sequence[tuple[int, OrderState]] = (),
+        close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
-    ) -> Appended:
+    ) -> AppendResult:
         """See :class:`ledger.store.writer.WriterStore`."""
         self._stand.trail.step("append sent", self._stand.branch, events=len(events))
         appended = await self._store.append(
-            lease, events, in_flight=in_flight, settle=settle, close_orders=close_orders, meanwhile=meanwhile
+            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
         )
         if in_flight != "keep":
             self._stand.mark = in_flight
@@ -164,9 +164,9 @@ class NotingStore:
         )
         return appended
 
-    async def close_order(self, lease: Lease, inbox_id: int, state: OrderState) -> None:
+    async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
         """See :class:`ledger.store.writer.WriterStore`."""
-        await self._store.close_order(lease, inbox_id, state)
+        await self._store.close_command(lease, inbox_id, state)
 
 
 def run(task: WriterTask, connection: Connection) -> None:

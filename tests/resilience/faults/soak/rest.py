@@ -97,7 +97,7 @@ async def _left(place: Place, runs: int) -> tuple[str, str]:
     finally:
         await connection.close()
     async with await Ledger.open(place.writer) as ledger:
-        cursors = await ledger.relay_cursors(place.events_topic)
+        cursors = await ledger.list_relay_cursors(place.events_topic)
     behind = sum(cursor.head_position - cursor.relayed_position for cursor in cursors)
     unread = await _unread(place)
     state = f"{dict(row)}, {behind} events to relay, {unread} messages to read, {runs} runs in all"

@@ -16,7 +16,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.kafka.commit_message import Message, encode_commit, message_key
 from ledger.store.db.errors import MessageConflictError
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import MessagePlace, Receipt
+from ledger.store.queries.records import MessageLocation, Receipt
 from tests.support.kafka.commit_topic import CommitTopic, RawMessage
 from tests.support.ledgers.store import BINDING, chain_is_whole, connection_to, make_commit
 
@@ -109,7 +109,9 @@ async def test_ff27_each_message_that_is_no_commit_is_recorded_and_the_next_one_
     assert [row["digest"] for row in rows] == [hashlib.sha256(value or b"").digest() for _, (_, value, _) in bad]
     assert {(row["topic"], row["partition"]) for row in rows} == {(topic.name, 0)}
     binding_id = await inbox.register_binding(BINDING)
-    assert [order.run_id for order in await inbox.open_orders(binding_id)] == [good(n).run_id for n in range(len(bad))]
+    assert [order.run_id for order in await inbox.list_open_commands(binding_id)] == [
+        good(n).run_id for n in range(len(bad))
+    ]
     assert MARK not in capsys.readouterr().out + "".join(row["reason"] for row in rows)
 
 
@@ -126,13 +128,13 @@ async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run
 
     assert [row["offset"] for row in await refusals(postgres18_ledger_dsns)] == [1, 2]
     binding_id = await inbox.register_binding(BINDING)
-    events = [event async for event in inbox.events(binding_id)]
+    events = [event async for event in inbox.iter_events(binding_id)]
     assert [(event.kind, event.run_id) for event in events] == [
         ("plan.committed", taken.run_id),
         ("plan.refused", None),
         ("plan.refused", None),
     ]
-    assert (await inbox.run_state(binding_id, taken.run_id)).is_open
+    assert (await inbox.get_run_snapshot(binding_id, taken.run_id)).is_open
     assert await chain_is_whole(inbox, binding_id) == 3
     assert (await verify_binding(inbox, BINDING)).is_intact
 
@@ -153,7 +155,7 @@ async def test_ff27_a_commit_that_contradicts_what_is_recorded_is_refused_and_on
         (1, "PolicyConflictError"),
         (2, "RunChecksumConflictError"),
     ]
-    assert len(await inbox.open_orders(await inbox.register_binding(BINDING))) == 1
+    assert len(await inbox.list_open_commands(await inbox.register_binding(BINDING))) == 1
 
 
 class Broken(Ledger):
@@ -180,14 +182,14 @@ async def test_ff27_a_defect_at_one_message_is_recorded_without_its_text_and_the
     (row,) = await refusals(postgres18_ledger_dsns)
     assert (row["offset"], row["reason"].split(":")[0]) == (1, "IntakeDefectError")
     assert MARK not in row["reason"]
-    runs = [order.run_id for order in await inbox.open_orders(await inbox.register_binding(BINDING))]
+    runs = [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
     assert runs == [good(1).run_id, good(3).run_id]
 
 
 @pytest.mark.rules("G8", "G10")
 async def test_ff27_another_message_in_the_place_of_a_refused_one_is_an_alarm(inbox: Ledger) -> None:
     taker = MessageTaker(inbox, [BINDING])
-    place = MessagePlace("plan-commits", 0, 2**31 + 1)
+    place = MessageLocation("plan-commits", 0, 2**31 + 1)
 
     def message(value: bytes) -> ReceivedMessage:
         return ReceivedMessage(place, message_key(BINDING), value, ())

@@ -33,7 +33,7 @@ async def test_ff28_a_plan_of_any_size_is_committed_by_a_small_message(
 
     assert (place.topic, place.offset) == (topic.name, 0)
     assert len(encode_commit(commit).value) < 4096
-    assert await inbox.run_commit(await inbox.register_binding(BINDING), commit.run_id) == commit
+    assert await inbox.get_run_commit(await inbox.register_binding(BINDING), commit.run_id) == commit
 
 
 @pytest.mark.rules("G11")
@@ -64,7 +64,7 @@ async def test_ff28_the_longest_commit_that_may_be_published_can_be_taken(topic:
         await publisher.publish(fits)
     await topic.read_to_the_end(MessageTaker(inbox, [fits.binding]).take)
 
-    assert await inbox.run_commit(await inbox.register_binding(fits.binding), fits.run_id) == fits
+    assert await inbox.get_run_commit(await inbox.register_binding(fits.binding), fits.run_id) == fits
 
 
 async def test_ff28_what_the_broker_refuses_is_told_and_the_next_commit_goes_through(topic: CommitTopic) -> None:

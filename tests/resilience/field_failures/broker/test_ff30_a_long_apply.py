@@ -91,7 +91,7 @@ async def test_ff30_an_offset_that_cannot_be_committed_neither_ends_the_intake_n
     await topic.read_to_the_end(taker.take)  # the same message again, of a run that is finished by now
     assert await topic.committed() == 1
 
-    assert len(await writer.ledger.open_orders(await writer.binding_id())) == 0
+    assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 0
     assert await writer.outcomes(RUN) == [(ordinal, "applied", 1) for ordinal in range(3)]
     assert len(writer.sent()) == 3
 
@@ -105,7 +105,7 @@ async def test_ff30_two_groups_on_one_topic_make_one_order_of_each_commit(
 
     await asyncio.gather(*(topic.read_to_the_end(taker.take, group=group) for group in ("one", "two")))
 
-    (order,) = await writer.ledger.open_orders(await writer.binding_id())
+    (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
     assert (order.kind, order.run_id) == ("commit", RUN)
     await writer.writer().drain(RUN, by="grace")
     assert len(writer.sent()) == 2

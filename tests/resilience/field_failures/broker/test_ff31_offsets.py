@@ -45,7 +45,7 @@ def away() -> LedgerUnavailableError:
 
 
 async def runs(inbox: Ledger) -> list[str]:
-    return [order.run_id for order in await inbox.open_orders(await inbox.register_binding(BINDING))]
+    return [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
 
 
 @pytest.mark.rules("G7", "G10")
