@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import sys
@@ -17,7 +18,6 @@ import typer
 from pydantic import SecretStr
 
 from ledger.core.errors import ConfigurationError
-from ledger.runtime import event_loop
 from ledger.runtime.resources import find_resource_error
 from ledger.runtime.tracing import export_spans
 from ledger.settings.installation import DestinationSettings, LogLevel, Settings, load_settings
@@ -56,13 +56,13 @@ def settings_of(context: typer.Context) -> Settings:
 
 def run_async(work: Coroutine[Any, Any, T]) -> T:
     """Run a command's coroutine on an event loop of its own."""
-    return event_loop.run(work)
+    return asyncio.run(work)
 
 
 def run_traced(work: Coroutine[Any, Any, T]) -> T:
     """The same for what commits and applies: its spans go to a collector, where one is named."""
     with export_spans(os.environ):
-        return event_loop.run(work)
+        return asyncio.run(work)
 
 
 def embedded(settings: Settings) -> EmbeddedPostgres:

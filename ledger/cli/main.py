@@ -8,7 +8,6 @@ import os
 import platform
 import sys
 import textwrap
-import traceback
 from collections.abc import Sequence
 from importlib.metadata import version
 from pathlib import Path
@@ -20,7 +19,7 @@ from typer.exceptions import TyperException
 from ledger.app.context import Invocation
 from ledger.cli.commands import modules
 from ledger.cli.terminal.output import people, show_refusal
-from ledger.cli.terminal.streams import last_words, prepare_streams
+from ledger.cli.terminal.streams import prepare_streams
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.runtime.resources import find_resource_error
@@ -131,8 +130,7 @@ def _machine_too_small(exc: Exception) -> int:
     shortage = find_resource_error(exc)
     if shortage is None:
         raise exc
-    traceback.clear_frames(exc.__traceback__)  # what the ended work still holds may be all the memory there is
-    last_words(lambda: show_refusal(shortage), "ResourceExhaustedError: no memory is left for this process\n")
+    show_refusal(shortage)
     return ExitCode.ERROR
 
 

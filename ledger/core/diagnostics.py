@@ -141,10 +141,10 @@ def check_clock(
     skew = 0.0 if min_skew <= 0 <= max_skew else (min_skew if min_skew > 0 else max_skew)
     if abs(skew) < MAX_CLOCK_SKEW:
         tolerance = max(abs(skew), (after - before).total_seconds(), resolution, 0.001)
-        return good(f"{label} is ours, within {tolerance:.2g} s", seconds=round(skew, 3))
+        return good(f"{label} matches the local clock within {tolerance:.2g} s", seconds=round(skew, 3))
     direction = "ahead of" if skew > 0 else "behind"
     return warning(
-        f"{label} is {abs(skew):,.1f} s {direction} ours",
-        "set both clocks by one time server; times in the record are the database's, times in plans are this machine's",
+        f"{label} is {abs(skew):,.1f} s {direction} the local clock",
+        "synchronise both clocks with NTP; events use the database's clock and plans use the local one",
         seconds=round(skew, 3),
     )

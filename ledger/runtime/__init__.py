@@ -1,1 +1,1 @@
-"""Process plumbing: event loop, cancellation, tracing, TLS and HTTP serving."""
+"""Process plumbing: cancellation, resource limits, tracing, TLS and HTTP serving."""

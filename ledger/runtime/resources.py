@@ -17,7 +17,7 @@ from ledger.core.errors import ApplyLedgerError
 class ResourceExhaustedError(ApplyLedgerError):
     """The machine ran out of disk space, file descriptors, processes or memory."""
 
-    code = "ResourceExhaustedError"
+    code = "MachineShortageError"
 
 
 _FILES: Final = ("a free file descriptor", "raise the limit of open files (ulimit -n), then try again")

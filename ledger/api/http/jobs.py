@@ -19,7 +19,6 @@ from ledger.api.http.errors import AuditEndedError, AuditTooLongError
 from ledger.api.http.limits import ApiLimits, AuditSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.core.errors import ApplyLedgerError
-from ledger.runtime import event_loop
 from ledger.runtime.resources import find_resource_error
 from ledger.store.ledger import Ledger
 
@@ -59,7 +58,7 @@ class Audit(Generic[T]):
             ApplyLedgerError: as the work does.
         """
         try:
-            return event_loop.run(self._run())
+            return asyncio.run(self._run())
         except asyncio.CancelledError:
             raise self._error or _nobody_waits() from None
         except (OSError, MemoryError) as exc:
@@ -165,7 +164,7 @@ class Audits:
         self._opened = opened
         self._seconds = limits.audit_seconds
         self._metrics = metrics
-        self._threads = event_loop.ThreadPool(limits.max_audits, name="audit")
+        self._threads = concurrent.futures.ThreadPoolExecutor(limits.max_audits, thread_name_prefix="audit")
         self._running: set[Audit[Any]] = set()
         self._closing = False
         self.slots = AuditSlots(limits.max_audits, limits.max_audits_each)

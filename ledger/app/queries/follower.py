@@ -13,7 +13,6 @@ from typing import Protocol, Self
 import structlog
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.runtime import event_loop
 
 _log = structlog.get_logger(__name__)
 
@@ -52,7 +51,7 @@ class ProjectionFollower:
 
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
-        event_loop.start_thread(self._thread)
+        self._thread.start()
         return self
 
     async def __aexit__(
@@ -80,7 +79,7 @@ class ProjectionFollower:
         self._waiting = [(wanted, waiting) for wanted, waiting in self._waiting if not waiting.done()]
 
     def _run(self) -> None:
-        event_loop.run(self._follow())
+        asyncio.run(self._follow())
 
     async def _follow(self) -> None:
         store: Follows | None = None

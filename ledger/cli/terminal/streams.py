@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 import os
 import sys
-from collections.abc import Callable
 
 
 class ForgivingOutput(io.RawIOBase):
@@ -53,11 +52,3 @@ def prepare_streams() -> None:
         errors="backslashreplace",
         line_buffering=True,
     )
-
-
-def last_words(say: Callable[[], None], words: str) -> None:
-    """Say something at the end of a program that may have no memory left to say it well."""
-    try:
-        say()
-    except MemoryError:
-        os.write(2, words.encode())

@@ -56,7 +56,7 @@ async def test_g04_a_server_that_could_lose_what_it_committed_fails(postgres18_l
     said = await _checkup(postgres18_ledger_dsns["writer"], durable=True)
     assert _verdicts(said)["durability"] == [Verdict.FAILURE]
     assert "fsync" in said["durability"][0].found
-    assert said["append-only"][0].found == "not looked at, because of the durability"
+    assert said["append-only"][0].found == "skipped because the durability check failed"
 
 
 @pytest.mark.rules("G8")
@@ -111,7 +111,7 @@ async def test_g01_a_database_that_cannot_hold_every_text_is_told_how_to_make_an
     (said,) = checked["encoding"]
     assert (said.verdict, said.facts) == (Verdict.FAILURE, {"encoding": "SQL_ASCII"})
     assert "ENCODING 'UTF8'" in said.next_action
-    assert checked["durability"][0].found == "not looked at, because of the encoding"
+    assert checked["durability"][0].found == "skipped because the encoding check failed"
 
 
 async def test_a_database_that_was_never_migrated_is_told_what_to_run(postgres18_empty_admin_dsn: str) -> None:
@@ -125,7 +125,7 @@ async def test_a_database_that_does_not_answer_is_the_reason_for_all_that_follow
     said = await _checkup("postgresql://writer:pw@127.0.0.1:1/nothing")
     assert _verdicts(said)["database"] == [Verdict.FAILURE]
     assert {looks[0].found for name, looks in said.items() if name != "database"} == {
-        "not looked at, because of the database"
+        "skipped because the database check failed"
     }
 
 

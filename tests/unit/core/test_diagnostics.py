@@ -48,7 +48,7 @@ async def test_what_needs_a_failed_check_is_not_looked_at_and_names_the_first_ca
         ("three", Verdict.SKIPPED),
         ("four", Verdict.GOOD),
     ]
-    assert results[2].diagnosis.found == "not looked at, because of the one"
+    assert results[2].diagnosis.found == "skipped because the one check failed"
 
 
 async def test_a_warning_holds_nothing_up() -> None:

@@ -104,7 +104,7 @@ async def test_a_port_that_nobody_listens_on_is_the_reason_for_all_that_follows(
     assert said["port"][0].verdict is Verdict.FAILURE
     assert "refused" in said["port"][0].found
     later = ALL[ALL.index("port") + 1 :]
-    assert {said[name][0].found for name in later} == {"not looked at, because of the port"}
+    assert {said[name][0].found for name in later} == {"skipped because the port check failed"}
 
 
 async def test_a_name_without_an_address_is_told_as_such() -> None:
@@ -190,7 +190,7 @@ async def test_a_token_that_is_not_accepted_is_told_without_being_shown() -> Non
     assert said["HTTP"][0].verdict is Verdict.GOOD
     assert said["token"][0].verdict is Verdict.FAILURE
     assert wrong not in str(said)
-    assert said["branch"][0].found == "not looked at, because of the token"
+    assert said["branch"][0].found == "skipped because the token check failed"
 
 
 async def test_an_account_that_is_not_active_fails() -> None:
@@ -227,7 +227,7 @@ async def test_a_branch_that_is_not_there_fails_and_nothing_is_asked_of_it() -> 
     async with telling_infrahub() as server:
         said = await _checkup(server, branch="nowhere")
     assert said["branch"][0].verdict is Verdict.FAILURE
-    assert said["schema"][0].found == "not looked at, because of the branch"
+    assert said["schema"][0].found == "skipped because the branch check failed"
 
 
 async def test_the_default_branch_needs_a_right_that_other_branches_do_not() -> None:
