@@ -1,4 +1,4 @@
-"""Refusals of the HTTP API. Which status the other refusals of the project have there: :mod:`ledger.api.http.statuses`."""
+"""Refusals of the HTTP API. Which status the other refusals of the project have there: :mod:`ledger.api.http.problems`."""
 
 from __future__ import annotations
 

@@ -11,8 +11,8 @@ from starlette.responses import Response
 from ledger.api.http.dependencies import BindingId, Ordinal, Page, Paging, RunIdPath, Service, answer
 from ledger.api.http.permissions import BASE
 from ledger.app.queries import models
+from ledger.app.queries.cursors import UtcMoment
 from ledger.app.queries.filters import OperationFilter, RunFilter
-from ledger.app.queries.moments import UtcMoment
 
 router = APIRouter(prefix=BASE, tags=["reading"])
 

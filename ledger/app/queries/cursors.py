@@ -11,11 +11,31 @@ import binascii
 import hashlib
 import json
 from collections.abc import Sequence
-from datetime import datetime
-from typing import Any
+from datetime import UTC, datetime
+from typing import Annotated, Any
+
+from pydantic import AfterValidator, AwareDatetime
 
 from ledger.api.http.errors import InvalidCursorError
-from ledger.app.queries.moments import in_utc
+
+
+def in_utc(moment: datetime) -> datetime:
+    """The same moment in UTC.
+
+    Raises:
+        ValueError: it has no zone, or UTC has no such year: what lies a zone's offset before year 1 or behind 9999.
+    """
+    if moment.tzinfo is None:
+        raise ValueError("it has no zone")
+    try:
+        return moment.astimezone(UTC)
+    except OverflowError:
+        raise ValueError("in UTC it is before year 1 or behind year 9999") from None
+
+
+UtcMoment = Annotated[AwareDatetime, AfterValidator(in_utc)]
+"""A parameter that is a time; converted where it comes in, so that nothing behind it meets one that cannot be."""
+
 
 MAX_LENGTH = 1024
 _VERSION = 1

@@ -22,8 +22,7 @@ from ledger.api.http.errors import (
     InvalidRequestError,
     UnauthenticatedError,
 )
-from ledger.api.http.problems import problem_of
-from ledger.api.http.statuses import headers_of, status_of
+from ledger.api.http.problems import headers_of, problem_of, status_of
 from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder, order_id_of
 from ledger.app.queries.models import RunDetail
 from ledger.app.tokens import Caller

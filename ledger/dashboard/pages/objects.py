@@ -15,8 +15,7 @@ from ledger.api.routes.objects import MAX_IDENTITY, ObjectKey
 from ledger.app.queries.object_models import ObjectView
 from ledger.audit.history.lookup import parse_identity
 from ledger.core.errors import ApplyLedgerError, UsageError
-from ledger.dashboard.rendering.commands import object_command
-from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
+from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, object_command
 from ledger.plan.format.canonical import object_key
 from ledger.plan.format.errors import UnserializablePayloadValueError
 

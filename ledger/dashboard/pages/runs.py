@@ -12,10 +12,9 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, Ordinal, RunIdPath
 from ledger.api.routes.runs import KindName, SourceName
-from ledger.app.queries.cursors import MAX_LENGTH
+from ledger.app.queries.cursors import MAX_LENGTH, in_utc
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.models import OperationView, OutcomeName, Page, RunDetail, RunStateName
-from ledger.app.queries.moments import in_utc
 from ledger.audit.history.timeline import build_timeline, format_policy
 from ledger.audit.model.records import try_parse_object
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, may_read_the_record

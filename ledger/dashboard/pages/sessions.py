@@ -12,8 +12,7 @@ from starlette.responses import RedirectResponse, Response
 from ledger.api.http.auth import address_of
 from ledger.api.http.errors import UnauthenticatedError
 from ledger.api.http.sessions import cookie_in, cookie_name
-from ledger.dashboard.rendering.addresses import MAX_ADDRESS, own_address
-from ledger.dashboard.rendering.pages import Maker, OwnForm, PageMaker, Query
+from ledger.dashboard.rendering.pages import MAX_ADDRESS, Maker, OwnForm, PageMaker, Query, own_address
 
 router = APIRouter()
 

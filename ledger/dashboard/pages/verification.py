@@ -15,8 +15,7 @@ from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.model.errors import NoteUnreadableError
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import ApplyLedgerError
-from ledger.dashboard.rendering.commands import command
-from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
+from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, command
 from ledger.events.catalog import CheckpointPublished
 from ledger.store.queries.records import BindingRow
 

@@ -18,12 +18,10 @@ from ledger.api.http.errors import (
     UnauthenticatedError,
     not_there,
 )
-from ledger.api.http.problems import problem_of
-from ledger.api.http.statuses import headers_of, status_of
+from ledger.api.http.problems import headers_of, problem_of, status_of
 from ledger.app.tokens import without_tokens
 from ledger.core.errors import ApplyLedgerError
-from ledger.dashboard.rendering.addresses import MAX_ADDRESS, address_of, own_address, page_of
-from ledger.dashboard.rendering.pages import PageMaker
+from ledger.dashboard.rendering.pages import MAX_ADDRESS, PageMaker, address_of, own_address, page_of
 from ledger.dashboard.rendering.templating import href
 
 _log = structlog.get_logger(__name__)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated, Any
+from urllib.parse import quote, urlsplit
 
 from fastapi import Depends, Form, Request
 from jinja2 import Environment
@@ -17,9 +19,41 @@ from ledger.api.http.dependencies import ApiService
 from ledger.api.http.permissions import Address
 from ledger.api.http.sessions import Session
 from ledger.app.tokens import Caller, without_tokens
-from ledger.dashboard.rendering.addresses import address_of, own_address
 from ledger.dashboard.rendering.errors import ForeignFormError
 from ledger.dashboard.rendering.permissions import PAGE_RIGHTS, SEES_THE_RECORD
+from ledger.plan.format.canonical import canonical_json_text
+
+MAX_ADDRESS = 2048
+"""Characters of an address to which a login leads back."""
+
+
+def address_of(request: Request) -> str:
+    """The address that was asked for, with its parameters, as an address is spelled."""
+    return quote(request.scope["path"]) + (f"?{request.url.query}" if request.url.query else "")
+
+
+def page_of(address: str) -> str:
+    """Path and parameters of a whole address, as a browser says where it is; empty where it is none."""
+    try:
+        parts = urlsplit(address)
+    except ValueError:
+        return ""
+    return parts.path + (f"?{parts.query}" if parts.query else "")
+
+
+def own_address(address: str) -> str:
+    """An address of this server, else that of the overview: a link must not lead elsewhere.
+
+    A path that begins with two strokes is none, although this server was asked for it: in a link, what follows them is
+    the name of another one.
+    """
+    try:
+        parts = urlsplit(address)
+    except ValueError:
+        return "/"
+    own = address.startswith("/") and not address.startswith(("//", "/\\")) and not parts.scheme and not parts.netloc
+    return address if own and address.isascii() and address.isprintable() and "\\" not in address else "/"
+
 
 NAVIGATION: tuple[tuple[str, str], ...] = (
     ("/", "Overview"),
@@ -174,3 +208,13 @@ OwnForm = Depends(_own_form)
 def address_in_table(request: Request) -> Address:
     """The address of a request as the table of rights has it."""
     return (request.method, getattr(request.scope.get("route"), "path", ""))
+
+
+def command(*words: str) -> str:
+    """A command of this program, quoted for a shell."""
+    return shlex.join(["apply-ledger", *words])
+
+
+def object_command(name: str, kind: str, identity: dict[str, object], url: str, branch: str) -> str:
+    """``history`` or ``blame`` of one object on one destination."""
+    return command(name, kind, canonical_json_text(identity), "--url", url, "--branch", branch)
