@@ -15,11 +15,32 @@ from typing import TYPE_CHECKING, ClassVar
 from rich.text import Text
 
 from ledger.app.context import ledger_exists, open_ledger
-from ledger.app.destinations import binding_to_write
 from ledger.cli.terminal.output import people
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
+
+if TYPE_CHECKING:
+    from ledger.core.binding import DestinationBinding
+    from ledger.settings.installation import Settings
+    from ledger.store.ledger import Ledger
+
+
+async def binding_to_write(settings: Settings, ledger: Ledger, named: DestinationBinding) -> DestinationBinding:
+    """The binding under which a declared destination is committed to and written, whichever of its names is given.
+
+    Raises:
+        ConfigurationError: it is not declared.
+        AliasRecordedError: the ledger already keeps it under another of its names: two writers could serve one server.
+    """
+    from consumers.writer.state.errors import AliasRecordedError
+
+    destination = settings.declared(named)
+    for alias in destination.other_names:
+        if await ledger.get_binding(alias) is not None:
+            raise AliasRecordedError(destination.binding, alias)
+    return destination.binding
+
 
 if TYPE_CHECKING:
     from uuid import UUID

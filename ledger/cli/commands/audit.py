@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.text import Text
 
-from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings, normalised_url
 from ledger.app.context import ledger_dsns, open_ledger, require_ledger, run_async, settings_of
+from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings, normalised_url
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.compared_copies import compare_copies
 from ledger.cli.terminal.offline_verification import read_file, show_proof, trusted_of, verify_files

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
+from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, clock, next_command, people, write_rows
 from ledger.core.exit_codes import ExitCode

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.app.context import infrahub_settings, run_async, settings_of
-from ledger.app.lookup import find_run_directory
-from ledger.app.plan_kinds import require_kind
+from ledger.app.lookup import find_run_directory, require_kind
 from ledger.cli.commands.plan import OutputOption, RunArgument
 from ledger.cli.terminal.dry_run import Told
 from ledger.cli.terminal.output import OutputForm, clock, next_command

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.chosen_bindings import BranchOption, UrlOption, one_binding
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import run_id_of
+from ledger.app.lookup import BranchOption, UrlOption, one_binding, run_id_of
 from ledger.cli.commands.checkpoint import key_folder
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, next_command, people, write_document, write_records, write_rows

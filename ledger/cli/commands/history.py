@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.text import Text
 
-from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
+from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings
 from ledger.audit.history.lookup import parse_identity
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, clock, data_console, write_document, write_records, write_rows

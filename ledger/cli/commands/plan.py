@@ -19,12 +19,8 @@ from ledger.app.context import (
     run_async,
     settings_of,
 )
-from ledger.app.fresh_plan import fresh_plan
-from ledger.app.lookup import find_run_directory
-from ledger.app.plan_kinds import require_kind
-from ledger.app.plan_origin import origin_of
-from ledger.app.plans import warn_of_no_ledger, what_the_ledger_says
-from ledger.app.written_meanwhile import with_the_writer
+from ledger.app.lookup import find_run_directory, fresh_plan, origin_of, require_kind
+from ledger.app.plans import warn_of_no_ledger, what_the_ledger_says, with_the_writer
 from ledger.cli.terminal.output import OutputForm, data_console, next_command, people, write_document, write_records
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import ConfigurationError, UsageError

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.chosen_bindings import BranchOption, UrlOption, chosen_bindings, one_binding
 from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import run_id_of
+from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings, one_binding, run_id_of
 from ledger.audit.history.lookup import parse_identity
 from ledger.cli.commands.plan import OutputOption
 from ledger.cli.commands.restore_test import drill

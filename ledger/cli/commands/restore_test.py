@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from rich.text import Text
 
-from ledger.app.chosen_bindings import one_binding
 from ledger.app.context import infrahub_settings, open_ledger, run_async
+from ledger.app.lookup import one_binding
 from ledger.cli.terminal.output import OutputForm, data_console, people, write_document, write_records
 from ledger.cli.terminal.progress import progress
 from ledger.core.binding import DestinationBinding

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ledger.app.chosen_bindings import normalised_url
 from ledger.app.context import open_ledger, run_async
+from ledger.app.lookup import normalised_url
 from ledger.cli.terminal.output import (
     OutputForm,
     clock,
