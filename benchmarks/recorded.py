@@ -18,7 +18,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.plan.artifact.checksum import artifact_digest, checksummed_body, plan_checksum
+from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.embedded.server import Dsns
@@ -99,7 +99,7 @@ class _Plan:
             actor="somebody",
             committed_at=_TIME,
         )
-        return cls(commit, manifest, checksummed_body(document), lines)
+        return cls(commit, manifest, encode_checksum_body(document), lines)
 
 
 def _lines(count: int) -> list[tuple[str, bytes, bytes]]:

@@ -40,7 +40,7 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
-from ledger.plan.artifact.stored_operations import identifiers_of
+from ledger.plan.artifact.stored_operations import iter_operation_ids
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.db.errors import SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
@@ -127,7 +127,7 @@ class RunApplication:
             await self._control.close()
 
     async def _loop(self) -> Ending:
-        for ordinal, name in enumerate(identifiers_of(self._operations)):
+        for ordinal, name in enumerate(iter_operation_ids(self._operations)):
             if self._history.has_success(name):
                 continue
             operation = self._operation(ordinal)
@@ -279,7 +279,7 @@ class RunApplication:
         pending = {event.operation_id for event in self._recorder.pending if event.operation_id is not None}
         recorded = len(self._history.applied) + len(self._history.skipped) + len(pending)
         missing = sum(
-            not self._history.has_success(name) and name not in pending for name in identifiers_of(self._operations)
+            not self._history.has_success(name) and name not in pending for name in iter_operation_ids(self._operations)
         )
         planned = len(self._operations)
         if missing or recorded != planned:

@@ -36,12 +36,12 @@ from ledger.core.exit_codes import ExitCode
 from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
 from ledger.events.catalog import BY_WRITER, PlanRefused, RunResumed, RunStarted
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.artifact.checksum import checksummed_body
-from ledger.plan.artifact.object_store import fetched_run
+from ledger.plan.artifact.checksum import encode_checksum_body
+from ledger.plan.artifact.object_store import fetch_run
 from ledger.plan.artifact.reader import RawPlanArtifact
-from ledger.plan.artifact.stored_operations import identifiers_of, object_keys_of
-from ledger.plan.format.errors import ArtifactStoreAwayError, PlanCopyFailedError
-from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
+from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError
+from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.runtime.spans import Attributes, Span, span
 from ledger.store.db.errors import StoreError
@@ -52,7 +52,7 @@ ORDERS_WAIT = (
     DestinationUnavailableError,
     ResourceExhaustedError,
     PlanCopyFailedError,
-    ArtifactStoreAwayError,
+    ArtifactStoreUnavailableError,
 )
 """Errors of this process, its machine or the destination, not of the plan: the order stays open and is retried."""
 
@@ -240,7 +240,7 @@ class _OneRun:
         """The root of the committed run; of one in an object store, of a copy that lasts as long as the gate."""
         require_location(self._commit.artifact)
         with ExitStack() as copies:
-            fetched = fetched_run(self._worker.settings.artifact_root, self._commit.artifact, within=copy_folder())
+            fetched = fetch_run(self._worker.settings.artifact_root, self._commit.artifact, within=get_temp_folder())
             yield await asyncio.to_thread(copies.enter_context, fetched)
 
     async def _pass_gate_with(self, raw: RawPlanArtifact, policy: Policy) -> AdmittedPlan:
@@ -286,9 +286,9 @@ class _OneRun:
         checksum = artifact.manifest.plan_checksum
         await self._worker.ledger.store_plan(
             checksum=checksum,
-            body=checksummed_body(artifact.manifest_document),
+            body=encode_checksum_body(artifact.manifest_document),
             lines=artifact.lines,
-            object_keys=object_keys_of(artifact.operations),
+            object_keys=get_object_keys(artifact.operations),
             coverage=artifact.raw.coverage_lines,
         )
         await self._worker.ledger.store_artifact(
@@ -324,7 +324,7 @@ class _OneRun:
 
     def _resumed(self, admitted: AdmittedPlan, policy: Policy) -> RunResumed:
         operations = admitted.artifact.operations
-        left = (i for i, name in enumerate(identifiers_of(operations)) if not self._history.has_success(name))
+        left = (i for i, name in enumerate(iter_operation_ids(operations)) if not self._history.has_success(name))
         by, reason = BY_WRITER, "take-over after the writer's end"
         # An order that came after the run's end asks for this resumption; an older one was being carried out then.
         if self._order.position >= self._history.ended_at and (words := _words_of(self._order)):

@@ -217,7 +217,7 @@ class BindingWriter:
 
     def _holds(self, artifact: str) -> bool:
         root = self._settings.artifact_root
-        return (root / artifact).is_dir() if isinstance(root, Path) else root.holds(artifact)
+        return (root / artifact).is_dir() if isinstance(root, Path) else root.has_run(artifact)
 
     @asynccontextmanager
     async def _session(self) -> AsyncIterator[RunWorker]:

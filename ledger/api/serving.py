@@ -22,7 +22,7 @@ from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.runs import LedgerReader
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.errors import ConfigurationError
-from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
@@ -84,7 +84,7 @@ async def open_api(
         StoreError: the ledger cannot be reached.
     """
     unsafe = dsns.allow_unsafe_fsync
-    await asyncio.to_thread(remove_abandoned, copy_folder())  # what a killed server left of exports
+    await asyncio.to_thread(remove_abandoned, get_temp_folder())  # what a killed server left of exports
     async with (
         await ApiLedger.open(
             dsns.reader,

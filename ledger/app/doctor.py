@@ -116,7 +116,7 @@ async def of_store(settings: Settings) -> AsyncGenerator[CheckResult, None]:
         return
     subject = f"runs in {store}"
     try:
-        await asyncio.to_thread(store.holds, _NOBODYS_RUN)
+        await asyncio.to_thread(store.has_run, _NOBODYS_RUN)
     except ApplyLedgerError as exc:
         yield CheckResult(subject, "bucket", failure(f"{exc.checked}: {exc.found}", exc.next_action))
     else:

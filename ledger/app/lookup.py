@@ -13,7 +13,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
-from ledger.plan.storage.files import unreadable
+from ledger.plan.storage.files import unreadable_error
 
 if TYPE_CHECKING:
     from ledger.store.ledger import ApiLedger, BindingRow
@@ -115,7 +115,7 @@ def find_run_directory(root: Path, name: str) -> Path:
         named = [root / sync / run_id] if sync is not None else root.glob(f"*/{run_id}")
         found = sorted(path for path in named if path.is_dir())
     except OSError as exc:  # pathlib passes over what is not there, not over what must not be looked at
-        raise unreadable(root, exc.strerror or type(exc).__name__) from exc
+        raise unreadable_error(root, exc.strerror or type(exc).__name__) from exc
     if len(found) == 1:
         return found[0]
     if found:

@@ -14,25 +14,25 @@ if TYPE_CHECKING:
     from ledger.core.binding import DestinationBinding
     from ledger.core.errors import ApplyLedgerError, Finding
     from ledger.plan import SavedPlan
-    from ledger.review import LedgerWords
+    from ledger.review import ReviewContext
     from ledger.settings.installation import Settings
     from ledger.store.ledger import Ledger
 
 
-async def what_the_ledger_says(settings: Settings, saved: SavedPlan) -> LedgerWords:
+async def what_the_ledger_says(settings: Settings, saved: SavedPlan) -> ReviewContext:
     """What the ledger knows beside a plan; nothing without a ledger."""
-    from ledger.review import LedgerWords
+    from ledger.review import ReviewContext
     from ledger.store.db.errors import LedgerUnavailableError
 
     binding: DestinationBinding | None = saved.manifest.destination_binding
     if binding is None or not ledger_exists(settings):
         _warn_of_a_closed_folder(settings)
-        return LedgerWords()
+        return ReviewContext()
     try:
         return await _words_of_the_ledger(settings, saved, binding)
     except LedgerUnavailableError as exc:
         warn_of_no_ledger("who else wrote these objects, and whether this plan is stale, is not known", exc)
-        return LedgerWords()
+        return ReviewContext()
 
 
 def _warn_of_a_closed_folder(settings: Settings) -> None:
@@ -43,14 +43,14 @@ def _warn_of_a_closed_folder(settings: Settings) -> None:
         people.print(f"warning: {folder} {what}", style="yellow")
 
 
-async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: DestinationBinding) -> LedgerWords:
+async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: DestinationBinding) -> ReviewContext:
     from consumers.writer.admission.overlaps import find_overlaps
-    from ledger.review import LastWriter, LedgerWords
+    from ledger.review import LastWriter, ReviewContext
 
     async with open_ledger(settings) as ledger:
         row = await ledger.get_binding(settings.recorded_as(binding))
         if row is None:
-            return LedgerWords(last_writers={})
+            return ReviewContext(last_writers={})
         writers = await ledger.get_last_writers(row.id, None)
         position = _position_of(saved)
         source = saved.manifest.source
@@ -59,7 +59,7 @@ async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: De
             if position is not None and source is not None
             else []
         )
-        return LedgerWords(
+        return ReviewContext(
             last_writers={
                 key: LastWriter(write.source, write.run_id, write.position) for key, write in writers.items()
             },

@@ -49,7 +49,7 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
     """
     from consumers.service.sampler import SampledLedger
     from consumers.service.supervisor import Part
-    from ledger.plan.storage.private_copy import copy_folder
+    from ledger.plan.storage.private_copy import get_temp_folder
     from ledger.plan.storage.private_folder import remove_abandoned
 
     if not settings.destination and (wanted.writers or wanted.intake):
@@ -60,7 +60,7 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
             next_action="add a [[destination]] to apply-ledger.toml, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
         )
     if not isinstance(settings.artifact_root, Path):
-        await asyncio.to_thread(remove_abandoned, copy_folder())
+        await asyncio.to_thread(remove_abandoned, get_temp_folder())
     service = _service(settings, await ledger_dsns(settings), wanted)
     parts = service.parts()
     stop = until_signalled()

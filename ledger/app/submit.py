@@ -88,7 +88,7 @@ async def place_commit(settings: Settings, commit: PlanCommit) -> PlacedCommit:
 
     Raises:
         ConfigurationError: the destination is not declared, or what Kafka needs is missing.
-        ArtifactStoreAwayError, ArtifactInStoreDiffersError: the run cannot be put where writers look for it.
+        ArtifactStoreUnavailableError, StoredArtifactConflictError: the run cannot be put where writers look for it.
         PublishError: it was not published, or whether it was is unknown; doing it again is safe.
         StoreError: the inbox refused it, or cannot be reached.
     """

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, read_saved_plan
-from ledger.review.context import LastWriter, LedgerWords
-from ledger.review.document import review_document
+from ledger.review.context import LastWriter, ReviewContext
+from ledger.review.document import build_review_document
 from ledger.review.origin import EndpointCount, PlanOrigin
 from ledger.review.render import render_review
 
 __all__ = [
     "EndpointCount",
     "LastWriter",
-    "LedgerWords",
     "PlanOrigin",
     "PlanSummary",
     "Resource",
+    "ReviewContext",
     "SavedPlan",
+    "build_review_document",
     "read_saved_plan",
     "render_review",
-    "review_document",
 ]

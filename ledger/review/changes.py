@@ -11,7 +11,7 @@ from typing import Any
 from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.describe import SENSITIVE, SecretFields, component_text, is_reference, value_text
+from ledger.plan.format.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 
 BIG_TEXT = 160
@@ -54,7 +54,7 @@ class ChangeText:
     excerpt: tuple[str, ...] = ()
 
 
-def field_changes(resource: Resource) -> list[FieldChange]:
+def get_field_changes(resource: Resource) -> list[FieldChange]:
     """The fields that matter to a reviewer, by name.
 
     Of an update the differing ones where coverage is recorded, else all that would be sent; of a create all but the
@@ -69,7 +69,7 @@ def field_changes(resource: Resource) -> list[FieldChange]:
     return [FieldChange(name, NOT_RECORDED, value) for name, value in sent.items() if name not in resource.identity]
 
 
-def also_sent(resource: Resource) -> dict[str, Any]:
+def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
     """What an update sends besides the fields that are shown as differing, by name.
 
     A plan of this program sends the observed values. Another plan may not, so a reviewer has to see it (A2).
@@ -86,15 +86,15 @@ def _sent(operation: PlannedOperation) -> dict[str, Any]:
     return dict(sorted(sent.items()))
 
 
-def change_text(resource: Resource, change: FieldChange, secrets: SecretFields) -> ChangeText:
+def format_change(resource: Resource, change: FieldChange, secrets: SecretFields) -> ChangeText:
     """One field in words; values of secret fields are never in them (G12)."""
     name, observed, desired = change.field, change.observed, change.desired
-    if secrets.hides(resource.kind, name):
+    if secrets.is_secret(resource.kind, name):
         return ChangeText(SENSITIVE)
     if resource.action == "create" and observed is NOT_RECORDED:
         return _one_value(resource.kind, name, desired, secrets)
     if resource.action == "remove":
-        return ChangeText(f"was {component_text(resource.kind, name, observed, secrets=secrets)}")
+        return ChangeText(f"was {format_field(resource.kind, name, observed, secrets=secrets)}")
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
         return _peer_change(resource.kind, name, observed, desired, secrets)
     if _is_big(observed) or _is_big(desired):
@@ -102,28 +102,28 @@ def change_text(resource: Resource, change: FieldChange, secrets: SecretFields) 
     before = (
         "(observed value not recorded)"
         if observed is NOT_RECORDED
-        else component_text(resource.kind, name, observed, secrets=secrets)
+        else format_field(resource.kind, name, observed, secrets=secrets)
     )
-    return ChangeText(f"{before} → {component_text(resource.kind, name, desired, secrets=secrets)}")
+    return ChangeText(f"{before} → {format_field(resource.kind, name, desired, secrets=secrets)}")
 
 
-def masked(kind: str, field: str, value: Any, secrets: SecretFields) -> Any:
+def mask_value(kind: str, field: str, value: Any, secrets: SecretFields) -> Any:
     """The value for a document: as it is, with secret fields replaced, in references to any depth."""
-    if secrets.hides(kind, field):
+    if secrets.is_secret(kind, field):
         return SENSITIVE
     if is_reference(value):
         return {
-            "identity": masked_identity(value["peer_kind"], value["identity"], secrets),
+            "identity": mask_identity(value["peer_kind"], value["identity"], secrets),
             "peer_kind": value["peer_kind"],
         }
     if isinstance(value, list):
-        return [masked(kind, field, item, secrets) for item in value]
+        return [mask_value(kind, field, item, secrets) for item in value]
     return value
 
 
-def masked_identity(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> dict[str, Any]:
+def mask_identity(kind: str, identity: Mapping[str, Any], secrets: SecretFields) -> dict[str, Any]:
     """An identity for a document, secret fields replaced."""
-    return {name: masked(kind, name, value, secrets) for name, value in identity.items()}
+    return {name: mask_value(kind, name, value, secrets) for name, value in identity.items()}
 
 
 def _peers(reference: RelationshipReference) -> Any:
@@ -133,7 +133,7 @@ def _peers(reference: RelationshipReference) -> Any:
 
 def _one_value(kind: str, field: str, value: Any, secrets: SecretFields) -> ChangeText:
     if not _is_big(value):
-        return ChangeText(component_text(kind, field, value, secrets=secrets))
+        return ChangeText(format_field(kind, field, value, secrets=secrets))
     lines = _lines(value)
     shown = tuple(f"  {shorten_text(line, MAX_LINE)}" for line in lines[:MAX_EXCERPT_LINES])
     return ChangeText(f"text of {_amount(value)}", (*shown, *_cut(len(lines) - len(shown))))
@@ -141,16 +141,16 @@ def _one_value(kind: str, field: str, value: Any, secrets: SecretFields) -> Chan
 
 def _big_text_change(observed: Any, desired: Any) -> ChangeText:
     if not isinstance(desired, str):
-        return ChangeText(f"text of {_amount(observed)} → {value_text(desired)}")
+        return ChangeText(f"text of {_amount(observed)} → {format_value(desired)}")
     if not isinstance(observed, str):
-        before = "" if observed is NOT_RECORDED else f"{value_text(observed)} → "
+        before = "" if observed is NOT_RECORDED else f"{format_value(observed)} → "
         return ChangeText(f"{before}text of {_amount(desired)}")
     old, new = _lines(observed), _lines(desired)
     figures = f"{len(old)} → {len(new)} lines" if len(old) != len(new) else _plural(len(new), "line")
     if len(old) == len(new) == 1:
         return ChangeText(
             f"differs ({figures}, {len(observed):,} → {len(desired):,} characters)",
-            (f"- {value_text(observed, limit=BIG_TEXT)}", f"+ {value_text(desired, limit=BIG_TEXT)}"),
+            (f"- {format_value(observed, limit=BIG_TEXT)}", f"+ {format_value(desired, limit=BIG_TEXT)}"),
         )
     if max(len(old), len(new)) > MAX_COMPARED_LINES:
         return ChangeText(f"differs ({figures}; too many to compare here, --output json shows all)")
@@ -169,7 +169,7 @@ def _peer_change(kind: str, field: str, observed: list[Any], desired: list[Any],
 
     def told(sign: str, peers: Mapping[bytes, Any], others: Mapping[bytes, Any]) -> list[str]:
         gone = [peer for spelling, peer in peers.items() if spelling not in others]
-        return sorted(f"{sign} {component_text(kind, field, peer, secrets=secrets)}" for peer in gone)
+        return sorted(f"{sign} {format_field(kind, field, peer, secrets=secrets)}" for peer in gone)
 
     excerpt = told("-", before, after) + told("+", after, before)
     shown = excerpt[:MAX_EXCERPT_LINES]

@@ -21,7 +21,7 @@ class LastWriter(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class LedgerWords:
+class ReviewContext:
     """All of it is empty where no ledger was asked.
 
     Attributes:
@@ -37,4 +37,4 @@ class LedgerWords:
     committed: bool = False
 
 
-NO_LEDGER = LedgerWords()
+NO_LEDGER = ReviewContext()

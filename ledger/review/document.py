@@ -14,21 +14,21 @@ from ledger.plan.artifact.saved_plan import Resource, SavedPlan
 from ledger.plan.format.coverage import COVERAGE_ACTIONS
 from ledger.plan.format.describe import SecretFields
 from ledger.plan.format.model import APPLICABLE_FORMATS
-from ledger.review.changes import NOT_RECORDED, also_sent, field_changes, masked, masked_identity
-from ledger.review.context import NO_LEDGER, LedgerWords
+from ledger.review.changes import NOT_RECORDED, get_field_changes, get_other_sent_fields, mask_identity, mask_value
+from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.origin import PlanOrigin
 from ledger.review.summary import SIGNS
-from ledger.review.writers import last_writer
+from ledger.review.writers import get_last_writer
 
 DOCUMENT = "apply-ledger.plan-review"
 DOCUMENT_VERSION = 1
 
 
-def review_document(
+def build_review_document(
     saved: SavedPlan,
     *,
     kind: str | None = None,
-    ledger: LedgerWords = NO_LEDGER,
+    ledger: ReviewContext = NO_LEDGER,
     origin: PlanOrigin | None = None,
     schema: DestinationSchema | None = None,
 ) -> dict[str, Any]:
@@ -83,26 +83,29 @@ def _groups(resources: Sequence[Resource]) -> list[dict[str, Any]]:
     ]
 
 
-def _resource(resource: Resource, secrets: SecretFields, ledger: LedgerWords) -> dict[str, Any]:
+def _resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) -> dict[str, Any]:
     line, operation = resource.line, resource.operation
     record: dict[str, Any] = {
         "action": resource.action,
         "sign": SIGNS[resource.action],
         "kind": resource.kind,
         "tier": resource.tier,
-        "identity": masked_identity(resource.kind, resource.identity, secrets),
+        "identity": mask_identity(resource.kind, resource.identity, secrets),
         "operation_id": None if operation is None else operation.operation_id,
         "destination_id": resource.destination_id,
         "executed": resource.action in ("create", "update"),
         "changes": _changes(resource, secrets),
-        "also_sent": {name: masked(resource.kind, name, value, secrets) for name, value in also_sent(resource).items()},
+        "also_sent": {
+            name: mask_value(resource.kind, name, value, secrets)
+            for name, value in get_other_sent_fields(resource).items()
+        },
         "reason": None if line is None else line.reason,
         "entry": None if line is None or line.entry is None else line.entry.model_dump(),
         "filters": [] if line is None else line.filters,
         "providers": None if line is None else line.providers.model_dump(),
     }
     if resource.action in ("create", "update", "remove") and ledger.last_writers is not None:
-        found = last_writer(resource, ledger)
+        found = get_last_writer(resource, ledger)
         record["last_writer"] = None if found is None else found.source
         record["last_write"] = None if found is None else {"run_id": found.run_id, "position": found.position}
     return record
@@ -110,10 +113,10 @@ def _resource(resource: Resource, secrets: SecretFields, ledger: LedgerWords) ->
 
 def _changes(resource: Resource, secrets: SecretFields) -> list[dict[str, Any]]:
     changes = []
-    for change in field_changes(resource):
+    for change in get_field_changes(resource):
         record = {"field": change.field}
         for name, value in (("observed", change.observed), ("desired", change.desired)):
             if value is not NOT_RECORDED:
-                record[name] = masked(resource.kind, change.field, value, secrets)
+                record[name] = mask_value(resource.kind, change.field, value, secrets)
         changes.append(record)
     return changes

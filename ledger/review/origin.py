@@ -10,7 +10,7 @@ from rich.text import Text
 
 from ledger.core.text import sanitize_message
 from ledger.plan.artifact.saved_plan import Resource
-from ledger.plan.format.describe import SENSITIVE, SecretFields, name_text
+from ledger.plan.format.describe import SENSITIVE, SecretFields, format_name
 from ledger.review.page import Page
 
 
@@ -44,7 +44,7 @@ class PlanOrigin:
         """The lines of a review's header."""
         if self.configuration is None:
             return {"file": "not recorded: there is no run.json beside this plan"}
-        told = {"file": name_text(self.configuration)}
+        told = {"file": format_name(self.configuration)}
         if self.location is not None:
             told["read from"] = _harmless(self.location)
         if self.overrides:
@@ -65,7 +65,7 @@ class PlanOrigin:
         """A plan refuses credentials among its overrides; the file may have been written by anybody (G12)."""
         secrets = SecretFields()
         return {
-            name_text(name): SENSITIVE if secrets.hides("", name) else _harmless(value)
+            format_name(name): SENSITIVE if secrets.is_secret("", name) else _harmless(value)
             for name, value in self.overrides.items()
         }
 
@@ -92,7 +92,7 @@ def print_rows_left_out(page: Page, origin: PlanOrigin | None, resources: Sequen
     total = sum(count.left_out for count in counts.values())
     page.line(Text(f"Rows of the source left out by filters ({total:,})", style="bold"))
     for name, count in counts.items():
-        page.line(Text(f"{count.left_out:,} of {count.read:,} rows of {name_text(name)}"), 2)
+        page.line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
     page.blank()
 
 

@@ -12,7 +12,7 @@ from rich.text import Text
 from ledger.core.schema import DestinationSchema
 from ledger.plan.artifact.saved_plan import SavedPlan
 from ledger.plan.format.describe import SecretFields
-from ledger.review.context import NO_LEDGER, LedgerWords
+from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.origin import PlanOrigin, print_rows_left_out, print_warnings
 from ledger.review.page import Page
 from ledger.review.resources import ResourceLists
@@ -24,7 +24,7 @@ from ledger.review.summary import (
     print_stale,
     print_table,
 )
-from ledger.review.writers import print_foreign_writers
+from ledger.review.writers import print_other_writers
 
 
 def render_review(
@@ -34,7 +34,7 @@ def render_review(
     detail: bool = False,
     listed: bool = True,
     kind: str | None = None,
-    ledger: LedgerWords = NO_LEDGER,
+    ledger: ReviewContext = NO_LEDGER,
     origin: PlanOrigin | None = None,
     schema: DestinationSchema | None = None,
 ) -> None:
@@ -59,7 +59,7 @@ def render_review(
     print_overlaps(page, ledger.overlaps, kind)
     print_table(page, resources)
     print_rows_left_out(page, origin, resources, kind)
-    print_foreign_writers(page, resources, ledger, saved.manifest.source)
+    print_other_writers(page, resources, ledger, saved.manifest.source)
     lists = ResourceLists(page, SecretFields(schema), ledger, saved.manifest.source, detail=detail)
     if listed:
         lists.print_groups(resources)

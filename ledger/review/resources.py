@@ -16,17 +16,17 @@ from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import (
     MAX_PARTS,
     SecretFields,
-    component_text,
-    identity_text,
-    name_text,
-    object_text,
-    value_text,
+    format_field,
+    format_identity,
+    format_name,
+    format_object,
+    format_value,
 )
-from ledger.review.changes import also_sent, change_text, field_changes
-from ledger.review.context import LedgerWords
+from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields
+from ledger.review.context import ReviewContext
 from ledger.review.page import Page
 from ledger.review.summary import SIGNS, STYLES
-from ledger.review.writers import foreign_writer, last_writer, writer_of_delete
+from ledger.review.writers import describe_last_writer, get_last_writer, get_other_writer
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 SUMMARY_LIMIT = 20
@@ -37,7 +37,7 @@ class ResourceLists:
     """Prints the resources of one plan."""
 
     def __init__(
-        self, page: Page, secrets: SecretFields, ledger: LedgerWords, source: str | None, *, detail: bool
+        self, page: Page, secrets: SecretFields, ledger: ReviewContext, source: str | None, *, detail: bool
     ) -> None:
         """``source`` is the plan's; ``detail`` lists every resource with its fields."""
         self._page = page
@@ -53,7 +53,7 @@ class ResourceLists:
         for (tier, kind), found in groupby(ordered, key=lambda r: (r.tier, r.kind)):
             group = list(found)
             origin = _common_origin(group) if self._detail else None
-            heading = Text(f"tier {tier} · {name_text(kind)}", style="bold")
+            heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
             if origin:
                 heading.append(f"  {origin}", style="not bold dim")
             self._page.line(heading)
@@ -72,10 +72,10 @@ class ResourceLists:
             return
         title = f"Deletes ({len(deletes):,}): recorded, not executed; an apply leaves these objects alone"
         self._page.line(Text(title, style="bold red"))
-        ordered = sorted(deletes, key=lambda r: (writer_of_delete(r, self._ledger), r.kind, self._order(r)))
-        for writer, group in groupby(ordered, key=lambda r: writer_of_delete(r, self._ledger)):
+        ordered = sorted(deletes, key=lambda r: (describe_last_writer(r, self._ledger), r.kind, self._order(r)))
+        for writer, group in groupby(ordered, key=lambda r: describe_last_writer(r, self._ledger)):
             same = list(group)
-            last = last_writer(same[0], self._ledger)
+            last = get_last_writer(same[0], self._ledger)
             if last is not None and last.source != self._source and not self._detail:
                 self._count_deletes(writer, same)
             else:
@@ -84,7 +84,7 @@ class ResourceLists:
 
     def _count_deletes(self, writer: str, deletes: Sequence[Resource]) -> None:
         kinds = Counter(resource.kind for resource in deletes)
-        counted = ", ".join(f"{name_text(kind)} {count:,}" for kind, count in kinds.items())
+        counted = ", ".join(f"{format_name(kind)} {count:,}" for kind, count in kinds.items())
         line = Text.assemble((writer, "bold"), f": {counted}", ("; --detail lists them", "dim"))
         self._page.line(line, 2)
 
@@ -92,10 +92,10 @@ class ResourceLists:
         self._page.line(Text(writer, style="bold"), 2)
         shown = deletes if self._detail else deletes[:SUMMARY_LIMIT]
         for resource in shown:
-            name = object_text(resource.kind, resource.identity, secrets=self._secrets)
+            name = format_object(resource.kind, resource.identity, secrets=self._secrets)
             text = Text(f"- {name}", style=STYLES["remove"])
             if resource.destination_id is not None:
-                text.append(f"  id {name_text(resource.destination_id)}", style="dim")
+                text.append(f"  id {format_name(resource.destination_id)}", style="dim")
             self._page.line(text, 4)
             if self._detail:
                 self._print_fields(resource, origin=True)
@@ -119,7 +119,7 @@ class ResourceLists:
         line.append(f"{SIGNS[resource.action]} ", style=STYLES[resource.action])
         line.append(self._name(resource), style=STYLES[resource.action])
         if resource.destination_id is not None:
-            line.append(f"  id {name_text(resource.destination_id)}", style="dim")
+            line.append(f"  id {format_name(resource.destination_id)}", style="dim")
         elif resource.action == "update":
             line.append("  id not recorded", style="dim")
         if not self._detail and resource.line is not None and resource.line.differences:
@@ -127,24 +127,24 @@ class ResourceLists:
         reason = resource.line.reason if resource.line is not None else None
         if reason:
             line.append(f"  {shorten_text(reason)}", style="italic")
-        writer = foreign_writer(resource, self._ledger, self._source)
+        writer = get_other_writer(resource, self._ledger, self._source)
         if writer is not None and not self._detail:
-            line.append(f"  last written by {name_text(writer.source)}", style="yellow")
+            line.append(f"  last written by {format_name(writer.source)}", style="yellow")
         self._page.line(line, 2)
         if writer is not None and self._detail:
-            where = f"run {name_text(writer.run_id)}, position {writer.position:,}"
-            self._page.line(Text(f"last written by {name_text(writer.source)}, {where}", style="yellow"), 6)
+            where = f"run {format_name(writer.run_id)}, position {writer.position:,}"
+            self._page.line(Text(f"last written by {format_name(writer.source)}, {where}", style="yellow"), 6)
 
     def _print_fields(self, resource: Resource, *, origin: bool) -> None:
-        for change in field_changes(resource):
-            told = change_text(resource, change, self._secrets)
-            self._page.line(Text.assemble((name_text(change.field), "bold"), f": {told.line}"), 6)
+        for change in get_field_changes(resource):
+            told = format_change(resource, change, self._secrets)
+            self._page.line(Text.assemble((format_name(change.field), "bold"), f": {told.line}"), 6)
             for excerpt in told.excerpt:
                 self._page.line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
-        unchanged = also_sent(resource)
+        unchanged = get_other_sent_fields(resource)
         if unchanged:
             kind, secrets = resource.kind, self._secrets
-            parts = (f"{name_text(n)}={component_text(kind, n, v, secrets=secrets)}" for n, v in unchanged.items())
+            parts = (f"{format_name(n)}={format_field(kind, n, v, secrets=secrets)}" for n, v in unchanged.items())
             self._page.line(Text(f"also sent: {shorten_text(', '.join(parts))}", style="dim"), 6)
         if origin and resource.line is not None:
             self._page.line(Text(_origin(resource), style="dim"), 6)
@@ -155,7 +155,7 @@ class ResourceLists:
         return tuple((1, int(part), "") if part.isascii() and part.isdigit() else (0, 0, part) for part in parts)
 
     def _name(self, resource: Resource) -> str:
-        return identity_text(resource.kind, resource.identity, secrets=self._secrets)
+        return format_identity(resource.kind, resource.identity, secrets=self._secrets)
 
 
 def _common_origin(resources: Sequence[Resource]) -> str | None:
@@ -169,14 +169,14 @@ def _origin(resource: Resource) -> str:
     line = resource.line
     if line is None:
         return ""
-    providers = f"through {name_text(line.providers.source)} → {name_text(line.providers.destination)}"
+    providers = f"through {format_name(line.providers.source)} → {format_name(line.providers.destination)}"
     if line.entry is None:
         return providers
     filters = " and ".join(_filter(item) for item in line.filters[:MAX_PARTS])
     where = f" where {filters}" if filters else ""
-    return f"from mapping entry {line.entry.index} ({name_text(line.entry.name)}){where}, {providers}"
+    return f"from mapping entry {line.entry.index} ({format_name(line.entry.name)}){where}, {providers}"
 
 
 def _filter(item: Mapping[str, Any]) -> str:
-    told = f"{name_text(str(item.get('field')))} {name_text(str(item.get('operation')))}"
-    return f"{told} {value_text(item['value'])}" if "value" in item else told
+    told = f"{format_name(str(item.get('field')))} {format_name(str(item.get('operation')))}"
+    return f"{told} {format_value(item['value'])}" if "value" in item else told

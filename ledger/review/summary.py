@@ -11,9 +11,9 @@ from rich.text import Text
 
 from ledger.core.errors import Finding
 from ledger.core.text import shorten_text
-from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, counts_line
+from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.format.describe import name_text, object_text
+from ledger.plan.format.describe import format_name, format_object
 from ledger.plan.format.model import APPLICABLE_FORMATS
 from ledger.review.origin import PlanOrigin
 from ledger.review.page import Page
@@ -36,12 +36,12 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
     manifest, summary = saved.manifest, saved.summary
     binding = manifest.destination_binding
     rows = {
-        "source": name_text(manifest.source) if manifest.source else "not recorded",
+        "source": format_name(manifest.source) if manifest.source else "not recorded",
         **(origin.lines() if origin is not None else {}),
-        "destination": name_text(str(binding)) if binding else "not recorded (an older plan)",
-        "run": name_text(manifest.run_id),
-        "made": name_text(manifest.created_at),
-        "config": name_text(manifest.config_version),
+        "destination": format_name(str(binding)) if binding else "not recorded (an older plan)",
+        "run": format_name(manifest.run_id),
+        "made": format_name(manifest.created_at),
+        "config": format_name(manifest.config_version),
         "checksum": manifest.plan_checksum,
         "format": f"{manifest.format_version}{_format_note(manifest.format_version)}",
         "operations": _operations(summary),
@@ -98,8 +98,8 @@ def print_overlaps(page: Page, overlaps: Sequence[Overlap], kind: str | None) ->
     title = f"Also written by other sources since this plan was made ({len(shown):,})"
     page.line(Text(title, style="bold yellow"))
     for overlap in shown:
-        what = object_text(overlap.kind, overlap.identity)
-        by = f"by {name_text(overlap.source)}, run {name_text(overlap.run_id)}, position {overlap.position:,}"
+        what = format_object(overlap.kind, overlap.identity)
+        by = f"by {format_name(overlap.source)}, run {format_name(overlap.run_id)}, position {overlap.position:,}"
         fields = shorten_text(", ".join(overlap.fields))
         differ = f"the values differ in {fields}" if fields else "no value differs"
         page.line(Text(f"* {what} {by}: {differ}"), 2)
@@ -124,7 +124,7 @@ def print_table(page: Page, resources: Sequence[Resource]) -> None:
         cells = [
             Text(f"{n:,}", style=STYLES[a] if n else "dim") for a, n in zip(COVERAGE_ACTIONS, figures, strict=True)
         ]
-        table.add_row(Text(name_text(kind)), Text(_tiers(tiers[kind])), *cells)
+        table.add_row(Text(format_name(kind)), Text(_tiers(tiers[kind])), *cells)
     page.block(table, 2)
 
 
@@ -146,7 +146,7 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
         notes.append("Deletes were computed: no object exists only at the destination.")
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: how many resources were unchanged or skipped is not known.")
-    if summary.in_line:
+    if summary.in_sync:
         notes.append("Nothing to write: an apply of this plan changes nothing.")
     if kind is not None:
         notes.append(_filter_note(saved, resources, kind))
@@ -156,7 +156,7 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
 
 def _filter_note(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:
     if not resources:
-        return f"No resource of kind {name_text(kind)} in this plan; its kinds: {shorten_text(', '.join(saved.kinds)) or 'none'}."
+        return f"No resource of kind {format_name(kind)} in this plan; its kinds: {shorten_text(', '.join(saved.kinds)) or 'none'}."
     actions = [resource.action for resource in resources]
-    found = counts_line({action: actions.count(action) for action in COVERAGE_ACTIONS})
-    return f"Shown: {name_text(kind)} alone ({found}). The whole plan:"
+    found = format_counts({action: actions.count(action) for action in COVERAGE_ACTIONS})
+    return f"Shown: {format_name(kind)} alone ({found}). The whole plan:"

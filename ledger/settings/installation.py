@@ -183,7 +183,7 @@ class Settings(BaseSettings):
     def _store_of_artifacts(cls, address: str | None) -> str | None:
         if address is not None:
             try:
-                ObjectStore.at(address)
+                ObjectStore.from_url(address)
             except ConfigurationError as exc:
                 raise ValueError(f"expected {exc.expected}; {exc.next_action}") from None
         return address
@@ -191,7 +191,7 @@ class Settings(BaseSettings):
     @property
     def artifact_root(self) -> Path | ObjectStore:
         """Where a writer looks for what a commit names."""
-        return self.cache_dir if self.artifact_store is None else ObjectStore.at(self.artifact_store)
+        return self.cache_dir if self.artifact_store is None else ObjectStore.from_url(self.artifact_store)
 
     @model_validator(mode="after")
     def _one_declaration_of_each(self) -> Self:

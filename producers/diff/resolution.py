@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnkeyedCreateRefusedError
-from ledger.plan.validation.keying import candidate_keys, cannot_be_supplied, usable
+from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_usable
 from producers.diff.peer_index import PeerIndex
 from producers.errors import (
     InvalidRowError,
@@ -100,7 +100,7 @@ def _try_identify(record: SourceRecord, plan: KindMapping, index: PeerIndex) -> 
     identity, texts = {}, {}
     missing = []
     for name in plan.identifiers:
-        if name in record.values and usable(record.values[name]):
+        if name in record.values and is_usable(record.values[name]):
             identity[name] = record.values[name]
             texts[name] = canonical_json_text(record.values[name])
         elif record.tokens.get(name):
@@ -128,7 +128,7 @@ def _try_identify(record: SourceRecord, plan: KindMapping, index: PeerIndex) -> 
 
 def _missing_identifier_error(record: SourceRecord, plan: KindMapping, names: Sequence[str]) -> ApplyLedgerError:
     parts = ", ".join(f"{name} is {_describe_missing(record, name)}" for name in names)
-    keys = " or ".join(f"({', '.join(path.raw for path in key)})" for key in candidate_keys(plan.kind))
+    keys = " or ".join(f"({', '.join(path.raw for path in key)})" for key in get_candidate_keys(plan.kind))
     if not _covers_key(plan):
         # The create would fail even with all values present, so report the choice of identifiers.
         return UnkeyedCreateRefusedError(
@@ -158,8 +158,8 @@ def _missing_identifier_error(record: SourceRecord, plan: KindMapping, names: Se
 def _covers_key(plan: KindMapping, *, without: Sequence[str] = ()) -> bool:
     given = set(plan.identifiers) - set(without)
     return any(
-        all(path.field in given and cannot_be_supplied(plan.kind, path) is None for path in key)
-        for key in candidate_keys(plan.kind)
+        all(path.field in given and explain_unwritable_key(plan.kind, path) is None for path in key)
+        for key in get_candidate_keys(plan.kind)
     )
 
 

@@ -7,11 +7,11 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema
 from ledger.plan.format.canonical import identity_bytes
-from ledger.plan.format.describe import value_text
+from ledger.plan.format.describe import format_value
 from ledger.plan.format.errors import DestinationIdentityCollisionError, SchemaMismatchError
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex, Origin
-from ledger.plan.validation.validate import operation_faults
+from ledger.plan.validation.validate import validate_operation
 from producers.diff.drafts import Draft
 from producers.diff.peer_index import build_skipped_peer_error
 from producers.errors import AmbiguousDestinationObjectError, SkippedPeerError
@@ -94,7 +94,7 @@ def check_values_without_identity(records: Iterable[SourceRecord], schema: Desti
         for name, value in record.values.items() if record.identity is None else ():
             if name in record.invalid_fields:
                 continue
-            for fault in value_faults(kind.attributes[name], value):
+            for fault in check_value(kind.attributes[name], value):
                 record.errors.append(
                     SchemaMismatchError(
                         f"Field {name!r} of {record.label} must be {fault.expected}, but is {fault.found}.",
@@ -109,14 +109,14 @@ def check_values_without_identity(records: Iterable[SourceRecord], schema: Desti
 def check_drafts(drafts: Iterable[Draft], schema: DestinationSchema) -> None:
     """Validate every create and update against the schema."""
     for draft in drafts:
-        for fault in operation_faults(draft.operation, schema, planning=True):
+        for fault in validate_operation(draft.operation, schema, planning=True):
             if not _is_already_reported(fault, draft.record):
                 draft.record.errors.append(fault)
 
 
 def _is_already_reported(fault: ApplyLedgerError, record: SourceRecord) -> bool:
     """Return whether an error concerns a field that already failed an earlier check."""
-    return any(fault.checked.startswith(f"field {value_text(name)} of ") for name in record.invalid_fields)
+    return any(fault.checked.startswith(f"field {format_value(name)} of ") for name in record.invalid_fields)
 
 
 def check_collisions(
@@ -136,7 +136,7 @@ def check_collisions(
         if draft.observed is None:
             index.add_operation(draft.operation)
             creates.setdefault(identity_bytes(draft.record.kind, draft.operation.identity), []).append(draft.record)
-    reached = [kind for kind in destination.by_id if index.reaches(kind)]
+    reached = [kind for kind in destination.by_id if index.can_collide(kind)]
     seen: set[tuple[str, str]] = set()
     for draft in drafts:
         if draft.observed is not None and draft.observed.kind in reached:
@@ -150,13 +150,13 @@ def check_collisions(
         for observed in destination.get_records(kind):
             if (observed.kind, observed.id) not in seen:
                 _add_observed(index, observed, destination, None)
-    for collision in index.collisions():
+    for collision in index.find_collisions():
         for kind, identity in collision.objects:
             for record in creates.get(identity_bytes(kind, identity), ()):
                 # check_duplicates has already reported rows that share an identity.
                 if all(not isinstance(fault, DestinationIdentityCollisionError) for fault in record.errors):
                     record.errors.append(collision)
-    return index.near_misses()
+    return index.find_near_misses()
 
 
 def _add_observed(

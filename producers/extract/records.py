@@ -10,7 +10,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
 from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
-from ledger.plan.format.describe import object_text, value_text
+from ledger.plan.format.describe import format_object, format_value
 from producers.errors import InvalidRowError
 from producers.extract.mapping import EntryMapping
 
@@ -167,7 +167,7 @@ class SourceRecord:
         location = f"{self.entry.endpoint} row {self.row}"
         if self.local_id is not None:
             location += f", id {escape_text(self.local_id)}"
-        name_text = self.kind if self.identity is None else object_text(self.kind, self.identity)
+        name_text = self.kind if self.identity is None else format_object(self.kind, self.identity)
         return f"{name_text} ({location})"
 
 
@@ -190,13 +190,13 @@ class ObservedRecord:
     @property
     def label(self) -> str:
         """The object's name in errors."""
-        name_text = self.kind if self.identity is None else object_text(self.kind, self.identity)
+        name_text = self.kind if self.identity is None else format_object(self.kind, self.identity)
         return f"{name_text} (destination id {self.id})"
 
 
 def describe_typed_value(value: Any) -> str:
     """Describe a value with its type, to distinguish ``Decimal("1")`` from ``"1"``."""
-    return f"{type(value).__name__} {value_text(value if isinstance(value, bool | int | float) else str(value))}"
+    return f"{type(value).__name__} {format_value(value if isinstance(value, bool | int | float) else str(value))}"
 
 
 def encode_identity_peers(peers: Sequence[Peer], *, many: bool) -> tuple[Any, str]:

@@ -17,8 +17,8 @@ from ledger.plan.format.errors import SchemaMismatchError, SnapshotValueError
 from ledger.plan.format.layout import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.format.model import SourceSnapshotRecord
 from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
-from ledger.plan.storage.snapshot_rows import column_type
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.storage.snapshot_rows import get_column_type
+from ledger.plan.validation.attribute_values import check_value
 from producers.extract.mapping import CompiledMapping
 from producers.extract.records import LocalId, ObservedRecord, PeerToken, SourceRecord
 
@@ -42,7 +42,7 @@ class SnapshotSet:
         for kind in sorted(mapping.kinds):
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
             attributes = mapping.schema.kinds[kind].attributes
-            self._types[kind] = {name: _PYTHON_TYPES.get(column_type(attributes[name])) for name in attributes}
+            self._types[kind] = {name: _PYTHON_TYPES.get(get_column_type(attributes[name])) for name in attributes}
 
     def __enter__(self) -> Self:
         return self
@@ -57,7 +57,7 @@ class SnapshotSet:
         directory = self._run_dir / side
         directory.mkdir(exist_ok=True)
         attributes = self._mapping.schema.kinds[kind].attributes
-        columns = {name: column_type(attributes.get(name)) for name in fields}
+        columns = {name: get_column_type(attributes.get(name)) for name in fields}
         writer = SnapshotWriter(
             directory / f"{kind}.parquet", kind=kind, columns=columns, extracted_at=self._extracted_at
         )
@@ -116,7 +116,7 @@ def _fits(expected: type | None, value: Any) -> bool:
 
 
 def _type_error(record: SourceRecord, attribute: Attribute, value: Any) -> SchemaMismatchError | SnapshotValueError:
-    faults = value_faults(attribute, value)
+    faults = check_value(attribute, value)
     expected = faults[0].expected if faults else f"a value of kind {attribute.kind}"
     found = faults[0].found if faults else f"a value of type {type(value).__name__}"
     error = SchemaMismatchError if faults else SnapshotValueError

@@ -21,7 +21,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.destination import DestinationReader
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.coverage import CoverageLine, Providers, counts, coverage_bytes
+from ledger.plan.format.coverage import CoverageLine, Providers, count_by_action, encode_coverage
 from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import write_durably
@@ -209,11 +209,11 @@ class _Run:
             self._reporter.report("writing", 0, len(computed.operations))
             source_snapshot = await self._reporter.run_in_thread(snapshots.close)
         self._write_sidecars(mapping)
-        action_counts = counts(computed.coverage)
+        action_counts = count_by_action(computed.coverage)
         manifest = write_plan_artifact(
             self._run_dir,
             operations=computed.operations,
-            coverage_lines=coverage_bytes(computed.coverage),
+            coverage_lines=encode_coverage(computed.coverage),
             coverage_counts=action_counts,
             run_id=self._run_dir.name,
             created_at=self._clock(),

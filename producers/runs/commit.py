@@ -18,7 +18,7 @@ from ledger.plan.format.errors import ManifestInvalidError
 from ledger.plan.format.layout import REPLAN, SOURCE_SIDE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import PlanManifest
-from ledger.plan.storage.files import confined
+from ledger.plan.storage.files import resolve_inside
 from producers.config.loader import load_configuration
 from producers.errors import AlteredPlanError, ConfigurationChangedError, UnexpectedChecksumError
 from producers.runs.run_directory import RUN_FILE, RunRecord, read_run_record
@@ -179,7 +179,7 @@ def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
         AlteredPlanError: The local plan differs from the committed one.
         ApplyLedgerError: The files are unreadable, or the store is unavailable or holds a different plan.
     """
-    run_dir = confined(root, commit.artifact)
+    run_dir = resolve_inside(root, commit.artifact)
     raw = read_raw_artifact(run_dir)
     if raw.artifact_digest != commit.artifact_digest:
         raise AlteredPlanError(
@@ -191,4 +191,4 @@ def store_run(store: ObjectStore, root: Path, commit: PlanCommit) -> bool:
         )
     manifest = parse_manifest(decode_manifest(raw.manifest_bytes))
     paths = [record.path for record in manifest.source_snapshot if record.path.startswith(f"{SOURCE_SIDE}/")]
-    return store.publish(commit.artifact, raw, {path: confined(run_dir, path) for path in paths})
+    return store.publish(commit.artifact, raw, {path: resolve_inside(run_dir, path) for path in paths})

@@ -173,7 +173,7 @@ def read_run_record(run_dir: Path) -> RunRecord:
     """
     path = run_dir / RUN_FILE
     try:
-        data = read_regular(path, at_most=_MAX_RECORD_BYTES)
+        data = read_regular(path, max_size=_MAX_RECORD_BYTES)
         if data is not None:
             return RunRecord.model_validate_json(data)
         found = "no such file"

@@ -19,9 +19,9 @@ from consumers.infrahub.client.observation import observe
 from consumers.infrahub.client.responses import read_answer
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import Identity, canonical_json_bytes
-from ledger.plan.format.describe import SecretFields, is_reference, object_text, quoted_name
-from ledger.plan.validation.attribute_values import type_fault
-from ledger.plan.validation.keying import usable
+from ledger.plan.format.describe import SecretFields, format_object, is_reference, quote_name
+from ledger.plan.validation.attribute_values import check_type
+from ledger.plan.validation.keying import is_usable
 from ledger.plan.validation.normal_form import normalise_peer_identity
 
 Condition = tuple[Component, Any]
@@ -69,7 +69,7 @@ class InfrahubPeerResolver:
         kinds = self._schema.concrete_kinds(peer_kind)
         if not kinds:
             raise peer.not_found(
-                f"the destination's schema has no kind {quoted_name(peer_kind)}",
+                f"the destination's schema has no kind {quote_name(peer_kind)}",
                 "load the schema that this plan was made for",
             )
         if kinds == (peer_kind,):
@@ -188,13 +188,13 @@ class _Peer:
     @property
     def text(self) -> str:
         """The peer in words, fit to be stored."""
-        return object_text(self.kind, self.identity, secrets=SecretFields(self._schema))
+        return format_object(self.kind, self.identity, secrets=SecretFields(self._schema))
 
     def held_by(self, attribute: Attribute, name: str, value: Any) -> Any:
         """The value, refused where it keys nothing (``0`` and ``false`` do, P47) or no object can have it (FF16)."""
-        if not usable(value) or isinstance(value, (list, dict)):
+        if not is_usable(value) or isinstance(value, (list, dict)):
             raise self.not_found(f"no usable value for {name} in the reference", _FILL)
-        fault = type_fault(attribute, value)
+        fault = check_type(attribute, value)
         if fault is not None:
             raise self.not_found(f"{fault.found} for {name}, which holds {fault.expected}", _RETYPE)
         return value

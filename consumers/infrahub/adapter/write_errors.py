@@ -12,7 +12,7 @@ from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.responses import Reply, Shape
 from ledger.core.schema import DestinationSchema
 from ledger.destination import OutcomeUnknownError
-from ledger.plan.format.describe import SecretFields, object_text
+from ledger.plan.format.describe import SecretFields, format_object
 from ledger.plan.format.model import PlannedOperation
 
 _READ_AGAIN = "look whether the object is at the destination, then resume the run: its id is asked for again"
@@ -74,7 +74,7 @@ class UnconfirmedWrites:
 
     def _checked(self, attempted: Attempted) -> str:
         operation = attempted.operation
-        described = object_text(operation.kind, operation.identity, secrets=SecretFields(self._schema))
+        described = format_object(operation.kind, operation.identity, secrets=SecretFields(self._schema))
         return f"{operation.action} {described} ({operation.operation_id})"
 
     def _found(self, attempted: Attempted) -> str:

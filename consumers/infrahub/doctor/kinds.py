@@ -13,8 +13,8 @@ from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
-from ledger.plan.validation.keying import candidate_keys, cannot_be_supplied
-from ledger.plan.validation.values import why_never_taken
+from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys
+from ledger.plan.validation.values import find_reserved_names
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
 """The kinds that a configuration writes, each with the fields that identify its objects, for a schema."""
@@ -125,14 +125,14 @@ def _unfit_names(kind: Kind) -> list[str]:
     """Names that keep the server from taking writes of the kind, and from which."""
     refused: dict[str, list[str]] = {}
     for action in ("create", "update"):
-        for why in why_never_taken(kind, action):
+        for why in find_reserved_names(kind, action):
             refused.setdefault(why, []).append(f"{action}s")
     return [f"{kind.kind}: {why}; the server takes no {' and no '.join(of)} of it" for why, of in refused.items()]
 
 
 def key_of(kind: Kind, identity: tuple[str, ...]) -> KindKey:
     """What a create of that kind converges on, where its objects are identified by these fields (P43 to P45)."""
-    keys = candidate_keys(kind)
+    keys = get_candidate_keys(kind)
     by: Convergence = "human-friendly id" if kind.human_friendly_id else "constraint" if keys else "nothing"
     if not keys:
         return KindKey(kind.kind, by, (), identity, _KEYLESS)
@@ -143,7 +143,7 @@ def key_of(kind: Kind, identity: tuple[str, ...]) -> KindKey:
 
 
 def _uncovered(kind: Kind, path: KeyPath, identity: tuple[str, ...]) -> str | None:
-    return cannot_be_supplied(kind, path) or (None if path.field in identity else "is not in the identity")
+    return explain_unwritable_key(kind, path) or (None if path.field in identity else "is not in the identity")
 
 
 def _permissions_text(kinds: Sequence[str]) -> str:

@@ -27,7 +27,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, read_raw_artifact, require_plan_directory
 from ledger.plan.format.errors import PathOutsideRunError, PlanArtifactError
 from ledger.plan.format.model import PlanManifest
-from ledger.plan.storage.files import confined, require_inside
+from ledger.plan.storage.files import require_inside, resolve_inside
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ def require_location(artifact: str) -> None:
 def _locate(root: Path, artifact: str) -> Path:
     require_location(artifact)
     try:
-        return confined(root, artifact)
+        return resolve_inside(root, artifact)
     except PlanArtifactError as exc:
         raise _no_location(exc.found) from exc
 

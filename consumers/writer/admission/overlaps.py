@@ -17,9 +17,9 @@ from consumers.writer.state.ports import LedgerPort
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema
 from ledger.events.catalog import Overlap
-from ledger.plan.artifact.stored_operations import identifiers_of, object_keys_of
+from ledger.plan.artifact.stored_operations import get_object_keys, iter_operation_ids
 from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.describe import object_text
+from ledger.plan.format.describe import format_object
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import ForeignWrite
 
@@ -61,7 +61,7 @@ async def find_overlaps(
         is_done: whether the operation with an identifier needs no further attempt; such ones are passed over too.
     """
     found: list[ForeignOverlap] = []
-    keyed = enumerate(zip(identifiers_of(operations), object_keys_of(operations), strict=True))
+    keyed = enumerate(zip(iter_operation_ids(operations), get_object_keys(operations), strict=True))
     left = ((key, place) for place, (identifier, key) in keyed if not is_done(identifier))
     while some := list(islice(left, _ASKED_AT_ONCE)):
         places: dict[bytes, list[int]] = {}
@@ -131,7 +131,7 @@ def overlap_refusals(
 
 def _overlapping_create(overlap: Overlap) -> OverlappingCreateError:
     return OverlappingCreateError(
-        checked=f"create {object_text(overlap.kind, overlap.identity)} ({overlap.operation_id})",
+        checked=f"create {format_object(overlap.kind, overlap.identity)} ({overlap.operation_id})",
         expected="an object that does not exist yet: the server cannot match this kind by a human-friendly id",
         found=f"source {overlap.source} created it in run {overlap.run_id} (ledger position {overlap.position})",
         next_action="make a fresh plan; it will contain an update or nothing for this object",
@@ -142,7 +142,7 @@ def _refused_overlap(overlap: Overlap) -> OverlapRefusedError:
     fields = ", ".join(overlap.fields)
     differ = f"the values differ in {fields}" if fields else "no value differs"
     return OverlapRefusedError(
-        checked=f"the operation on {object_text(overlap.kind, overlap.identity)} ({overlap.operation_id})",
+        checked=f"the operation on {format_object(overlap.kind, overlap.identity)} ({overlap.operation_id})",
         expected="no write of another source to this object since the plan was made (--on-overlap refuse)",
         found=f"source {overlap.source} wrote it in run {overlap.run_id} (position {overlap.position}): {differ}",
         next_action="make a fresh plan and review it, or resume with --on-overlap warn",

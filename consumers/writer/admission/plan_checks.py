@@ -19,14 +19,14 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.commit import PlanCommit, Policy
-from ledger.plan.artifact.coverage import account_findings
+from ledger.plan.artifact.coverage import verify_coverage
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, parse_artifact, require_applicable
-from ledger.plan.artifact.stored_operations import identifiers_of
+from ledger.plan.artifact.stored_operations import iter_operation_ids
 from ledger.plan.artifact.verify import verify_plan
-from ledger.plan.format.duplicates import number_array, repeated
+from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import PlanArtifactError
 from ledger.plan.format.model import PlanManifest
-from ledger.plan.validation.validate import operation_findings
+from ledger.plan.validation.validate import validate_operations
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class PlanChecks:
             config_version=self.commit.config_version,
             write_surface_missing_on=write_surface_missing_on,
         )
-        findings += [failure.finding() for failure in failures]
+        findings += [failure.to_finding() for failure in failures]
         try:
             artifact = parse_artifact(raw)
         except PlanArtifactError as exc:
@@ -67,9 +67,9 @@ class PlanChecks:
                 findings += exc.findings
             return findings, None
         findings += findings_of(self._artifact_refusals(artifact))
-        findings += operation_findings(artifact.operations, schema)
+        findings += validate_operations(artifact.operations, schema)
         if raw.coverage is not None and artifact.manifest.coverage is not None:
-            findings += account_findings(raw.coverage, artifact.operations)
+            findings += verify_coverage(raw.coverage, artifact.operations)
         return findings, artifact
 
     def _digest_findings(self, raw: RawPlanArtifact) -> list[Finding]:
@@ -146,9 +146,9 @@ class PlanChecks:
 
 def _countability(artifact: PlanArtifact) -> list[ApplyLedgerError]:
     """At the end, applied and skipped must equal the plan's identifiers; that needs each of them once (P147)."""
-    numbers = number_array()
-    numbers.extend(int(name[3:], 16) for name in identifiers_of(artifact.operations))
-    twice = sorted(f"op_{number:016x}" for number in repeated(numbers))
+    numbers = new_uint64_array()
+    numbers.extend(int(name[3:], 16) for name in iter_operation_ids(artifact.operations))
+    twice = sorted(f"op_{number:016x}" for number in find_duplicates(numbers))
     if not twice and len(artifact.operations) == artifact.manifest.operations_count:
         return []
     return [

@@ -21,8 +21,8 @@ from ledger.audit.history.state import iter_change_records, iter_state_records
 from ledger.audit.model.report import VerifyReport
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.ndjson import format_record, format_stream_header
-from ledger.plan.storage.files import write_failures_of
-from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.storage.files import translate_write_errors
+from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import private_folder
 from ledger.store.queries.records import BindingRow
 
@@ -129,7 +129,7 @@ def export(row: BindingRow, *, group: int, lines: bool, most_bytes: int) -> Work
         from ledger.audit.export.writing import export_binding  # with all of pyarrow, which nothing else here needs
 
         with ExitStack() as stack:
-            with write_failures_of(temporary := copy_folder()):
+            with translate_write_errors(temporary := get_temp_folder()):
                 root = stack.enter_context(private_folder(temporary))
             guard = _ExportGuard(audit, root, most_bytes)
             async with audit.ledger() as ledger:

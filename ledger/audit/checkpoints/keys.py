@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_verifying_key, validate_key_name
 from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError
-from ledger.plan.storage.files import sync_directory, write_durably, write_failures_of
+from ledger.plan.storage.files import sync_directory, translate_write_errors, write_durably
 
 _PRIVATE, _PUBLIC = ".key", ".pub"
 _MAX_KEY_BYTES = 16 * 1024
@@ -47,7 +47,7 @@ class KeyFolder:
             PlanWriteFailedError: the files cannot be written.
         """
         validate_key_name(name)
-        with write_failures_of(self.path):
+        with translate_write_errors(self.path):
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._file(name, _PUBLIC).exists() or self._file(name, _PRIVATE).exists():
             raise KeyExistsError(
@@ -110,7 +110,7 @@ class KeyFolder:
         """
         key = self.load_public_key(name)
         self._read(name, _PRIVATE)
-        with write_failures_of(self.path):
+        with translate_write_errors(self.path):
             self._file(name, _PRIVATE).unlink()
             sync_directory(self.path)
         return key
@@ -134,7 +134,7 @@ class KeyFolder:
 
     def _write_private(self, name: str, pem: bytes) -> None:
         path = self._file(name, _PRIVATE)
-        with write_failures_of(path):
+        with translate_write_errors(path):
             # Never readable for others, not even for a moment.
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             with os.fdopen(descriptor, "wb") as file:

@@ -14,7 +14,7 @@ from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkp
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, SigningKey, VerifyingKey
 from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NoteUnreadableError
 from ledger.plan.format.errors import PlanAlreadyWrittenError
-from ledger.plan.storage.files import write_durably, write_failures_of
+from ledger.plan.storage.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
@@ -55,7 +55,7 @@ def find_latest_note(folder: Path, row: BindingRow, known: Sequence[VerifyingKey
         PlanWriteFailedError: the folder cannot be read.
     """
     place = folder / format_folder_name(row.url, row.branch)
-    with write_failures_of(place):
+    with translate_write_errors(place):
         names = sorted((path.name for path in place.iterdir()), reverse=True) if place.is_dir() else []
     for name, number in ((name, found[1]) for name in names if (found := _NAME.fullmatch(name))):
         data = _read(place / name)
@@ -82,7 +82,7 @@ def write_note(folder: Path, done: PublishedCheckpoint) -> Path:
         PlanWriteFailedError: the file cannot be written.
     """
     place = folder / format_folder_name(done.url, done.branch)
-    with write_failures_of(place):
+    with translate_write_errors(place):
         place.mkdir(parents=True, exist_ok=True)
     path, data = place / f"{done.position:012}.note", done.note.encode()
     try:
@@ -130,7 +130,7 @@ def format_folder_name(url: str, branch: str) -> str:
 
 
 def _read(path: Path) -> bytes:
-    with write_failures_of(path), path.open("rb") as file:
+    with translate_write_errors(path), path.open("rb") as file:
         return file.read(MAX_NOTE_BYTES + 1)
 
 

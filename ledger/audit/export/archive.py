@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ledger.audit.checkpoints.note_files import format_folder_name
 from ledger.audit.export.layout import MANIFEST, list_files
-from ledger.plan.storage.files import write_failures_of
+from ledger.plan.storage.files import translate_write_errors
 from ledger.store.queries.records import BindingRow
 
 CHUNK_SIZE = 256 * 1024
@@ -41,7 +41,7 @@ def write_archive(root: Path, name: str, write: Callable[[bytes], object]) -> No
     """
     with tarfile.open(mode="w|", fileobj=_Sink(write), format=tarfile.PAX_FORMAT, bufsize=CHUNK_SIZE) as archive:
         for path in (*list_files(root), root / MANIFEST):
-            with write_failures_of(path), path.open("rb") as file:
+            with translate_write_errors(path), path.open("rb") as file:
                 entry = archive.gettarinfo(arcname=f"{name}/{path.relative_to(root).as_posix()}", fileobj=file)
                 # Who serves the ledger, and under which account, is not part of the record.
                 entry.uid = entry.gid = 0

@@ -25,7 +25,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.canonical import object_key
 from ledger.plan.storage.files import read_regular
-from ledger.plan.storage.plan_table import file_lines
+from ledger.plan.storage.plan_table import iter_file_lines
 from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
 from ledger.store.queries.records import (
@@ -161,11 +161,11 @@ class ExportedLedger:
     async def get_plan(self, checksum: str) -> StoredPlan | None:
         """The head of a plan; the counts are those of its files."""
         path = plan_file(self.root, checksum, layout.PLAN_BODY)
-        body = None if path is None else read_regular(path, at_most=MAX_PLAN_BODY)
+        body = None if path is None else read_regular(path, max_size=MAX_PLAN_BODY)
         if body is None:
             return None
         coverage = plan_file(self.root, checksum, layout.PLAN_COVERAGE)
-        count = None if coverage is None else sum(1 for _ in file_lines(coverage))
+        count = None if coverage is None else sum(1 for _ in iter_file_lines(coverage))
         document = try_parse_object(body) or {}
         operations = document.get("operations_count")
         # A digest beside the plan and a seal stand in the database alone; here they are what follows from the files.

@@ -11,9 +11,9 @@ from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, OPERATIONS
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.asserted import old_and_new, with_coverage
+from ledger.plan.format.asserted import encode_old_and_new, join_coverage
 from ledger.plan.format.canonical import canonical_json_text, object_key
-from ledger.plan.storage.plan_table import file_lines, write_table
+from ledger.plan.storage.plan_table import iter_file_lines, write_table
 
 OPERATIONS_IN_A_GROUP = 50_000
 
@@ -32,14 +32,16 @@ def event_columns(events: Sequence[StoredEvent]) -> dict[str, list[Any]]:
 def write_operations_table(root: Path, plans: Sequence[str], *, tell: Callable[[], None] | None = None) -> int:
     """Write the table of all operations, as :func:`~ledger.plan.storage.plan_table.write_table` does."""
     path = root / layout.OPERATIONS_TABLE
-    return write_table(path, operation_rows(root, plans), OPERATIONS, group=OPERATIONS_IN_A_GROUP, tell=tell)
+    return write_table(
+        path, operation_rows(root, plans), OPERATIONS, row_group_size=OPERATIONS_IN_A_GROUP, on_progress=tell
+    )
 
 
 def operation_rows(root: Path, plans: Sequence[str]) -> Iterator[dict[str, Any]]:
     """A row for each operation of each plan, from the plan's own files."""
     for checksum in plans:
         lines, coverage = (plan_lines(root, checksum, name) for name in (layout.PLAN_OPERATIONS, layout.PLAN_COVERAGE))
-        for ordinal, (record, account) in enumerate(with_coverage(lines, coverage)):
+        for ordinal, (record, account) in enumerate(join_coverage(lines, coverage)):
             yield _operation_row(checksum, ordinal, record, account)
 
 
@@ -51,13 +53,13 @@ def plan_file(root: Path, checksum: str, name: str) -> Path | None:
 def plan_lines(root: Path, checksum: str, name: str) -> Iterator[bytes]:
     """The lines of a file of a plan; none where there is no such file."""
     path = plan_file(root, checksum, name)
-    return iter(()) if path is None else file_lines(path)
+    return iter(()) if path is None else iter_file_lines(path)
 
 
 def _operation_row(
     checksum: str, ordinal: int, record: Mapping[str, Any], account: Mapping[str, Any] | None
 ) -> dict[str, Any]:
-    old, new = old_and_new(record, account)
+    old, new = encode_old_and_new(record, account)
     identity, tier = record.get("identity"), record.get("tier")
     return {
         "plan_checksum": checksum,

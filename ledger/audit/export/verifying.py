@@ -29,7 +29,7 @@ from ledger.audit.model.report import COMPARE, Level, LevelReport, VerifyReport
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.plan.storage.plan_table import PLAN_COLUMNS, PLAN_TABLE, ROWS_IN_A_GROUP, file_lines, plan_rows
+from ledger.plan.storage.plan_table import PLAN_COLUMNS, PLAN_TABLE, ROW_GROUP_SIZE, iter_file_lines, iter_plan_rows
 
 Progress = Callable[[int, int], None]
 
@@ -152,9 +152,9 @@ def _tables(exported: ExportedLedger, logged: LoggedRuns, plans: Sequence[str], 
     for checksum in plans:
         name = f"{layout.PLANS}/{digest_name(checksum)}/{PLAN_TABLE}"
         lines, coverage = (plan_lines(root, checksum, part) for part in (layout.PLAN_OPERATIONS, layout.PLAN_COVERAGE))
-        _compare(report, name, _plan_table(root, name), plan_rows(lines, coverage))
+        _compare(report, name, _plan_table(root, name), iter_plan_rows(lines, coverage))
     if (path := layout.regular_file(root, layout.EVENTS_LINES)) is not None:
-        _compare(report, layout.EVENTS_LINES, file_lines(path), map(encode_event_line, exported.every_event()))
+        _compare(report, layout.EVENTS_LINES, iter_file_lines(path), map(encode_event_line, exported.every_event()))
     manifest = exported.manifest
     _compare(report, f"the plans of {layout.MANIFEST}", manifest.plans, plans)
     _compare(report, f"the number of events in {layout.MANIFEST}", [manifest.events], [events])
@@ -183,7 +183,7 @@ def _compare(report: LevelReport, name: str, found: Iterable[Any], expected: Ite
 def _plan_table(root: Path, name: str) -> Iterator[Mapping[str, Any]]:
     """The rows of a table that no other check needs, so that one that cannot be read is a table with another row."""
     try:
-        table = Table(root, name, PLAN_COLUMNS, group=ROWS_IN_A_GROUP)
+        table = Table(root, name, PLAN_COLUMNS, group=ROW_GROUP_SIZE)
     except ExportUnreadableError:
         yield {}
         return

@@ -30,7 +30,7 @@ from ledger.audit.model.errors import ExportExistsError
 from ledger.audit.model.records import event_to_dict, try_parse_object
 from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent, Truncation
 from ledger.events.commit import format_utc
-from ledger.plan.storage.files import DurableFile, write_durably, write_failures_of
+from ledger.plan.storage.files import DurableFile, translate_write_errors, write_durably
 from ledger.plan.storage.plan_table import write_plan_table, write_table
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -109,7 +109,7 @@ def _file(root: Path, path: Path, tell: Callable[[], None]) -> ExportedFile:
 
 
 def _make_folder(root: Path) -> None:
-    with write_failures_of(root):
+    with translate_write_errors(root):
         root.mkdir(parents=True, exist_ok=True)
         if any(root.iterdir()):
             raise ExportExistsError(
@@ -179,7 +179,7 @@ async def _runs(ledger: Ledger, row: BindingRow, root: Path, runs: Sequence[str]
         records.append(record)
         if record["stored_checksum"] is not None:
             plans.add(record["stored_checksum"])
-    write_table(root / layout.RUNS_TABLE, records, RUNS, group=RUNS_IN_A_GROUP)
+    write_table(root / layout.RUNS_TABLE, records, RUNS, row_group_size=RUNS_IN_A_GROUP)
     return sorted(plans)
 
 
@@ -205,7 +205,7 @@ async def _run(ledger: Ledger, row: BindingRow, run_id: str) -> dict[str, Any]:
 
 async def _plan(ledger: Ledger, root: Path, checksum: str, tell: Callable[[], None]) -> None:
     folder = root / layout.PLANS / checksum
-    with write_failures_of(folder):
+    with translate_write_errors(folder):
         folder.mkdir(parents=True)
     plan = await ledger.get_plan(checksum)
     if plan is None:
@@ -215,13 +215,13 @@ async def _plan(ledger: Ledger, root: Path, checksum: str, tell: Callable[[], No
     if plan.coverage_count is not None:
         await _lines(folder / layout.PLAN_COVERAGE, ledger.iter_coverage_lines(checksum))
     tell()
-    write_plan_table(folder, folder / layout.PLAN_OPERATIONS, folder / layout.PLAN_COVERAGE, tell=tell)
+    write_plan_table(folder, folder / layout.PLAN_OPERATIONS, folder / layout.PLAN_COVERAGE, on_progress=tell)
 
 
 async def _lines(path: Path, lines: AsyncIterator[bytes]) -> None:
     with DurableFile(path) as durable:
         async for line in lines:
-            with write_failures_of(path):
+            with translate_write_errors(path):
                 durable.file.write(line)
         durable.commit()
 
@@ -230,7 +230,7 @@ async def _detail(ledger: Ledger, root: Path, sha256: str) -> None:
     data = await ledger.get_detail(sha256)
     if data is not None:
         folder = root / layout.DETAILS
-        with write_failures_of(folder):
+        with translate_write_errors(folder):
             folder.mkdir(exist_ok=True)
         write_durably(folder / sha256, data)
 

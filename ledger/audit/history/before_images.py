@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ledger.audit.model.records import try_parse_object
-from ledger.plan.format.asserted import coverage_order
+from ledger.plan.format.asserted import get_sort_key
 from ledger.store.ledger import Ledger
 
 
@@ -30,14 +30,14 @@ async def find_coverage(
         The record; None where the plan recorded no coverage, or none that is ordered and says what this one asks for.
     """
     plan = await ledger.get_plan(checksum)
-    wanted = coverage_order(operation)
+    wanted = get_sort_key(operation)
     if plan is None or not plan.coverage_count or wanted is None:
         return None
     low, high = 0, plan.coverage_count
     guess, furthest = min(ordinal, high - 1), ordinal + high - plan.operations_count
     while low < high:
         record = await _record(ledger, checksum, guess)
-        order = None if record is None else coverage_order(record)
+        order = None if record is None else get_sort_key(record)
         if record is None or order is None:
             return None
         if order == wanted and record.get("operation_id") == wanted[1]:

@@ -10,7 +10,7 @@ from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import UsageError
 from ledger.core.text import with_close_match
-from ledger.plan.format.describe import identity_text, is_reference, object_text
+from ledger.plan.format.describe import format_identity, format_object, is_reference
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
@@ -101,7 +101,7 @@ async def find_partial_matches(
         for line in await ledger.search_plan_lines(row.id, kind, most=_LINES_FOR_OBJECTS, holding=texts):
             named = _identity(line, kind)
             if named is not None and all(_is_meant(named, path, value) for path, value in identity.items()):
-                found.setdefault(identity_text(kind, named), named)
+                found.setdefault(format_identity(kind, named), named)
     return list(found.values())
 
 
@@ -149,6 +149,6 @@ async def describe_near_matches(
     identities = [named for line in lines if (named := _identity(line, kind)) is not None]
     alike = [named for named in identities if set(named) == set(identity)]
     if not alike and identities:
-        return f"none; objects of this kind are named like {object_text(kind, identities[0])}"
-    known = sorted({identity_text(kind, named) for named in alike})
-    return f"no {kind} with {with_close_match(identity_text(kind, identity), known)}"
+        return f"none; objects of this kind are named like {format_object(kind, identities[0])}"
+    known = sorted({format_identity(kind, named) for named in alike})
+    return f"no {kind} with {with_close_match(format_identity(kind, identity), known)}"

@@ -20,7 +20,7 @@ from ledger.audit.model.records import try_parse_object
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import asserted_fields, observed_values
 from ledger.plan.format.canonical import canonical_identity, object_key
-from ledger.plan.format.describe import object_text
+from ledger.plan.format.describe import format_object
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, ObjectOutcome, Resumption
 
@@ -309,7 +309,7 @@ async def require_histories(
         return found
     where = ", ".join(str(row.binding) for row in rows) or "any destination"
     raise NeverWrittenError(
-        checked=f"the object {object_text(kind, identities[0])} on {where}",
+        checked=f"the object {format_object(kind, identities[0])} on {where}",
         expected="an operation on it that was attempted",
         found=_several(kind, meant)
         if len(meant) > 1
@@ -330,7 +330,7 @@ async def _first_known(
 
 
 def _several(kind: str, meant: Sequence[Mapping[str, Any]]) -> str:
-    shown = "; ".join(object_text(kind, identity) for identity in meant[:_SHOWN])
+    shown = "; ".join(format_object(kind, identity) for identity in meant[:_SHOWN])
     return f"{len(meant):,} objects that may be meant: {shown}{'; …' if len(meant) > _SHOWN else ''}"
 
 

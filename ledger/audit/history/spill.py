@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from types import TracebackType
 from typing import IO, Self
 
-from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.storage.private_copy import get_temp_folder
 
 _PARTS = 256
 _IN_MEMORY = 32 * 1024 * 1024
@@ -95,7 +95,7 @@ class ObjectSpill:
         if self._files is None:
             # Without names: whatever ends this process, nothing of them is left. Unbuffered: what is written at once is
             # large, and 256 buffers would be memory for nothing.
-            folder = copy_folder()
+            folder = get_temp_folder()
             self._files = []
             for _ in range(_PARTS):
                 self._files.append(tempfile.TemporaryFile(buffering=0, dir=folder))  # noqa: SIM115 - closed in close()

@@ -18,7 +18,7 @@ from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plan_lines import PlannedOrder, planned_pages, told_by
 from ledger.audit.verification.run_traces import RunTrace
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
-from ledger.plan.artifact.checksum import checksummed_body
+from ledger.plan.artifact.checksum import encode_checksum_body
 from ledger.store.queries.records import StoredArtifact, StoredOperation, StoredPlan
 
 _KEY_SIZE = 32
@@ -65,7 +65,7 @@ class RunAudit:
             self._wrong_plan("whether its plan is stored", "a plan", "none" if stored is None else "no manifest")
             return
         self.plans.checked += 1
-        body = checksummed_body(document)
+        body = encode_checksum_body(document)
         self._same("the stored body of the manifest", body.decode(), stored.body.decode(), quote=False)
         count = await self._lines(artifact, body)
         self._same("the number of its lines", str(stored.operations_count), str(count))

@@ -8,7 +8,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import IO
 
-from ledger.plan.storage.private_copy import copy_folder
+from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.projections.fold import Key, State
 
 _AT_HAND = 1_000
@@ -61,7 +61,7 @@ class SubjectStates:
 
     def _write(self, key: Key, state: State) -> None:
         if self._file is None:
-            self._file = tempfile.TemporaryFile(dir=copy_folder())  # noqa: SIM115 - closed in close()
+            self._file = tempfile.TemporaryFile(dir=get_temp_folder())  # noqa: SIM115 - closed in close()
         if type(state) not in self._kinds:
             self._kinds.append(type(state))
         data = state.canonical_bytes()

@@ -15,7 +15,7 @@ from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.output import OutputForm, clock, data_console, write_document, write_records, write_rows
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.format.describe import object_text, value_text
+from ledger.plan.format.describe import format_object, format_value
 
 if TYPE_CHECKING:
     from ledger.audit.history.objects import ObjectHistory
@@ -133,7 +133,7 @@ def _flat(
 
 def _heading(entry: ObjectHistory) -> None:
     node = f", node id {escape_text(node)}" if (node := entry.node_id()) is not None else ""
-    _say(f"{object_text(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]{node}")
+    _say(f"{format_object(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]{node}")
 
 
 def _tell_other_nodes(entry: ObjectHistory) -> None:
@@ -153,21 +153,21 @@ def _history_row(assertion: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _blame_row(attribute: Mapping[str, Any]) -> dict[str, Any]:
-    doubts = ", ".join(f"{entry['position']:,}: {value_text(entry['value'])}" for entry in attribute["in_doubt"])
+    doubts = ", ".join(f"{entry['position']:,}: {format_value(entry['value'])}" for entry in attribute["in_doubt"])
     return {
         **attribute,
         "attribute": attribute["name"],
-        "value": value_text(attribute["value"]),
+        "value": format_value(attribute["value"]),
         "recorded_at": clock(attribute.get("recorded_at")),
         "in_doubt": doubts or None,
     }
 
 
 def _change(name: str, change: Mapping[str, Any]) -> str:
-    value = value_text(change["value"])
+    value = format_value(change["value"])
     if "before" not in change:
         return f"{name}: {value}"
-    before = value_text(change["before"])
+    before = format_value(change["before"])
     return f"{name}: {value} (as it was)" if before == value else f"{name}: {before} → {value}"
 
 

@@ -29,7 +29,7 @@ from ledger.core.exit_codes import ExitCode
 if TYPE_CHECKING:
     from ledger.core.binding import DestinationBinding
     from ledger.plan import SavedPlan
-    from ledger.review import LedgerWords, PlanOrigin
+    from ledger.review import PlanOrigin, ReviewContext
     from ledger.settings.installation import Settings
     from ledger.store.ledger import Ledger
     from producers.config.loader import LoadedConfiguration
@@ -125,9 +125,9 @@ def show(
         render_review(saved, data_console(), detail=detail, kind=kind, ledger=told, origin=origin)
         _say_how_it_goes_on(saved, told, origin)
         return ExitCode.REFUSED if saved.problems else ExitCode.DONE
-    from ledger.review import review_document
+    from ledger.review import build_review_document
 
-    document = review_document(saved, kind=kind, ledger=told, origin=origin)
+    document = build_review_document(saved, kind=kind, ledger=told, origin=origin)
     if output is OutputForm.JSON:
         write_document(document)
     else:
@@ -135,7 +135,7 @@ def show(
     return ExitCode.REFUSED if saved.problems else ExitCode.DONE
 
 
-def _say_how_it_goes_on(saved: SavedPlan, told: LedgerWords, origin: PlanOrigin) -> None:
+def _say_how_it_goes_on(saved: SavedPlan, told: ReviewContext, origin: PlanOrigin) -> None:
     """The command after a review: to apply these bytes, to look at their run, or to make a fresh plan."""
     from ledger.plan.format.model import APPLICABLE_FORMATS
 
@@ -144,7 +144,7 @@ def _say_how_it_goes_on(saved: SavedPlan, told: LedgerWords, origin: PlanOrigin)
         next_command(f"apply-ledger runs show {run}")
     elif saved.problems or told.stale or saved.manifest.format_version not in APPLICABLE_FORMATS:
         next_command(fresh_plan(origin))
-    elif not saved.summary.in_line:
+    elif not saved.summary.in_sync:
         next_command(_apply_command(run, saved.manifest.plan_checksum))
 
 

@@ -15,7 +15,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.format.describe import object_text, value_text
+from ledger.plan.format.describe import format_object, format_value
 from ledger.settings.installation import DestinationSettings
 
 if TYPE_CHECKING:
@@ -154,14 +154,14 @@ def _print(document: dict[str, Any]) -> None:
     console.print(Text.assemble("  ", verdict, f": {document['asserted']:,} operations asserted, "), end="")
     console.print(Text(f"{document['not_rebuilt_total']:,} not rebuilt; objects: {counts}"))
     for entry in document["not_rebuilt"]:
-        where = f"{object_text(entry['kind'], entry['identity'])} (position {entry['position']:,})"
+        where = f"{format_object(entry['kind'], entry['identity'])} (position {entry['position']:,})"
         people.print(escape_text(f"not rebuilt: {where}: {entry['why']}"))
     for entry in document["differences"]:
         fields = "; ".join(
-            f"{name or 'the object'}: asserted {value_text(told['asserted'])}, found {value_text(told['found'])}"
+            f"{name or 'the object'}: asserted {format_value(told['asserted'])}, found {format_value(told['found'])}"
             for name, told in entry["fields"].items()
         )
-        people.print(escape_text(f"differs: {object_text(entry['kind'], entry['identity'])}: {fields}"))
+        people.print(escape_text(f"differs: {format_object(entry['kind'], entry['identity'])}: {fields}"))
     unnamed = document["not_rebuilt_total"] - len(document["not_rebuilt"])
     unnamed += document["different"] - len(document["differences"])
     if unnamed:

@@ -19,7 +19,7 @@ from ledger.cli.terminal.verification_record import VerificationRecord, export_s
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.format.describe import value_text
+from ledger.plan.format.describe import format_value
 
 if TYPE_CHECKING:
     from ledger.audit.model.source import AuditSource
@@ -134,7 +134,7 @@ def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> No
 def _row(difference: Difference) -> dict[str, Any]:
     document = difference.to_dict()
     differs = [
-        f"{name}: {value_text(values['here'])} here, {value_text(values['there'])} there"
+        f"{name}: {format_value(values['here'])} here, {format_value(values['there'])} there"
         for name, values in document["fields"].items()
     ]
     return {**document, "recorded_at": clock(document["recorded_at"]), "differs": "; ".join(differs) or None}

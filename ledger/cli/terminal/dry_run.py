@@ -11,8 +11,8 @@ from rich.text import Text
 
 from ledger.cli.terminal.output import OutputForm, data_console, write_document, write_record_line, write_stream_head
 from ledger.core.text import shorten_text
-from ledger.plan.format.describe import SecretFields, object_text, value_text
-from ledger.review.changes import masked_identity
+from ledger.plan.format.describe import SecretFields, format_object, format_value
+from ledger.review.changes import mask_identity
 from ledger.review.page import Page
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def effect_record(effect: Effect, secrets: SecretFields) -> dict[str, Any]:
         "operation_id": operation.operation_id,
         "action": operation.action,
         "kind": operation.kind,
-        "identity": masked_identity(operation.kind, operation.identity, secrets),
+        "identity": mask_identity(operation.kind, operation.identity, secrets),
         "outcome": effect.outcome,
         "destination_id": operation.destination_id if effect.outcome == "created" else effect.node_id,
         "fields": [field.record() for field in effect.fields],
@@ -122,7 +122,7 @@ class Told:
 
     def _print_effect(self, page: Page, effect: Effect) -> None:
         operation, style = effect.operation, STYLES[effect.outcome]
-        what = object_text(operation.kind, operation.identity, secrets=self._secrets)
+        what = format_object(operation.kind, operation.identity, secrets=self._secrets)
         line = Text.assemble((f"{SIGNS[effect.outcome]} {effect.outcome:<9} ", style), what)
         if effect.outcome in ("updated", "unchanged") and operation.action == "create":
             line.append("  a create of an object that already exists", style="yellow")
@@ -191,4 +191,4 @@ def _text(value: Any) -> str:
         return f"{shorten_text(value['kind'])}({shorten_text(', '.join(name))})"
     if isinstance(value, list) and value and all(isinstance(item, dict) and "hfid" in item for item in value):
         return f"[{', '.join(_text(item) for item in value)}]"
-    return value_text(value)
+    return format_value(value)

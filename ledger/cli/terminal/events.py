@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.plan.format.describe import name_text
+from ledger.plan.format.describe import format_name
 
 _SAID = ("source", "actor", "by", "reason")
 
@@ -28,7 +28,7 @@ def event_words(kind: str, body: object) -> str:
     if kind == "checkpoint.published":
         keys = body.get("keys")
         by = ", ".join(str(key) for key in keys) if isinstance(keys, list) else "?"
-        return f"events up to {name_text(str(body.get('position')))}, signed by {name_text(by)}"
+        return f"events up to {format_name(str(body.get('position')))}, signed by {format_name(by)}"
     commit = body.get("commit")
     said = commit if isinstance(commit, Mapping) else body
     if kind.startswith(("plan.", "run.")):
@@ -43,4 +43,4 @@ def _listed(body: Mapping[str, Any], names: tuple[str, ...], labels: Mapping[str
 
 def _text(body: object, name: str) -> str:
     value = body.get(name) if isinstance(body, Mapping) else None
-    return name_text(value) if isinstance(value, str) else ""
+    return format_name(value) if isinstance(value, str) else ""

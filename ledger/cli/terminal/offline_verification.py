@@ -17,7 +17,7 @@ from ledger.cli.terminal.progress import progress
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
-from ledger.plan.format.describe import object_text
+from ledger.plan.format.describe import format_object
 
 if TYPE_CHECKING:
     from ledger.audit import VerifyReport
@@ -118,7 +118,7 @@ def _print(facts: dict[str, Any]) -> None:
     console = data_console()
     operation, run = facts["operation"], f"{facts['run_id']}, source {facts['source']}"
     named = (
-        f"{operation['operation_id']}: {operation['action']} {object_text(operation['kind'], operation['identity'])}"
+        f"{operation['operation_id']}: {operation['action']} {format_object(operation['kind'], operation['identity'])}"
     )
     console.print(Text(f"the proof holds: {_came_of_it(facts['outcomes'])}", style="bold green"))
     payload = operation.get("payload")

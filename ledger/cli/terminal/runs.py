@@ -10,7 +10,7 @@ from rich.text import Text
 from ledger.app.runs import state_word
 from ledger.cli.terminal.output import clock, data_console, next_command, people
 from ledger.core.text import shorten_text
-from ledger.plan.format.describe import object_text
+from ledger.plan.format.describe import format_object
 
 if TYPE_CHECKING:
     from ledger.app.runs import RunResult
@@ -174,7 +174,7 @@ def _print_overlaps(document: Mapping[str, Any]) -> None:
     for overlap in overlaps[:OVERLAP_LIMIT]:
         fields = shorten_text(", ".join(overlap["fields"]))
         differ = f"the values differ in {fields}" if fields else "no value differs"
-        what = object_text(overlap["kind"], overlap["identity"])
+        what = format_object(overlap["kind"], overlap["identity"])
         console.print(
             Text(f"    {what}: {differ}  ({overlap['source']}, position {overlap['position']})"), soft_wrap=True
         )

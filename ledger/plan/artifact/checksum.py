@@ -10,7 +10,7 @@ from ledger.plan.format.model import CHECKSUM_EXCLUDED
 from ledger.plan.storage.private_copy import PrivateCopy
 
 
-def checksummed_body(manifest_document: Mapping[str, Any]) -> bytes:
+def encode_checksum_body(manifest_document: Mapping[str, Any]) -> bytes:
     """Canonical bytes of the manifest without ``plan_checksum``, ``run_id`` and ``created_at`` (A68).
 
     The three keys are removed, whatever they hold; keys that this program does not know stay (A67). These bytes are
@@ -20,8 +20,8 @@ def checksummed_body(manifest_document: Mapping[str, Any]) -> bytes:
 
 
 def plan_checksum(manifest_document: Mapping[str, Any], operations_bytes: bytes | PrivateCopy) -> str:
-    """Lower-case sha256 over :func:`checksummed_body`, then the raw bytes of the operations, no separator (A69)."""
-    return _content(operations_bytes).digest(checksummed_body(manifest_document))
+    """Lower-case sha256 over :func:`encode_checksum_body`, then the raw bytes of the operations, no separator (A69)."""
+    return _content(operations_bytes).digest(encode_checksum_body(manifest_document))
 
 
 def artifact_digest(manifest_bytes: bytes, operations_bytes: bytes | PrivateCopy) -> str:

@@ -16,10 +16,10 @@ from ledger.core.errors import Finding
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageLine, coverage_fault, decode_coverage_line
 from ledger.plan.format.decode import MAX_LINE_BYTES, FaultList, line_body, line_too_long
-from ledger.plan.format.describe import name_text, object_text
-from ledger.plan.format.duplicates import number_array, repeated
+from ledger.plan.format.describe import format_name, format_object
+from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import CoverageInvalidError, PlanArtifactError
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, REPLAN, shown
+from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, REPLAN, short_repr
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 from ledger.plan.storage.private_copy import PrivateCopy
 
@@ -46,7 +46,7 @@ def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
     return lines
 
 
-def account_findings(coverage: PrivateCopy, operations: Iterable[PlannedOperation]) -> list[Finding]:
+def verify_coverage(coverage: PrivateCopy, operations: Iterable[PlannedOperation]) -> list[Finding]:
     """Everything that is wrong with an account, or in which it contradicts the operations; empty = it may be believed.
 
     Args:
@@ -64,9 +64,7 @@ def account_findings(coverage: PrivateCopy, operations: Iterable[PlannedOperatio
     return account.faults.findings
 
 
-def coverage_disagreements(
-    lines: Sequence[CoverageLine], operations: Iterable[PlannedOperation]
-) -> tuple[Finding, ...]:
+def compare_coverage(lines: Sequence[CoverageLine], operations: Iterable[PlannedOperation]) -> tuple[Finding, ...]:
     """Where an account that was read contradicts the operations: each has one line that says what it does."""
     faults = FaultList()
     agreement = _Agreement(sorted(operations, key=lambda found: (found.tier, found.operation_id)), faults)
@@ -81,7 +79,7 @@ class _Account:
 
     def __init__(self, coverage: bytes | PrivateCopy) -> None:
         self._copy = coverage if isinstance(coverage, PrivateCopy) else PrivateCopy(coverage)
-        self._resources = number_array()
+        self._resources = new_uint64_array()
         self.faults = FaultList()
         self.in_order = True
 
@@ -109,7 +107,7 @@ class _Account:
 
     def _name_repeated(self) -> None:
         """Each resource once (H5): lines whose numbers are equal are read again and compared."""
-        twice = repeated(self._resources)
+        twice = find_duplicates(self._resources)
         seen: dict[bytes, CoverageLine] = {}
         for number, raw in enumerate(_raw_lines(self._copy) if twice else (), start=1):
             if self._resources[number - 1] not in twice or not self.faults.has_room:
@@ -120,7 +118,7 @@ class _Account:
                 continue  # named already
             other = seen.setdefault(line.resource, line)
             if other is not line:
-                what = object_text(line.kind, line.identity)
+                what = format_object(line.kind, line.identity)
                 self.faults.add(coverage_fault(what, "exactly one action", f"{other.action} and {line.action}"), number)
 
 
@@ -194,7 +192,7 @@ class _Agreement:
         for name, difference in line.differences.items():
             if not _is_written(operation, name, difference.desired):
                 expected = "as desired value what the operation writes"
-                self._fault(f"field {name_text(name)} in the {what}", expected, "another")
+                self._fault(f"field {format_name(name)} in the {what}", expected, "another")
 
 
 def _is_written(operation: PlannedOperation, name: str, desired: Any) -> bool:
@@ -230,7 +228,7 @@ class CoverageProblem:
     found: str
 
 
-def coverage_problem(recorded: Any, coverage: PrivateCopy | None) -> CoverageProblem | None:
+def check_coverage_digest(recorded: Any, coverage: PrivateCopy | None) -> CoverageProblem | None:
     """Compare the manifest's ``coverage`` value with the file; None when they agree, or when there is neither.
 
     Args:
@@ -242,8 +240,8 @@ def coverage_problem(recorded: Any, coverage: PrivateCopy | None) -> CoveragePro
     if recorded is None:
         return CoverageProblem(f"no {COVERAGE_FILE}, as {MANIFEST_FILE} covers none", "a file that nothing vouches for")
     if not isinstance(recorded, dict):
-        return CoverageProblem("a digest and counts", shown(recorded))
-    expected = f"{COVERAGE_FILE} with digest {shown(recorded.get('digest'))} and the recorded counts"
+        return CoverageProblem("a digest and counts", short_repr(recorded))
+    expected = f"{COVERAGE_FILE} with digest {short_repr(recorded.get('digest'))} and the recorded counts"
     if coverage is None:
         return CoverageProblem(expected, "no such file")
     digest = coverage.digest(b"")

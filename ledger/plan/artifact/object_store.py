@@ -22,9 +22,9 @@ from urllib.parse import SplitResult, urlsplit
 
 from ledger.core.errors import ConfigurationError
 from ledger.plan.artifact.checksum import artifact_digest
-from ledger.plan.format.errors import ArtifactInStoreDiffersError, ArtifactStoreAwayError, PlanCopyFailedError
+from ledger.plan.format.errors import ArtifactStoreUnavailableError, PlanCopyFailedError, StoredArtifactConflictError
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, SOURCE_SIDE
-from ledger.plan.storage.files import open_regular, require_inside, unreadable
+from ledger.plan.storage.files import open_regular, require_inside, unreadable_error
 from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy
 from ledger.plan.storage.private_folder import private_folder
 
@@ -51,7 +51,7 @@ class ObjectStore:
     prefix: str = ""
 
     @classmethod
-    def at(cls, address: str) -> ObjectStore:
+    def from_url(cls, address: str) -> ObjectStore:
         """The store at ``s3://bucket/prefix``.
 
         Raises:
@@ -79,9 +79,9 @@ class ObjectStore:
         return cls(parts.netloc, "/".join(segments))
 
     def __str__(self) -> str:
-        return f"s3://{self.key('')}".rstrip("/")
+        return f"s3://{self.build_key('')}".rstrip("/")
 
-    def key(self, relative: str) -> str:
+    def build_key(self, relative: str) -> str:
         """Bucket and key of something below the prefix.
 
         Raises:
@@ -89,15 +89,15 @@ class ObjectStore:
         """
         return "/".join(filter(None, (self.bucket, self.prefix, relative and str(require_inside(relative)))))
 
-    def holds(self, artifact: str) -> bool:
+    def has_run(self, artifact: str) -> bool:
         """Whether a whole run stands there.
 
         Raises:
-            ArtifactStoreAwayError: the store does not say.
+            ArtifactStoreUnavailableError: the store does not say.
             PathOutsideRunError: the location leads out.
         """
         with _answers(self):
-            found = bool(_files().get_file_info(self.key(f"{artifact}/{MANIFEST_FILE}")).is_file)
+            found = bool(_files().get_file_info(self.build_key(f"{artifact}/{MANIFEST_FILE}")).is_file)
             if not found:
                 self._require_bucket()
             return found
@@ -108,7 +108,7 @@ class ObjectStore:
         ``within`` is the folder for temporary files in which ``folder`` was made: the one that a message names.
 
         Raises:
-            ArtifactStoreAwayError: the store does not answer; what is in ``folder`` is nothing to go by.
+            ArtifactStoreUnavailableError: the store does not answer; what is in ``folder`` is nothing to go by.
             PathOutsideRunError: the location leads out.
             PlanArtifactUnreadableError: an object has a size or a number that no run has.
             PlanCopyFailedError: the folder has no room.
@@ -117,11 +117,11 @@ class ObjectStore:
             for relative, size in self._objects(artifact).items():
                 path = folder / artifact / relative
                 if relative in PLAN_FILES and size > MAX_COPIED_BYTES:
-                    raise unreadable(path, f"more than {MAX_COPIED_BYTES} bytes")
+                    raise unreadable_error(path, f"more than {MAX_COPIED_BYTES} bytes")
                 with _room_in(within, path):
                     path.parent.mkdir(parents=True, exist_ok=True)
                     target = path.open("xb")
-                with target, _files().open_input_stream(self.key(f"{artifact}/{relative}")) as source:
+                with target, _files().open_input_stream(self.build_key(f"{artifact}/{relative}")) as source:
                     while data := source.read(_CHUNK):
                         with _room_in(within, path):
                             target.write(data)
@@ -135,8 +135,8 @@ class ObjectStore:
             snapshots: of the source side, by their path in the run directory.
 
         Raises:
-            ArtifactStoreAwayError: the store does not answer; doing it again is safe.
-            ArtifactInStoreDiffersError: another plan stands there.
+            ArtifactStoreUnavailableError: the store does not answer; doing it again is safe.
+            StoredArtifactConflictError: another plan stands there.
             PathOutsideRunError: the location leads out.
         """
         with _answers(self):
@@ -158,14 +158,14 @@ class ObjectStore:
         """Sizes of what belongs to a run, by path in its directory; anything else there is none of ours."""
         from pyarrow.fs import FileSelector, FileType
 
-        base = self.key(artifact)
+        base = self.build_key(artifact)
         found = _files().get_file_info(FileSelector(base, recursive=True, allow_not_found=True))
         sizes = {info.path[len(base) + 1 :]: int(info.size) for info in found if info.type == FileType.File}
         ours = {path: size for path, size in sizes.items() if _is_of_run(path)}
         if not sizes:
             self._require_bucket()
         if len(ours) > MAX_OBJECTS:
-            raise unreadable(Path(base), f"{len(ours):,} objects")
+            raise unreadable_error(Path(base), f"{len(ours):,} objects")
         return ours
 
     def _require_bucket(self) -> None:
@@ -179,14 +179,14 @@ class ObjectStore:
         files, parts = _files(), []
         for name in (MANIFEST_FILE, OPERATIONS_FILE):
             try:
-                with files.open_input_stream(self.key(f"{artifact}/{name}")) as source:
+                with files.open_input_stream(self.build_key(f"{artifact}/{name}")) as source:
                     parts.append(PrivateCopy.read_from(source, path=Path(name)))
             except FileNotFoundError:
                 parts.append(PrivateCopy())
         return artifact_digest(parts[0].read(), parts[1])
 
     def _store(self, relative: str, chunks: Iterator[bytes]) -> None:
-        with _files().open_output_stream(self.key(relative)) as target:
+        with _files().open_output_stream(self.build_key(relative)) as target:
             for chunk in chunks:
                 target.write(chunk)
 
@@ -206,7 +206,7 @@ def _plan_files(raw: RawPlanArtifact) -> Iterator[tuple[str, PrivateCopy]]:
 def _chunks_of(path: Path) -> Iterator[bytes]:
     file = open_regular(path)
     if file is None:
-        raise unreadable(path, "nothing")
+        raise unreadable_error(path, "nothing")
     with file:
         while data := file.read(_CHUNK):
             yield data
@@ -253,7 +253,7 @@ def _answers(store: ObjectStore) -> Iterator[None]:
     try:
         yield
     except OSError as exc:
-        raise ArtifactStoreAwayError(
+        raise ArtifactStoreUnavailableError(
             checked=f"the artifact store {store}",
             expected="that it answers, and lets this account read and write below the prefix",
             found=_reason(exc),
@@ -279,8 +279,8 @@ def _room_in(folder: Path, path: Path) -> Iterator[None]:
         ) from exc
 
 
-def _differs(place: str, digest: str) -> ArtifactInStoreDiffersError:
-    return ArtifactInStoreDiffersError(
+def _differs(place: str, digest: str) -> StoredArtifactConflictError:
+    return StoredArtifactConflictError(
         checked=f"what stands at {place}",
         expected=f"nothing, or the plan that is committed now (digest {digest})",
         found="another plan",
@@ -289,7 +289,7 @@ def _differs(place: str, digest: str) -> ArtifactInStoreDiffersError:
 
 
 @contextmanager
-def fetched_run(root: Path | ObjectStore, artifact: str, *, within: Path) -> Iterator[Path]:
+def fetch_run(root: Path | ObjectStore, artifact: str, *, within: Path) -> Iterator[Path]:
     """A root below which the run is: the folder itself, or a private copy that is gone at the end of the block.
 
     Args:

@@ -23,11 +23,11 @@ from ledger.plan.format.decode import (
     MAX_VALUES,
     FaultList,
     decode_canonical_line,
-    field_problems,
+    format_validation_error,
     line_body,
     line_too_long,
 )
-from ledger.plan.format.duplicates import number_array, repeated
+from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import (
     DuplicateOperationIdError,
     OperationOrderError,
@@ -36,7 +36,7 @@ from ledger.plan.format.errors import (
     TornPlanArtifactError,
     UnsupportedOperationActionError,
 )
-from ledger.plan.format.layout import OPERATIONS_FILE, REPLAN, shown
+from ledger.plan.format.layout import OPERATIONS_FILE, REPLAN, short_repr
 from ledger.plan.format.model import ACTIONS, DECODED, PlannedOperation
 from ledger.plan.storage.private_copy import PrivateCopy
 
@@ -129,8 +129,8 @@ class _Check:
         self._unsupported = False
         self._faults = FaultList()
         self._undecoded = False
-        self._misplaced = number_array()
-        self.index = LineIndex(number_array(), number_array())
+        self._misplaced = new_uint64_array()
+        self.index = LineIndex(new_uint64_array(), new_uint64_array())
 
     def run(self) -> None:
         """Check every line."""
@@ -206,7 +206,7 @@ class _Check:
 
     def _name_repeated(self) -> None:
         """Each identifier once (A55, C15): in order within a tier, so it is another tier that repeats one."""
-        twice = repeated(self.index.numbers)
+        twice = find_duplicates(self.index.numbers)
         if self._undecoded:
             twice.discard(0)  # stands for lines that are faults already
         if not twice:
@@ -288,12 +288,12 @@ def _invalid(record: object, exc: ValidationError, what: str) -> PlanArtifactErr
         return UnsupportedOperationActionError(
             checked=f"the action of {what}",
             expected=f"one of {', '.join(ACTIONS)}",
-            found=shown(action),
+            found=short_repr(action),
             next_action="apply the plan with a version that knows this action, or make a fresh plan",
         )
     return PlanOperationInvalidError(
         checked=what,
         expected="a record that keeps the rules of the format",
-        found=field_problems(exc),
+        found=format_validation_error(exc),
         next_action=REPLAN,
     )

@@ -26,7 +26,7 @@ from ledger.plan.format.errors import (
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, PLAN_DIRECTORY, REPLAN
 from ledger.plan.format.manifest import MAX_MANIFEST_BYTES, decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest, PlannedOperation
-from ledger.plan.storage.files import confined, read_regular, unreadable
+from ledger.plan.storage.files import read_regular, resolve_inside, unreadable_error
 from ledger.plan.storage.private_copy import PrivateCopy, private_copy
 
 
@@ -92,12 +92,12 @@ def require_plan_directory(run_dir: Path) -> None:
         mode = os.stat(path).st_mode
     except FileNotFoundError:
         if path.is_symlink():
-            raise unreadable(path, "a symbolic link to nothing") from None
+            raise unreadable_error(path, "a symbolic link to nothing") from None
         raise _absent(run_dir) from None
     except OSError as exc:
-        raise unreadable(path, exc.strerror or type(exc).__name__) from exc
+        raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc
     if not stat.S_ISDIR(mode):
-        raise unreadable(path, "something that is not a directory")
+        raise unreadable_error(path, "something that is not a directory")
 
 
 def _absent(run_dir: Path) -> PlanArtifactAbsentError:
@@ -120,9 +120,9 @@ def read_raw_artifact(run_dir: Path) -> RawPlanArtifact:
         PlanCopyFailedError: a large file could not be copied into the folder for temporary files.
     """
     require_plan_directory(run_dir)
-    manifest = read_regular(confined(run_dir, MANIFEST_FILE), at_most=MAX_MANIFEST_BYTES)
-    operations = private_copy(confined(run_dir, OPERATIONS_FILE))
-    coverage = private_copy(confined(run_dir, COVERAGE_FILE))
+    manifest = read_regular(resolve_inside(run_dir, MANIFEST_FILE), max_size=MAX_MANIFEST_BYTES)
+    operations = private_copy(resolve_inside(run_dir, OPERATIONS_FILE))
+    coverage = private_copy(resolve_inside(run_dir, COVERAGE_FILE))
     found = {MANIFEST_FILE: manifest, OPERATIONS_FILE: operations}
     return RawPlanArtifact(
         run_dir=run_dir,

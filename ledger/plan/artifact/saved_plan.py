@@ -13,7 +13,7 @@ from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
 from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.coverage import coverage_disagreements, coverage_problem, read_coverage
+from ledger.plan.artifact.coverage import check_coverage_digest, compare_coverage, read_coverage
 from ledger.plan.artifact.reader import (
     PlanArtifact,
     RawPlanArtifact,
@@ -25,7 +25,7 @@ from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
     CoverageAction,
     CoverageLine,
-    counts,
+    count_by_action,
 )
 from ledger.plan.format.errors import CoverageInvalidError, PlanVerificationError
 from ledger.plan.format.layout import COVERAGE_FILE, REPLAN
@@ -55,10 +55,10 @@ class PlanSummary:
     @property
     def line(self) -> str:
         """The last line of every review, of fixed shape: always all five counts (H12, H14)."""
-        return counts_line(self.counts)
+        return format_counts(self.counts)
 
     @property
-    def in_line(self) -> bool:
+    def in_sync(self) -> bool:
         """Whether an apply would write nothing (H30)."""
         return not self.counts["create"] and not self.counts["update"]
 
@@ -130,7 +130,7 @@ class SavedPlan:
     def summary(self) -> PlanSummary:
         """The plan in figures."""
         recorded = self.coverage is not None
-        found = counts(self.coverage) if self.coverage is not None else _counts_of(self.operations)
+        found = count_by_action(self.coverage) if self.coverage is not None else _counts_of(self.operations)
         return PlanSummary(
             counts=found,
             coverage_recorded=recorded,
@@ -181,7 +181,7 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
     return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems))
 
 
-def counts_line(found: dict[str, int]) -> str:
+def format_counts(found: dict[str, int]) -> str:
     """``3 create · 1 update · 0 remove · 2 skip · 40 none``."""
     return " · ".join(f"{found.get(action, 0):,} {action}" for action in COVERAGE_ACTIONS)
 
@@ -201,10 +201,10 @@ def _checksum_problems(raw: RawPlanArtifact, artifact: PlanArtifact) -> list[Fin
 def _coverage_problems(
     raw: RawPlanArtifact, artifact: PlanArtifact, coverage: tuple[CoverageLine, ...] | None
 ) -> list[Finding]:
-    problem = coverage_problem(artifact.manifest_document.get("coverage"), raw.coverage)
+    problem = check_coverage_digest(artifact.manifest_document.get("coverage"), raw.coverage)
     problems = [] if problem is None else [_problem(COVERAGE_FILE, problem.expected, problem.found)]
     if coverage is not None:
-        problems += coverage_disagreements(coverage, artifact.operations)
+        problems += compare_coverage(coverage, artifact.operations)
     return problems
 
 

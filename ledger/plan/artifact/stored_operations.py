@@ -121,14 +121,14 @@ def _operation(line: bytes) -> PlannedOperation:
     return PlannedOperation.model_construct(**record)
 
 
-def identifiers_of(operations: Sequence[PlannedOperation]) -> Iterator[str]:
+def iter_operation_ids(operations: Sequence[PlannedOperation]) -> Iterator[str]:
     """The identifiers of operations in their order; of a stored plan without making its operations."""
     if isinstance(operations, StoredOperations):
         return operations.identifiers()
     return (operation.operation_id for operation in operations)
 
 
-def object_keys_of(operations: Sequence[PlannedOperation]) -> Sequence[bytes]:
+def get_object_keys(operations: Sequence[PlannedOperation]) -> Sequence[bytes]:
     """For each operation the 32 bytes by which its object is found; of a stored plan made as they are asked for."""
     if isinstance(operations, StoredOperations):
         return operations.object_keys()

@@ -15,7 +15,7 @@ from pydantic import BaseModel, ConfigDict
 
 from ledger.core.errors import Finding
 from ledger.plan.artifact.checksum import plan_checksum
-from ledger.plan.artifact.coverage import coverage_problem
+from ledger.plan.artifact.coverage import check_coverage_digest
 from ledger.plan.artifact.reader import RawPlanArtifact, require_complete_operations
 from ledger.plan.format.errors import (
     ManifestInvalidError,
@@ -23,10 +23,10 @@ from ledger.plan.format.errors import (
     TornPlanArtifactError,
     UnrecognisedPlanFormatError,
 )
-from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE, REPLAN, SOURCE_SIDE, require_run_id, shown
-from ledger.plan.format.manifest import decode_manifest, parse_manifest, readable_formats
-from ledger.plan.storage.files import confined, open_regular, unreadable
-from ledger.plan.storage.snapshot_process import SnapshotReading, read_apart
+from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE, REPLAN, SOURCE_SIDE, require_run_id, short_repr
+from ledger.plan.format.manifest import decode_manifest, describe_readable_formats, parse_manifest
+from ledger.plan.storage.files import open_regular, resolve_inside, unreadable_error
+from ledger.plan.storage.snapshot_process import DigestResult, digest_in_subprocess
 
 MAX_SNAPSHOTS = 1_000
 """Snapshots of one plan: one for each kind of the source side."""
@@ -65,7 +65,7 @@ class VerificationFailure(BaseModel):
     found: str
     next_action: str
 
-    def finding(self) -> Finding:
+    def to_finding(self) -> Finding:
         """The failure as every other refusal of the project."""
         return Finding(
             name=self.name,
@@ -134,7 +134,7 @@ class _ArtifactVerifier:
         except (TornPlanArtifactError, UnrecognisedPlanFormatError) as exc:
             self._fail(
                 "format_version",
-                expected=f"a manifest of plan format {readable_formats()}",
+                expected=f"a manifest of plan format {describe_readable_formats()}",
                 found=exc.found,
                 next_action=f"{exc.next_action}. The other checks were not evaluated ({', '.join(GATED_CHECKS)}): "
                 "fields of an unknown format have no known meaning",
@@ -147,7 +147,7 @@ class _ArtifactVerifier:
             self._fail(
                 "run_binding",
                 expected=self._run_id,
-                found=shown(recorded),
+                found=short_repr(recorded),
                 next_action="name the run that made this plan; a plan copied into another run is not that run's",
             )
 
@@ -174,14 +174,14 @@ class _ArtifactVerifier:
         if computed != recorded:
             self._fail(
                 "plan_checksum",
-                expected=f"{shown(recorded)}, as recorded",
+                expected=f"{short_repr(recorded)}, as recorded",
                 found=f"{computed}: the plan was changed after it was written",
             )
 
     def source_snapshots(self, document: Mapping[str, Any]) -> None:
         records = document.get("source_snapshot")
         if not isinstance(records, list):
-            self._fail("source_snapshot", expected="a list of snapshots", found=shown(records))
+            self._fail("source_snapshot", expected="a list of snapshots", found=short_repr(records))
             return
         # First the checks that need no file; then all files are read, each once.
         problems = [self._record_problem(record) for record in records[:MAX_SNAPSHOTS]]
@@ -190,7 +190,7 @@ class _ArtifactVerifier:
             for record, problem in zip(records, problems, strict=False)
             if problem is None
         }
-        readings = dict(zip(targets, read_apart(list(targets.values())), strict=True))
+        readings = dict(zip(targets, digest_in_subprocess(list(targets.values())), strict=True))
         for record, problem in zip(records, problems, strict=False):
             found = problem if problem is not None else self._reading_problem(record, readings[record["path"]])
             if found is not None:
@@ -206,7 +206,7 @@ class _ArtifactVerifier:
         if not path.startswith(f"{SOURCE_SIDE}/"):
             return f"a path outside the source side {SOURCE_SIDE}/"
         try:
-            target = confined(self._artifact.run_dir, path)
+            target = resolve_inside(self._artifact.run_dir, path)
         except PathOutsideRunError as exc:
             return exc.found
         file = open_regular(target)
@@ -215,9 +215,9 @@ class _ArtifactVerifier:
         file.close()
         return None
 
-    def _reading_problem(self, record: dict[str, Any], reading: SnapshotReading) -> str | None:
+    def _reading_problem(self, record: dict[str, Any], reading: DigestResult) -> str | None:
         if reading.unreadable:
-            raise unreadable(self._artifact.run_dir / record["path"], reading.problem)
+            raise unreadable_error(self._artifact.run_dir / record["path"], reading.problem)
         if reading.problem:
             return reading.problem
         rows = record.get("row_count")
@@ -229,12 +229,12 @@ class _ArtifactVerifier:
         if current is not None and recorded != current:
             self._fail(
                 "config_version",
-                expected=f"{shown(recorded)}, as recorded",
-                found=f"{shown(current)}: a setting, credential or mapping was changed since",
+                expected=f"{short_repr(recorded)}, as recorded",
+                found=f"{short_repr(current)}: a setting, credential or mapping was changed since",
             )
 
     def coverage(self, document: Mapping[str, Any]) -> None:
-        problem = coverage_problem(document.get("coverage"), self._artifact.coverage)
+        problem = check_coverage_digest(document.get("coverage"), self._artifact.coverage)
         if problem is not None:
             self._fail("coverage", expected=problem.expected, found=problem.found)
 
@@ -251,5 +251,5 @@ class _ArtifactVerifier:
 def _recorded_snapshot(record: Any) -> str:
     if not isinstance(record, dict):
         return "a record with path, digest and row_count"
-    path, digest, rows = (shown(record.get(name)) for name in ("path", "digest", "row_count"))
+    path, digest, rows = (short_repr(record.get(name)) for name in ("path", "digest", "row_count"))
     return f"{path}: {rows} rows, digest {digest}"

@@ -31,7 +31,7 @@ from ledger.plan.format.layout import (
     PLAN_DIRECTORY,
     SOURCE_SIDE,
     require_run_id,
-    shown,
+    short_repr,
 )
 from ledger.plan.format.manifest import parse_manifest
 from ledger.plan.format.model import (
@@ -41,7 +41,7 @@ from ledger.plan.format.model import (
     PlannedOperation,
     SourceSnapshotRecord,
 )
-from ledger.plan.storage.files import already_written, sync_directory, write_durably, write_failures_of
+from ledger.plan.storage.files import already_written_error, sync_directory, translate_write_errors, write_durably
 
 _OWN_KEYS = frozenset(PlanManifest.model_fields)
 
@@ -116,7 +116,7 @@ def _require_own_directory(run_dir: Path, run_id: str) -> None:
         raise ManifestInvalidError(
             checked=f"the run directory of run {run_id}",
             expected="a directory named like the run",
-            found=shown(run_dir.name),
+            found=short_repr(run_dir.name),
             next_action="write each plan into the directory of its own run",
         )
 
@@ -163,7 +163,7 @@ def _require_readable(line: bytes, what: str) -> None:
 
 def _object(operation: PlannedOperation) -> str:
     """Kind and identity of an operation; an identity is what a reviewer reads, and holds no secret."""
-    return f"{operation.action} {operation.kind} {shown(canonical_json_bytes(operation.identity).decode())}"
+    return f"{operation.action} {operation.kind} {short_repr(canonical_json_bytes(operation.identity).decode())}"
 
 
 def _utc(moment: datetime) -> datetime:
@@ -178,7 +178,7 @@ def _ordered_snapshots(records: Sequence[SourceSnapshotRecord]) -> list[SourceSn
     for record in records:
         if not record.path.startswith(f"{SOURCE_SIDE}/"):
             raise SnapshotValueError(
-                checked=f"the snapshot {shown(record.path)}",
+                checked=f"the snapshot {short_repr(record.path)}",
                 expected=f"a snapshot of the source side, in {SOURCE_SIDE}/",
                 found="another place",
                 next_action="record only source snapshots in a plan",
@@ -207,12 +207,12 @@ def _further_keys(extra: Mapping[str, Any]) -> dict[str, Any]:
 
 def _create_plan_directory(run_dir: Path) -> None:
     plan = run_dir / PLAN_DIRECTORY
-    with write_failures_of(plan):
+    with translate_write_errors(plan):
         try:
             # Creating it decides between two planners of one run; a torn plan stays as it is, for a person to see.
             plan.mkdir()
         except FileExistsError:
-            raise already_written(plan) from None
+            raise already_written_error(plan) from None
         sync_directory(run_dir)
 
 

@@ -44,7 +44,7 @@ def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
     }
 
 
-def coverage_order(record: Mapping[str, Any]) -> tuple[int, str] | None:
+def get_sort_key(record: Mapping[str, Any]) -> tuple[int, str] | None:
     """Tier and identifier, by which both files are ordered; what has no operation stands where it would (H24)."""
     tier, own = record.get("tier"), record.get("operation_id")
     action, kind, identity = record.get("action"), record.get("kind"), record.get("identity")
@@ -56,7 +56,7 @@ def coverage_order(record: Mapping[str, Any]) -> tuple[int, str] | None:
     return (tier, own) if type(tier) is int and isinstance(own, str) else None
 
 
-def with_coverage(
+def join_coverage(
     lines: Iterable[bytes], coverage: Iterable[bytes]
 ) -> Iterator[tuple[dict[str, Any], dict[str, Any] | None]]:
     """Each operation's record and its coverage record, both files read once, side by side."""
@@ -64,8 +64,8 @@ def with_coverage(
     account: dict[str, Any] | None = None
     for line in lines:
         record = _object(line)
-        order = coverage_order(record)
-        while order is not None and (account is None or (coverage_order(account) or order) < order):
+        order = get_sort_key(record)
+        while order is not None and (account is None or (get_sort_key(account) or order) < order):
             following = next(accounts, None)
             if following is None:
                 break
@@ -74,7 +74,7 @@ def with_coverage(
         yield record, account if same else None
 
 
-def old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:
+def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:
     """What was observed before (updates alone) and what is asserted (creates and updates), as JSON or empty text."""
     action = record.get("action")
     old, new = observed_values(coverage) if action == "update" else {}, asserted_fields(record)

@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.core.errors import ConfigurationError
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
-from ledger.plan.format.layout import shown
+from ledger.plan.format.layout import short_repr
 
 LOCATION_KEY = "directory"
 """Top-level key with the location of a configuration, which is not part of it (A71)."""
@@ -48,7 +48,7 @@ def require_config_version(value: str) -> str:
         raise ConfigurationError(
             checked="the configuration version",
             expected="non-empty printable ASCII",
-            found=shown(value),
+            found=short_repr(value),
             next_action="give the version that the plan was made with",
         )
     return value

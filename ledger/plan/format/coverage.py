@@ -23,11 +23,11 @@ from pydantic import (
 )
 
 from ledger.plan.format.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id
-from ledger.plan.format.decode import decode_canonical_line, field_problems
-from ledger.plan.format.describe import object_text
+from ledger.plan.format.decode import decode_canonical_line, format_validation_error
+from ledger.plan.format.describe import format_object
 from ledger.plan.format.errors import CoverageInvalidError
 from ledger.plan.format.layout import REPLAN
-from ledger.plan.format.model import DECODED, OperationId, few_keys
+from ledger.plan.format.model import DECODED, OperationId, limit_keys
 
 CoverageAction = Literal["create", "update", "remove", "skip", "none"]
 COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
@@ -94,18 +94,18 @@ class CoverageLine(_Strict):
     operation_id: OperationId | None = None
     destination_id: str | None = None
     differences: Annotated[
-        dict[str, Annotated[Difference, BeforeValidator(few_keys)]], BeforeValidator(_few_differences)
+        dict[str, Annotated[Difference, BeforeValidator(limit_keys)]], BeforeValidator(_few_differences)
     ] = Field(default_factory=dict)
-    entry: Annotated[MappingEntry, BeforeValidator(few_keys)] | None = None
+    entry: Annotated[MappingEntry, BeforeValidator(limit_keys)] | None = None
     filters: Annotated[list[dict[str, Any]], Field(fail_fast=True)] = Field(default_factory=list)
-    providers: Annotated[Providers, BeforeValidator(few_keys)]
+    providers: Annotated[Providers, BeforeValidator(limit_keys)]
     reason: str | None = None
 
     @model_validator(mode="before")
     @classmethod
     def _canonical_identity(cls, data: Any, info: ValidationInfo) -> Any:
         if (
-            not isinstance(few_keys(data), Mapping)
+            not isinstance(limit_keys(data), Mapping)
             or info.context == DECODED
             or not isinstance(data.get("identity"), Mapping)
         ):
@@ -204,7 +204,7 @@ class WrittenLine(Protocol):
         """The canonical line with its newline."""
 
 
-def coverage_bytes(lines: Iterable[WrittenLine]) -> Iterator[bytes]:
+def encode_coverage(lines: Iterable[WrittenLine]) -> Iterator[bytes]:
     """The lines of ``plan/coverage.jsonl`` in their stored order.
 
     Raises:
@@ -215,7 +215,7 @@ def coverage_bytes(lines: Iterable[WrittenLine]) -> Iterator[bytes]:
     return (line.line() for line in ordered)
 
 
-def counts(lines: Iterable[WrittenLine]) -> dict[str, int]:
+def count_by_action(lines: Iterable[WrittenLine]) -> dict[str, int]:
     """How often each of the five actions occurs; all five are always there, zeros included (H12, H14)."""
     found = Counter(line.action for line in lines)
     return {action: found[action] for action in COVERAGE_ACTIONS}
@@ -232,7 +232,7 @@ def decode_coverage_line(body: bytes, where: str) -> CoverageLine:
     try:
         line = CoverageLine.model_validate(record, context=DECODED)
     except ValidationError as exc:
-        raise coverage_fault(where, "a coverage record", field_problems(exc)) from None
+        raise coverage_fault(where, "a coverage record", format_validation_error(exc)) from None
     if not _has_one_spelling(record):
         raise coverage_fault(where, "absent and empty fields left out, tier given", "another spelling")
     return line
@@ -249,7 +249,7 @@ def _require_one_action(lines: Iterable[WrittenLine]) -> None:
         other = seen.setdefault(line.resource, line)
         if other is not line:
             found = f"{other.action} and {line.action}"
-            raise coverage_fault(object_text(line.kind, line.identity), "exactly one action", found)
+            raise coverage_fault(format_object(line.kind, line.identity), "exactly one action", found)
 
 
 def coverage_fault(checked: str, expected: str, found: str) -> CoverageInvalidError:

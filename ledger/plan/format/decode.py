@@ -38,7 +38,7 @@ from ledger.plan.format.errors import (
     TooManyValuesError,
     UnterminatedLineError,
 )
-from ledger.plan.format.layout import REPLAN, shown
+from ledger.plan.format.layout import REPLAN, short_repr
 
 MAX_NESTING = 100
 """Levels of lists and objects in one document; decided by counting, before any parser recurses."""
@@ -221,7 +221,9 @@ class _Hooks:
         mapping = dict(pairs)
         if len(mapping) != len(pairs):
             twice = Counter(name for name, _ in pairs).most_common(1)[0][0]
-            _refuse(DuplicateJsonKeyError, self._what, "each key once in an object", f"the key {shown(twice)} twice")
+            _refuse(
+                DuplicateJsonKeyError, self._what, "each key once in an object", f"the key {short_repr(twice)} twice"
+            )
         return mapping
 
     def integer(self, text: str) -> int:
@@ -232,7 +234,7 @@ class _Hooks:
     def number(self, text: str) -> float:
         value = float(text)
         if not math.isfinite(value):
-            _refuse(NonFiniteNumberError, self._what, "finite numbers", shown(text))
+            _refuse(NonFiniteNumberError, self._what, "finite numbers", short_repr(text))
         return value
 
     def constant(self, text: str) -> NoReturn:
@@ -329,7 +331,7 @@ _WORDS: Final[Mapping[str, str]] = {
 """By the type of the validator's error. What is in braces comes from our own models, never from the input."""
 
 
-def field_problems(exc: ValidationError) -> str:
+def format_validation_error(exc: ValidationError) -> str:
     """What a validation found, by field; at most ten of them, and how many there are besides."""
     problems = [_problem(error) for error in exc.errors(include_url=False, include_input=False)[:_SHOWN_PROBLEMS]]
     rest = exc.error_count() - _SHOWN_PROBLEMS
@@ -345,7 +347,7 @@ def _problem(error: Any) -> str:
 
 
 def _part(part: str | int) -> str:
-    return str(part) if isinstance(part, int) else shown(part).strip("'\"")
+    return str(part) if isinstance(part, int) else short_repr(part).strip("'\"")
 
 
 def _cut(message: str) -> str:

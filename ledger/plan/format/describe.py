@@ -51,11 +51,11 @@ class SecretFields:
     schema: DestinationSchema | None = None
 
     @classmethod
-    def of(cls, kind: Kind, schema: DestinationSchema | None = None) -> SecretFields:
+    def for_kind(cls, kind: Kind, schema: DestinationSchema | None = None) -> SecretFields:
         """Secrets of one kind and of its schema; without a schema, peers of other kinds go by name."""
         return cls(DestinationSchema(kinds={**(schema.kinds if schema is not None else {}), kind.kind: kind}))
 
-    def hides(self, kind: str, field: str) -> bool:
+    def is_secret(self, kind: str, field: str) -> bool:
         """Whether the value of ``kind.field`` must be replaced by :data:`SENSITIVE`."""
         known = self.schema.kinds.get(kind) if self.schema is not None else None
         attribute = known.attributes.get(field) if known is not None else None
@@ -72,12 +72,12 @@ def is_reference(value: Any) -> TypeGuard[Mapping[str, Any]]:
     )
 
 
-def name_text(text: str) -> str:
+def format_name(text: str) -> str:
     """The name of a kind or field, an id, a reason: on one line, of bounded length."""
     return shorten_text(text, MAX_NAME)
 
 
-def quoted_name(text: str) -> str:
+def quote_name(text: str) -> str:
     """A name in quotes, where it has the form of a name; else what else it is.
 
     Where a plan has something else in the place of a name, nothing tells whether that may be shown (G12).
@@ -85,43 +85,43 @@ def quoted_name(text: str) -> str:
     return repr(text) if _NAME.fullmatch(text) else f"a text of {len(text):,} characters that is no name"
 
 
-def value_text(value: Any, *, limit: int | None = MAX_SHOWN) -> str:
+def format_value(value: Any, *, limit: int | None = MAX_SHOWN) -> str:
     """One line for one value, as JSON so that ``1``, ``"1"``, ``""`` and ``null`` stay four things."""
     if is_reference(value):
-        return object_text(value["peer_kind"], value["identity"])
+        return format_object(value["peer_kind"], value["identity"])
     if isinstance(value, list) and value and all(is_reference(item) for item in value):
-        return _list_text([value_text(item, limit=limit) for item in value[:MAX_PARTS]], len(value))
+        return _list_text([format_value(item, limit=limit) for item in value[:MAX_PARTS]], len(value))
     text = json.dumps(value, ensure_ascii=False, sort_keys=True)
     if limit is not None and len(text) > limit:
         return f"{escape_text(text[:limit])}… ({len(text):,} characters)"
     return escape_text(text)
 
 
-def object_text(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
+def format_object(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
     """``LocationRack(name="r1", site=LocationSite(name="dc1"))``: an object by kind and identity."""
-    return f"{name_text(kind)}({identity_text(kind, identity, secrets=secrets)})"
+    return f"{format_name(kind)}({format_identity(kind, identity, secrets=secrets)})"
 
 
-def identity_text(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
+def format_identity(kind: str, identity: Mapping[str, Any], *, secrets: SecretFields | None = None) -> str:
     """``name="r1", site=LocationSite(name="dc1")``: the identity alone, sorted by field."""
     names = sorted(identity)
     parts = [
-        f"{name_text(name)}={component_text(kind, name, identity[name], secrets=secrets)}" for name in names[:MAX_PARTS]
+        f"{format_name(name)}={format_field(kind, name, identity[name], secrets=secrets)}" for name in names[:MAX_PARTS]
     ]
     return ", ".join(parts) + _rest(len(names))
 
 
-def component_text(kind: str, field: str, value: Any, *, secrets: SecretFields | None = None) -> str:
+def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | None = None) -> str:
     """The value of one field of an object, masked where it is secret; references recurse with their own kind."""
     secrets = secrets or SecretFields()
-    if secrets.hides(kind, field):
+    if secrets.is_secret(kind, field):
         return SENSITIVE
     if is_reference(value):
-        return object_text(value["peer_kind"], value["identity"], secrets=secrets)
+        return format_object(value["peer_kind"], value["identity"], secrets=secrets)
     if isinstance(value, list) and value and all(is_reference(item) for item in value):
-        parts = [component_text(kind, field, item, secrets=secrets) for item in value[:MAX_PARTS]]
+        parts = [format_field(kind, field, item, secrets=secrets) for item in value[:MAX_PARTS]]
         return _list_text(parts, len(value))
-    return value_text(value)
+    return format_value(value)
 
 
 def _list_text(parts: list[str], total: int) -> str:

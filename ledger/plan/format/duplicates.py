@@ -10,12 +10,12 @@ _PART: Final = 250_000
 """So many numbers are looked at together; each is a Python object for that long only."""
 
 
-def number_array() -> array[int]:
+def new_uint64_array() -> array[int]:
     """An empty array of unsigned 64-bit numbers: eight bytes for each."""
     return array("Q")
 
 
-def repeated(values: array[int], *, at_once: int = _PART) -> set[int]:
+def find_duplicates(values: array[int], *, at_once: int = _PART) -> set[int]:
     """The numbers that occur at least twice; about ``at_once`` of them are looked at together."""
     parts = len(values) // at_once + 1
     found: set[int] = set()

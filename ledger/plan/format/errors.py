@@ -55,17 +55,17 @@ class PlanCopyFailedError(PlanArtifactError):
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
-class ArtifactStoreAwayError(PlanArtifactError):
+class ArtifactStoreUnavailableError(PlanArtifactError):
     """The object store of run directories is unreachable or denies access. That says nothing about a plan."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class ArtifactInStoreDiffersError(PlanArtifactError):
+class StoredArtifactConflictError(PlanArtifactError):
     """The object store contains another plan under the name of this run; neither is changed (G1)."""
 
 
-class FurtherFaultsError(PlanArtifactError):
+class TooManyFindingsError(PlanArtifactError):
     """More faults than are kept one by one; the number of further ones is reported (G11)."""
 
 
@@ -242,7 +242,7 @@ class SchemaMismatchError(PlanArtifactError):
     """A kind, field or value that the destination's schema does not accept."""
 
 
-class WriteNeverTakenError(PlanArtifactError):
+class ReservedNameError(PlanArtifactError):
     """A name in the schema prevents the destination from creating or changing objects of a kind."""
 
 

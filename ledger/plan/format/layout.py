@@ -29,13 +29,13 @@ def require_run_id(run_id: str) -> str:
         raise RunIdInvalidError(
             checked="the run id",
             expected="one path segment of at most 128 letters, digits, '.', '_' and '-', not beginning with a sign",
-            found=shown(run_id),
+            found=short_repr(run_id),
             next_action="give the run id as the plan command printed it",
         )
     return run_id
 
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     """A value for a message: one line, escaped, cut to 80 characters. Never pass a secret."""
     text = ascii(value[:_SHOWN]) if isinstance(value, str) else type(value).__name__
     if isinstance(value, bool | int | float | None):

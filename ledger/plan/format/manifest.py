@@ -6,21 +6,21 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ledger.plan.format.decode import decode_json, field_problems
+from ledger.plan.format.decode import decode_json, format_validation_error
 from ledger.plan.format.errors import (
     JsonDocumentError,
     ManifestInvalidError,
     TornPlanArtifactError,
     UnrecognisedPlanFormatError,
 )
-from ledger.plan.format.layout import MANIFEST_FILE, REPLAN, shown
+from ledger.plan.format.layout import MANIFEST_FILE, REPLAN, short_repr
 from ledger.plan.format.model import READABLE_FORMATS, PlanManifest
 
 MAX_MANIFEST_BYTES = 16 * 1024 * 1024
 """Larger files in a manifest's place are not read into memory. A snapshot takes about 150 bytes of it."""
 
 
-def readable_formats() -> str:
+def describe_readable_formats() -> str:
     """The format versions that can be read, as words for a message."""
     return " or ".join(str(version) for version in sorted(READABLE_FORMATS))
 
@@ -48,15 +48,15 @@ def decode_manifest(manifest_bytes: bytes | None) -> dict[str, Any]:
             faults=exc.findings,
         ) from exc
     if not isinstance(document, dict):
-        raise _torn("a JSON object", f"a JSON value of type {shown(document)}")
+        raise _torn("a JSON object", f"a JSON value of type {short_repr(document)}")
     if "format_version" not in document:
         raise _torn("a format_version", "no such key")
     version = document["format_version"]
     if type(version) is not int or version not in READABLE_FORMATS:
         raise UnrecognisedPlanFormatError(
             checked=f"format_version of {MANIFEST_FILE}",
-            expected=f"plan format {readable_formats()}",
-            found=shown(version),
+            expected=f"plan format {describe_readable_formats()}",
+            found=short_repr(version),
             next_action="read it with a version of apply-ledger that knows this format, or make a fresh plan",
         )
     return document
@@ -78,6 +78,6 @@ def parse_manifest(document: dict[str, Any]) -> PlanManifest:
         raise ManifestInvalidError(
             checked=MANIFEST_FILE,
             expected="every field present and with a permitted value",
-            found=field_problems(exc),
+            found=format_validation_error(exc),
             next_action=REPLAN,
         ) from None

@@ -57,7 +57,7 @@ MAX_KEYS: Final = 64
 """Keys of a record whose keys the format fixes. Each key too many costs a thousand bytes to be named."""
 
 
-def few_keys(value: Any) -> Any:
+def limit_keys(value: Any) -> Any:
     """``value`` unchanged.
 
     Raises:
@@ -128,14 +128,14 @@ class PlannedOperation(BaseModel):
     tier: int = Field(ge=0)
     payload: dict[str, Any] | None = None
     relationships: (
-        Annotated[list[Annotated[RelationshipReference, BeforeValidator(few_keys)]], Field(fail_fast=True)] | None
+        Annotated[list[Annotated[RelationshipReference, BeforeValidator(limit_keys)]], Field(fail_fast=True)] | None
     ) = None
     destination_id: str | None = None
 
     @model_validator(mode="before")
     @classmethod
     def _bring_into_canonical_form(cls, data: Any, info: ValidationInfo) -> Any:
-        if not isinstance(few_keys(data), Mapping):
+        if not isinstance(limit_keys(data), Mapping):
             return data
         if _is_decoded(info):
             for name in ("payload", "relationships", "destination_id"):
@@ -231,7 +231,7 @@ class CoverageRecord(BaseModel):
     model_config = _CLOSED
 
     digest: Sha256Hex
-    counts: Annotated[dict[str, Annotated[int, Field(ge=0)]], BeforeValidator(few_keys)]
+    counts: Annotated[dict[str, Annotated[int, Field(ge=0)]], BeforeValidator(limit_keys)]
 
 
 def _require_utc(value: str) -> str:
@@ -267,15 +267,17 @@ class PlanManifest(BaseModel):
     run_id: str
     created_at: Annotated[str, AfterValidator(_require_utc)]
     config_version: ConfigVersion
-    source_snapshot: Annotated[list[Annotated[SourceSnapshotRecord, BeforeValidator(few_keys)]], Field(fail_fast=True)]
+    source_snapshot: Annotated[
+        list[Annotated[SourceSnapshotRecord, BeforeValidator(limit_keys)]], Field(fail_fast=True)
+    ]
     operations_count: int = Field(ge=0)
     delete_operations_computed: bool
     plan_checksum: Sha256Hex
     destination_binding: (
-        Annotated[DestinationBinding, BeforeValidator(few_keys), AfterValidator(_require_no_credentials)] | None
+        Annotated[DestinationBinding, BeforeValidator(limit_keys), AfterValidator(_require_no_credentials)] | None
     ) = None
     source: str | None = None
-    coverage: Annotated[CoverageRecord, BeforeValidator(few_keys)] | None = None
+    coverage: Annotated[CoverageRecord, BeforeValidator(limit_keys)] | None = None
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)
     package_checksum: NonEmptyText | None = None

@@ -16,7 +16,7 @@ from ledger.plan.format.errors import (
     PlanArtifactUnreadableError,
     PlanWriteFailedError,
 )
-from ledger.plan.format.layout import REPLAN, shown
+from ledger.plan.format.layout import REPLAN, short_repr
 
 # A FIFO in a plan's place must not block; a symlink was followed and confined before.
 _READ_FLAGS = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
@@ -47,7 +47,7 @@ class DurableFile:
         self._path = path
         self._replace = replace
         self._temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}.tmp")
-        with write_failures_of(path):
+        with translate_write_errors(path):
             self.file: IO[bytes] = os.fdopen(os.open(self._temporary, _CREATE_FLAGS, 0o666), "wb")
 
     def __enter__(self) -> Self:
@@ -63,7 +63,7 @@ class DurableFile:
             PlanAlreadyWrittenError: the file exists and may not be replaced.
             PlanWriteFailedError: the operating system refused.
         """
-        with write_failures_of(self._path):
+        with translate_write_errors(self._path):
             self.file.flush()
             os.fsync(self.file.fileno())
             if self._replace:
@@ -77,7 +77,7 @@ class DurableFile:
             # Unlike a rename, a link fails where the name is taken, with no gap between looking and doing.
             self._path.hardlink_to(self._temporary)
         except FileExistsError:
-            raise already_written(self._path) from None
+            raise already_written_error(self._path) from None
 
     def discard(self) -> None:
         """Close, and remove what is left of the temporary file; a committed file stays."""
@@ -105,7 +105,7 @@ def write_durably(path: Path, chunks: bytes | Iterable[bytes], *, replace: bool 
 
 
 @contextlib.contextmanager
-def write_failures_of(path: Path) -> Iterator[None]:
+def translate_write_errors(path: Path) -> Iterator[None]:
     """Name errors of the operating system as failures to write ``path``."""
     try:
         yield
@@ -122,7 +122,7 @@ def _write_failed(path: Path, exc: OSError) -> PlanWriteFailedError:
     )
 
 
-def already_written(path: Path) -> PlanAlreadyWrittenError:
+def already_written_error(path: Path) -> PlanAlreadyWrittenError:
     """The refusal to replace a file of a run that is there."""
     return PlanAlreadyWrittenError(
         checked=f"whether {path} can be written",
@@ -141,7 +141,7 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-def confined(run_dir: Path, relative: str) -> Path:
+def resolve_inside(run_dir: Path, relative: str) -> Path:
     """The path of a file that a manifest names, when it is inside the run directory.
 
     Args:
@@ -157,7 +157,7 @@ def confined(run_dir: Path, relative: str) -> Path:
     try:
         inside = path.resolve().is_relative_to(run_dir.resolve())
     except (OSError, RuntimeError) as exc:  # RuntimeError is how pathlib reports a loop of links before 3.13.
-        raise unreadable(path, "its symbolic links cannot be followed") from exc
+        raise unreadable_error(path, "its symbolic links cannot be followed") from exc
     if not inside:
         raise _outside_run(relative, "a symbolic link that leads out of the run directory")
     return path
@@ -179,14 +179,14 @@ def require_inside(relative: str) -> PurePosixPath:
 
 def _outside_run(relative: str, found: str) -> PathOutsideRunError:
     return PathOutsideRunError(
-        checked=f"the recorded path {shown(relative)}",
+        checked=f"the recorded path {short_repr(relative)}",
         expected="a path inside the run directory",
         found=found,
         next_action=REPLAN,
     )
 
 
-def unreadable(path: Path, found: str) -> PlanArtifactUnreadableError:
+def unreadable_error(path: Path, found: str) -> PlanArtifactUnreadableError:
     """The verdict about a path that is there and cannot be read (A12)."""
     return PlanArtifactUnreadableError(
         checked=f"reading {path}",
@@ -206,21 +206,21 @@ def open_regular(path: Path) -> IO[bytes] | None:
         descriptor = os.open(path, _READ_FLAGS)
     except FileNotFoundError:
         if path.is_symlink():
-            raise unreadable(path, "a symbolic link to nothing") from None
+            raise unreadable_error(path, "a symbolic link to nothing") from None
         return None
     except OSError as exc:
-        raise unreadable(path, exc.strerror or type(exc).__name__) from exc
+        raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise unreadable(path, "something that is not a regular file")
+        raise unreadable_error(path, "something that is not a regular file")
     return os.fdopen(descriptor, "rb")
 
 
-def read_regular(path: Path, *, at_most: int | None = None) -> bytes | None:
+def read_regular(path: Path, *, max_size: int | None = None) -> bytes | None:
     """The bytes of a regular file; None if there is nothing at that path.
 
     Raises:
-        PlanArtifactUnreadableError: see :func:`open_regular`; also a file of more than ``at_most`` bytes.
+        PlanArtifactUnreadableError: see :func:`open_regular`; also a file of more than ``max_size`` bytes.
     """
     file = open_regular(path)
     if file is None:
@@ -229,9 +229,9 @@ def read_regular(path: Path, *, at_most: int | None = None) -> bytes | None:
         try:
             # Not at_most + 1: as many bytes would be set aside, whatever the file holds.
             size = os.fstat(file.fileno()).st_size
-            data = file.read() if at_most is None or size <= at_most else file.read(at_most + 1)
+            data = file.read() if max_size is None or size <= max_size else file.read(max_size + 1)
         except OSError as exc:
-            raise unreadable(path, exc.strerror or type(exc).__name__) from exc
-    if at_most is not None and len(data) > at_most:
-        raise unreadable(path, f"more than {at_most} bytes")
+            raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc
+    if max_size is not None and len(data) > max_size:
+        raise unreadable_error(path, f"more than {max_size} bytes")
     return data

@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.plan.format.asserted import old_and_new, with_coverage
+from ledger.plan.format.asserted import encode_old_and_new, join_coverage
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.storage.files import DurableFile
 
@@ -34,14 +34,14 @@ PLAN_COLUMNS = pa.schema(
         pa.field("conflict_class", pa.string()),
     ]
 )
-ROWS_IN_A_GROUP = 50_000
+ROW_GROUP_SIZE = 50_000
 _KEY_SEPARATOR = "__"
 
 
-def plan_rows(lines: Iterable[bytes], coverage: Iterable[bytes]) -> Iterator[dict[str, str]]:
+def iter_plan_rows(lines: Iterable[bytes], coverage: Iterable[bytes]) -> Iterator[dict[str, str]]:
     """The rows of the table, in the plan's order."""
-    for record, account in with_coverage(lines, coverage):
-        old, new = old_and_new(record, account)
+    for record, account in join_coverage(lines, coverage):
+        old, new = encode_old_and_new(record, account)
         row = dict.fromkeys(PLAN_COLUMNS.names, "")
         identity = record.get("identity")
         row |= {
@@ -59,8 +59,8 @@ def write_table(
     rows: Iterable[Mapping[str, Any]],
     columns: pa.Schema,
     *,
-    group: int,
-    tell: Callable[[], None] | None = None,
+    row_group_size: int,
+    on_progress: Callable[[], None] | None = None,
 ) -> int:
     """Write a table in row groups of bounded size, durably; returns how many rows it has.
 
@@ -77,22 +77,24 @@ def write_table(
     left, count = iter(rows), 0
     with DurableFile(path) as durable:
         with pq.ParquetWriter(durable.file, columns, compression="zstd") as writer:
-            while some := list(islice(left, group)):
-                writer.write_table(pa.Table.from_pylist(some, schema=columns), row_group_size=group)
+            while some := list(islice(left, row_group_size)):
+                writer.write_table(pa.Table.from_pylist(some, schema=columns), row_group_size=row_group_size)
                 count += len(some)
-                if tell is not None:
-                    tell()
+                if on_progress is not None:
+                    on_progress()
         durable.commit()
     return count
 
 
-def write_plan_table(run_dir: Path, operations: Path, coverage: Path, *, tell: Callable[[], None] | None = None) -> int:
+def write_plan_table(
+    run_dir: Path, operations: Path, coverage: Path, *, on_progress: Callable[[], None] | None = None
+) -> int:
     """Write ``plan.parquet`` into a folder from the files of a plan, as :func:`write_table` does."""
-    rows = plan_rows(file_lines(operations), file_lines(coverage))
-    return write_table(run_dir / PLAN_TABLE, rows, PLAN_COLUMNS, group=ROWS_IN_A_GROUP, tell=tell)
+    rows = iter_plan_rows(iter_file_lines(operations), iter_file_lines(coverage))
+    return write_table(run_dir / PLAN_TABLE, rows, PLAN_COLUMNS, row_group_size=ROW_GROUP_SIZE, on_progress=on_progress)
 
 
-def file_lines(path: Path) -> Iterator[bytes]:
+def iter_file_lines(path: Path) -> Iterator[bytes]:
     """The lines of a file with their ends; one that is not there has none, because a plan may have no account."""
     try:
         file = path.open("rb")

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import IO, Final
 
 from ledger.plan.format.errors import PlanCopyFailedError
-from ledger.plan.storage.files import open_regular, unreadable
+from ledger.plan.storage.files import open_regular, unreadable_error
 
-HELD_IN_MEMORY: Final = 8 * 1024 * 1024
+MAX_IN_MEMORY_BYTES: Final = 8 * 1024 * 1024
 """Files of up to so many bytes are not copied to a disk: ordinary plans need no folder for temporary files."""
 
 MAX_COPIED_BYTES: Final = 960 * 1024 * 1024
@@ -45,7 +45,7 @@ class PrivateCopy:
         self._ends_with_feed = data.endswith(b"\n")
 
     @classmethod
-    def read_from(cls, file: IO[bytes], *, path: Path, at_most: int = MAX_COPIED_BYTES) -> PrivateCopy:
+    def read_from(cls, file: IO[bytes], *, path: Path, max_size: int = MAX_COPIED_BYTES) -> PrivateCopy:
         """Read an open file to its end.
 
         Args:
@@ -54,27 +54,27 @@ class PrivateCopy:
             at_most: the largest size in bytes.
 
         Raises:
-            PlanArtifactUnreadableError: reading failed, or there are more than ``at_most`` bytes.
+            PlanArtifactUnreadableError: reading failed, or there are more than ``max_size`` bytes.
             PlanCopyFailedError: the folder for temporary files has no room, or cannot be written.
         """
-        start = _read(file, HELD_IN_MEMORY + 1, path)
-        if len(start) > at_most:
-            raise unreadable(path, f"more than {at_most} bytes")
-        if len(start) <= HELD_IN_MEMORY:
+        start = _read(file, MAX_IN_MEMORY_BYTES + 1, path)
+        if len(start) > max_size:
+            raise unreadable_error(path, f"more than {max_size} bytes")
+        if len(start) <= MAX_IN_MEMORY_BYTES:
             return cls(start)
         copy = cls()
-        copy._take(start, file, path, at_most)
+        copy._take(start, file, path, max_size)
         return copy
 
     def _take(self, start: bytes, file: IO[bytes], path: Path, at_most: int) -> None:
-        folder = copy_folder()
+        folder = get_temp_folder()
         with _copy_failures(folder, path):
             self._descriptor = _nameless_file(folder)
         weakref.finalize(self, os.close, self._descriptor)
         data = start
         while data:
             if self._size + len(data) > at_most:
-                raise unreadable(path, f"more than {at_most} bytes")
+                raise unreadable_error(path, f"more than {at_most} bytes")
             with _copy_failures(folder, path):
                 _write_all(self._descriptor, data)
             self._size += len(data)
@@ -170,11 +170,11 @@ class _Window(io.RawIOBase):
         return len(data)
 
 
-def private_copy(path: Path, *, at_most: int = MAX_COPIED_BYTES) -> PrivateCopy | None:
+def private_copy(path: Path, *, max_size: int = MAX_COPIED_BYTES) -> PrivateCopy | None:
     """The bytes of a regular file, read once; None if there is nothing at that path.
 
     Raises:
-        PlanArtifactUnreadableError: see :func:`ledger.plan.storage.files.open_regular`; also a file of more than ``at_most``
+        PlanArtifactUnreadableError: see :func:`ledger.plan.storage.files.open_regular`; also a file of more than ``max_size``
             bytes, found by its size before anything is copied.
         PlanCopyFailedError: a large file could not be copied.
     """
@@ -182,12 +182,12 @@ def private_copy(path: Path, *, at_most: int = MAX_COPIED_BYTES) -> PrivateCopy 
     if file is None:
         return None
     with file:
-        if os.fstat(file.fileno()).st_size > at_most:
-            raise unreadable(path, f"more than {at_most} bytes")
-        return PrivateCopy.read_from(file, path=path, at_most=at_most)
+        if os.fstat(file.fileno()).st_size > max_size:
+            raise unreadable_error(path, f"more than {max_size} bytes")
+        return PrivateCopy.read_from(file, path=path, max_size=max_size)
 
 
-def copy_folder() -> Path:
+def get_temp_folder() -> Path:
     """Where large files are copied to: ``TMPDIR`` where it is set, else ``/var/tmp``, else what Python finds.
 
     ``/var/tmp`` comes before ``/tmp``, because on many systems the latter is memory.
@@ -215,7 +215,7 @@ def _read(file: IO[bytes], size: int, path: Path) -> bytes:
     try:
         return file.read(size)
     except OSError as exc:
-        raise unreadable(path, exc.strerror or type(exc).__name__) from exc
+        raise unreadable_error(path, exc.strerror or type(exc).__name__) from exc
 
 
 @contextlib.contextmanager

@@ -25,9 +25,9 @@ from ledger.plan.format.errors import (
     SnapshotReadBackError,
     SnapshotValueError,
 )
-from ledger.plan.format.layout import shown
+from ledger.plan.format.layout import short_repr
 from ledger.plan.format.model import SourceSnapshotRecord
-from ledger.plan.storage.files import DurableFile, write_failures_of
+from ledger.plan.storage.files import DurableFile, translate_write_errors
 from ledger.plan.storage.snapshot_digest import EXTRACT_COLUMN, snapshot_digest
 
 SOURCE_ID_COLUMN: Final = "_source_id"
@@ -139,7 +139,7 @@ class SnapshotWriter:
             UnserializablePayloadValueError: a value without a canonical form.
         """
         if not row.keys() <= self._columns.keys():
-            names = ", ".join(sorted(shown(name) for name in row.keys() - self._columns.keys()))
+            names = ", ".join(sorted(short_repr(name) for name in row.keys() - self._columns.keys()))
             raise _value_error(self._kind, names, "a field of the model", "a field without a column")
         stored = {
             # Most cells are empty or plain text; asking the column for each costs more than all else that is done here.
@@ -189,7 +189,7 @@ class SnapshotWriter:
             if array.to_pylist() != values:
                 raise self._read_back_error(name, "other values")
             columns.append(array)
-        with write_failures_of(self._path):
+        with translate_write_errors(self._path):
             self._parquet.write_batch(pa.record_batch(columns, schema=self._schema))
         self._rows.clear()
 
@@ -202,7 +202,7 @@ class SnapshotWriter:
         """
         if self._rows:
             self._flush()
-        with write_failures_of(self._path):
+        with translate_write_errors(self._path):
             self._parquet.close()
         self._durable.commit()
         self._durable.discard()

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
 from ledger.plan.format.errors import SnapshotCorruptError, UnserializablePayloadValueError
 from ledger.plan.format.layout import REPLAN
-from ledger.plan.storage.files import open_regular, unreadable
+from ledger.plan.storage.files import open_regular, unreadable_error
 
 EXTRACT_COLUMN: Final = "_extract_ts"
 READ_ROWS: Final = 1_000
@@ -56,7 +56,7 @@ def snapshot_rows(path: Path) -> Iterator[dict[str, Any]]:
     """
     file = open_regular(path)
     if file is None:
-        raise unreadable(path, "nothing")
+        raise unreadable_error(path, "nothing")
     with file:
         yield from _rows(_opened(file, path), path)
 

@@ -39,7 +39,7 @@ _ENVIRONMENT = {"ARROW_DEFAULT_MEMORY_POOL": "system", "ARROW_IO_THREADS": "1", 
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotReading:
+class DigestResult:
     """What a snapshot holds, or why that cannot be said: then ``problem`` is not empty."""
 
     digest: str = ""
@@ -48,7 +48,7 @@ class SnapshotReading:
     unreadable: bool = False
 
 
-def read_apart(paths: Sequence[Path]) -> list[SnapshotReading]:
+def digest_in_subprocess(paths: Sequence[Path]) -> list[DigestResult]:
     """Digest these snapshots in one process of its own, in their order.
 
     The first that the process does not survive ends it; the others are then not looked at, which is their problem.
@@ -77,15 +77,15 @@ def read_apart(paths: Sequence[Path]) -> list[SnapshotReading]:
     lines = done.stdout.splitlines()
     if lines[:1] != [_BEGUN]:
         raise _short(f"a process that ended with status {done.returncode} before it had begun")
-    readings = [SnapshotReading(**json.loads(line)) for line in lines[1:] if line.endswith("}")]
+    readings = [DigestResult(**json.loads(line)) for line in lines[1:] if line.endswith("}")]
     missing = len(paths) - len(readings)
-    unread = SnapshotReading(problem="it was not looked at, because another snapshot could not be read")
-    readings += [SnapshotReading(problem=_TOO_LARGE)] + [unread] * (missing - 1) if missing else []
+    unread = DigestResult(problem="it was not looked at, because another snapshot could not be read")
+    readings += [DigestResult(problem=_TOO_LARGE)] + [unread] * (missing - 1) if missing else []
     _require_promised_memory(readings)
     return readings
 
 
-def _require_promised_memory(readings: Sequence[SnapshotReading]) -> None:
+def _require_promised_memory(readings: Sequence[DigestResult]) -> None:
     """A problem that was met with less memory than promised may be one of the machine's."""
     problem = next((reading.problem for reading in readings if reading.problem), "")
     hard = resource.getrlimit(resource.RLIMIT_AS)[1]
@@ -102,7 +102,7 @@ def _short(found: str) -> ResourceExhaustedError:
     )
 
 
-def read_here(path: Path) -> SnapshotReading:
+def digest_in_process(path: Path) -> DigestResult:
     """Digest a snapshot in this process, whatever it takes."""
     # Imported late: where the memory is limited, the limit must hold for what the import takes too.
     from ledger.plan.storage.snapshot_digest import snapshot_digest
@@ -110,12 +110,12 @@ def read_here(path: Path) -> SnapshotReading:
     try:
         digest, rows = snapshot_digest(path)
     except PlanArtifactUnreadableError as exc:
-        return SnapshotReading(problem=exc.found, unreadable=True)
+        return DigestResult(problem=exc.found, unreadable=True)
     except SnapshotCorruptError as exc:
-        return SnapshotReading(problem=exc.found)
+        return DigestResult(problem=exc.found)
     except MemoryError:
-        return SnapshotReading(problem=_TOO_LARGE)
-    return SnapshotReading(digest, rows)
+        return DigestResult(problem=_TOO_LARGE)
+    return DigestResult(digest, rows)
 
 
 def _main() -> None:
@@ -127,7 +127,7 @@ def _main() -> None:
     sys.stdout.flush()
     for path in json.load(sys.stdin):
         _limit(resource.RLIMIT_CPU, int(_seconds_used()) + MAX_SECONDS)
-        sys.stdout.write(json.dumps(asdict(read_here(Path(path)))) + "\n")
+        sys.stdout.write(json.dumps(asdict(digest_in_process(Path(path)))) + "\n")
         sys.stdout.flush()
 
 

@@ -17,7 +17,7 @@ from ledger.plan.format.errors import SnapshotCorruptError
 from ledger.plan.format.layout import REPLAN
 from ledger.plan.storage.snapshot import SOURCE_ID_COLUMN, TOMBSTONE_COLUMN, ColumnType
 from ledger.plan.storage.snapshot_digest import snapshot_rows
-from ledger.plan.storage.snapshot_process import read_apart
+from ledger.plan.storage.snapshot_process import digest_in_subprocess
 
 _COLUMN_TYPES: Final[Mapping[str, ColumnType]] = {
     **dict.fromkeys(("Number", "NumberPool", "Bandwidth", "Integer"), ColumnType.INTEGER),
@@ -28,7 +28,7 @@ _COLUMN_TYPES: Final[Mapping[str, ColumnType]] = {
 """Column type by attribute kind; every other kind (lists, JSON, unknown ones) is canonical JSON text."""
 
 
-def column_type(attribute: Attribute | None) -> ColumnType:
+def get_column_type(attribute: Attribute | None) -> ColumnType:
     """How a field's values are kept; None is a field that is no attribute, a relationship."""
     return ColumnType.JSON if attribute is None else _COLUMN_TYPES.get(attribute.kind, ColumnType.JSON)
 
@@ -51,7 +51,7 @@ def read_rows(path: Path, kind: Kind) -> Iterator[SnapshotRow]:
         SnapshotCorruptError: it is no snapshot, or a cell is not what its field holds.
         ResourceExhaustedError: this machine could not start the reading process.
     """
-    (reading,) = read_apart([path])
+    (reading,) = digest_in_subprocess([path])
     if reading.problem:
         raise _corrupt(path, reading.problem)
     for row in snapshot_rows(path):
@@ -63,7 +63,7 @@ def read_rows(path: Path, kind: Kind) -> Iterator[SnapshotRow]:
 
 
 def _cell(path: Path, kind: Kind, name: str, value: Any) -> Any:
-    if value is None or column_type(kind.attributes.get(name)) is not ColumnType.JSON:
+    if value is None or get_column_type(kind.attributes.get(name)) is not ColumnType.JSON:
         return value
     try:
         return json.loads(value)

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 
 from ledger.core.schema import Attribute
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.describe import value_text
+from ledger.plan.format.describe import format_value
 from ledger.plan.validation.keying import is_pool_request
-from ledger.plan.validation.normal_form import spelling
+from ledger.plan.validation.normal_form import normalise_text
 
 MAX_TEXT_BYTES = 4092
 """UTF-8 bytes of a text that the destination indexes; longer text needs an attribute of kind TextArea."""
@@ -37,30 +37,30 @@ _NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
 _BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 
 
-class ValueFault(NamedTuple):
+class ValueProblem(NamedTuple):
     """What was expected of a value and what was found instead, in words."""
 
     expected: str
     found: str
 
 
-def value_faults(attribute: Attribute, value: Any) -> list[ValueFault]:
+def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
     """Everything that is wrong with one canonical value; empty where the destination stores it as it is.
 
     Values of Password kinds are not for this function: they are refused without being looked at (G12).
     """
     if value is None:
-        return [] if attribute.optional else [ValueFault("a value: the attribute is mandatory", "null")]
+        return [] if attribute.optional else [ValueProblem("a value: the attribute is mandatory", "null")]
     if is_pool_request(value) and attribute.kind not in ("JSON", "Any"):
-        return [ValueFault("a value: a plan names what is written", "a request for a value from a pool")]
-    mistyped = type_fault(attribute, value)
+        return [ValueProblem("a value: a plan names what is written", "a request for a value from a pool")]
+    mistyped = check_type(attribute, value)
     if mistyped is not None:
         return [mistyped]
     checks = (*_text_faults(attribute, value), *_number_faults(attribute, value), *_common_faults(attribute, value))
     return list(checks)
 
 
-def type_fault(attribute: Attribute, value: Any) -> ValueFault | None:
+def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
     """What is wrong with the type of a canonical value other than null; None where its attribute can hold it."""
     kind = attribute.kind
     if kind in _NUMBER_KINDS:
@@ -77,7 +77,7 @@ def type_fault(attribute: Attribute, value: Any) -> ValueFault | None:
         right, wanted = _is_property(value), "text, a whole number, true, false, or a list of one of these"
     else:
         return None
-    return None if right else ValueFault(f"{wanted} ({kind})", f"{_type_name(value)} {value_text(value)}")
+    return None if right else ValueProblem(f"{wanted} ({kind})", f"{_type_name(value)} {format_value(value)}")
 
 
 def _is_property(value: Any) -> bool:
@@ -102,35 +102,35 @@ def _type_name(value: Any) -> str:
             return "the mapping"
 
 
-def _text_faults(attribute: Attribute, value: Any) -> list[ValueFault]:
+def _text_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if not isinstance(value, str):
         return []
     faults = []
     if value == NULL_TEXT:
-        faults.append(ValueFault("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
+        faults.append(ValueProblem("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
     size = len(value.encode("utf-8"))
     if attribute.kind not in UNINDEXED_KINDS and size > MAX_TEXT_BYTES:
-        faults.append(ValueFault(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
+        faults.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
     accepts, wanted = _FORMATS.get(attribute.kind, (None, ""))
     if accepts is not None and not accepts(attribute, value):
-        faults.append(ValueFault(wanted, value_text(value)))
+        faults.append(ValueProblem(wanted, format_value(value)))
     return faults
 
 
-def _number_faults(attribute: Attribute, value: Any) -> list[ValueFault]:
+def _number_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if attribute.kind not in _NUMBER_KINDS:
         return []
     low, high = NUMBER_RANGE
     faults = []
     if not low <= value <= high:
-        return [ValueFault("a number that 64 bits hold (-2^63 to 2^63-1)", _number_text(value))]
+        return [ValueProblem("a number that 64 bits hold (-2^63 to 2^63-1)", _number_text(value))]
     if attribute.min_value is not None and value < attribute.min_value:
-        faults.append(ValueFault(f"at least {attribute.min_value}", _number_text(value)))
+        faults.append(ValueProblem(f"at least {attribute.min_value}", _number_text(value)))
     if attribute.max_value is not None and value > attribute.max_value:
-        faults.append(ValueFault(f"at most {attribute.max_value}", _number_text(value)))
+        faults.append(ValueProblem(f"at most {attribute.max_value}", _number_text(value)))
     for start, end in attribute.excluded_ranges:
         if start <= value <= end:
-            faults.append(ValueFault(f"a number outside {start} to {end}, which are excluded", _number_text(value)))
+            faults.append(ValueProblem(f"a number outside {start} to {end}, which are excluded", _number_text(value)))
     return faults
 
 
@@ -139,35 +139,39 @@ def _number_text(value: int) -> str:
     return str(value) if value.bit_length() <= 256 else f"a number of {value.bit_length():,} bits"
 
 
-def _common_faults(attribute: Attribute, value: Any) -> list[ValueFault]:
+def _common_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
     """Length, pattern, choices, enumeration. Lengths count code points, or the entries of a list."""
     faults = []
     if isinstance(value, (str, list)):
         unit = "characters" if isinstance(value, str) else "entries"
         if attribute.min_length is not None and len(value) < attribute.min_length:
-            faults.append(ValueFault(f"at least {attribute.min_length} {unit}", f"{len(value)} in {value_text(value)}"))
+            faults.append(
+                ValueProblem(f"at least {attribute.min_length} {unit}", f"{len(value)} in {format_value(value)}")
+            )
         if attribute.max_length is not None and len(value) > attribute.max_length:
-            faults.append(ValueFault(f"at most {attribute.max_length} {unit}", f"{len(value)} in {value_text(value)}"))
+            faults.append(
+                ValueProblem(f"at most {attribute.max_length} {unit}", f"{len(value)} in {format_value(value)}")
+            )
     faults += _pattern_faults(attribute, value)
     if attribute.kind == "Dropdown" and attribute.choices is not None and value not in attribute.choices:
-        faults.append(ValueFault(f"one of {', '.join(sorted(attribute.choices))}", value_text(value)))
+        faults.append(ValueProblem(f"one of {', '.join(sorted(attribute.choices))}", format_value(value)))
     if attribute.enum and not _in_enum(attribute.enum, value):
-        faults.append(ValueFault(f"one of {', '.join(map(value_text, attribute.enum))}", value_text(value)))
+        faults.append(ValueProblem(f"one of {', '.join(map(format_value, attribute.enum))}", format_value(value)))
     return faults
 
 
-def _pattern_faults(attribute: Attribute, value: Any) -> list[ValueFault]:
+def _pattern_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if attribute.regex is None or isinstance(value, dict):
         return []
     try:
         pattern = re.compile(attribute.regex)
     except (re.error, OverflowError, RecursionError) as exc:
-        return [ValueFault("a pattern in the schema that can be read", f"{attribute.regex!r}: {exc}")]
+        return [ValueProblem("a pattern in the schema that can be read", f"{attribute.regex!r}: {exc}")]
     entries = value if isinstance(value, list) else [value]
     # fullmatch, because "$" also matches before a last newline: such a value is taken by the server's own check and
     # then refused by its merge check, which matches the whole value.
     return [
-        ValueFault(f"a value that matches {attribute.regex} as a whole", value_text(entry))
+        ValueProblem(f"a value that matches {attribute.regex} as a whole", format_value(entry))
         for entry in entries
         if not pattern.fullmatch(str(entry))
     ]
@@ -179,7 +183,7 @@ def _in_enum(enum: tuple[Any, ...], value: Any) -> bool:
 
 
 def _has_spelling(attribute: Attribute, text: str) -> bool:
-    return spelling(attribute, text) is not None
+    return normalise_text(attribute, text) is not None
 
 
 def _is_url(attribute: Attribute, text: str) -> bool:

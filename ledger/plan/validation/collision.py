@@ -27,8 +27,8 @@ from typing import Any, Final, Literal
 
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
-from ledger.plan.format.describe import SecretFields, is_reference, object_text
-from ledger.plan.format.duplicates import number_array, repeated
+from ledger.plan.format.describe import SecretFields, format_object, is_reference
+from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import DestinationIdentityCollisionError
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
@@ -122,7 +122,7 @@ class CollisionIndex:
         for text in {self._folded(identity), self._read_as(known, attributes, peers)} - {""}:
             self._alike[kind, text].append(entry)
 
-    def reaches(self, kind: str) -> bool:
+    def can_collide(self, kind: str) -> bool:
         """Whether an object of this kind could collide with a create that was added, or read like it.
 
         Objects are compared with objects of their own kind, and by the rules that their kind shares with others. Where
@@ -150,7 +150,7 @@ class CollisionIndex:
         keys = self._keys(known, *_final_state(operation))
         return [hash((rule.scope, rule.name, key)) & _NUMBER_BITS for rule, key in keys]
 
-    def collisions(self) -> list[DestinationIdentityCollisionError]:
+    def find_collisions(self) -> list[DestinationIdentityCollisionError]:
         """One refusal for each set of objects that the destination would take for one and that holds a create.
 
         The order depends on the objects and the schema alone, not on the order in which they were added.
@@ -165,7 +165,7 @@ class CollisionIndex:
         refusals = [self._refusal(entries, rules, null=null) for entries, rules, null in sets.values()]
         return sorted(refusals, key=lambda refusal: (refusal.checked, refusal.found))
 
-    def near_misses(self) -> list[str]:
+    def find_near_misses(self) -> list[str]:
         """Warnings, not refusals: identities of one kind that a person would read as the same.
 
         They differ in case, in Unicode composition, in characters that cannot be seen, or only in a peer. The
@@ -296,7 +296,7 @@ class CollisionIndex:
     def _named(self, entries: Sequence[_Entry]) -> str:
         secrets = SecretFields(self._schema)
         named = [
-            f"{object_text(entry.kind, entry.identity, secrets=secrets)} [{_ORIGIN_TEXT[entry.origin]}]"
+            f"{format_object(entry.kind, entry.identity, secrets=secrets)} [{_ORIGIN_TEXT[entry.origin]}]"
             for entry in entries[:MAX_NAMED]
         ]
         more = f" and {len(entries) - MAX_NAMED:,} more" if len(entries) > MAX_NAMED else ""
@@ -357,8 +357,8 @@ class CollisionSearch:
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
         self._index = CollisionIndex(schema)
-        self._of_creates = number_array()
-        self._of_others = number_array()
+        self._of_creates = new_uint64_array()
+        self._of_others = new_uint64_array()
 
     def look_at(self, operation: PlannedOperation) -> None:
         """Take note of the keys of one operation."""
@@ -383,12 +383,12 @@ class CollisionSearch:
                 kept += 1
             else:
                 left_out += 1
-        return index.collisions(), left_out
+        return index.find_collisions(), left_out
 
     def _shared(self) -> set[int]:
         """Numbers that a create has, and another operation too."""
-        every = number_array()
+        every = new_uint64_array()
         every.extend(self._of_creates)
         every.extend(self._of_others)
-        twice = repeated(every)
+        twice = find_duplicates(every)
         return twice.intersection(self._of_creates) if twice else twice

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
-from ledger.plan.format.describe import SecretFields, object_text
+from ledger.plan.format.describe import SecretFields, format_object
 from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 
@@ -37,20 +37,20 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
     """
     if operation.action != "create":
         return
-    if not candidate_keys(kind):
+    if not get_candidate_keys(kind):
         raise _unkeyed(
             _object(operation, kind, schema),
             expected="a kind with a human-friendly id or a uniqueness constraint",
             found="neither: every write would make one more object",
             next_action=f"leave {kind.kind} out of the mapping, or declare a key for it in the destination's schema",
         )
-    if covered_keys(operation, kind):
+    if get_covered_keys(operation, kind):
         return
-    wanted = " or ".join(_key_text(key) for key in candidate_keys(kind))
+    wanted = " or ".join(_key_text(key) for key in get_candidate_keys(kind))
     raise _unkeyed(
         _object(operation, kind, schema),
         expected=f"an identity that covers {wanted}",
-        found="; or ".join(_uncovered_text(operation, kind, key) for key in candidate_keys(kind)),
+        found="; or ".join(_uncovered_text(operation, kind, key) for key in get_candidate_keys(kind)),
         next_action="name these fields among the identifiers of the mapping entry and make a new plan",
     )
 
@@ -68,7 +68,7 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     """
     if operation.action != "create":
         return
-    keys = covered_keys(operation, kind) or candidate_keys(kind)
+    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind)
     problems = [_value_problems(operation, key) for key in keys]
     if not problems or not all(problems):
         return
@@ -80,7 +80,7 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     )
 
 
-def prove_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
+def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: DestinationSchema | None = None) -> None:
     """Both checks as planning asks them: a create whose key is not proven is refused, whatever the reason (P56).
 
     Raises:
@@ -95,17 +95,17 @@ def prove_create_key(operation: PlannedOperation, kind: Kind, *, schema: Destina
         ) from exc
 
 
-def candidate_keys(kind: Kind) -> tuple[Key, ...]:
+def get_candidate_keys(kind: Kind) -> tuple[Key, ...]:
     """What a create of this kind may be matched by: the human-friendly id alone, else each uniqueness constraint."""
     return (kind.human_friendly_id,) if kind.human_friendly_id else kind.uniqueness_constraints
 
 
-def covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
+def get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
     """The candidate keys of which the operation's identity names every part, and that a create can supply."""
-    return tuple(key for key in candidate_keys(kind) if not _uncovered(operation, kind, key))
+    return tuple(key for key in get_candidate_keys(kind) if not _uncovered(operation, kind, key))
 
 
-def usable(value: Any) -> bool:
+def is_usable(value: Any) -> bool:
     """Whether a value keys anything (P47)."""
     if isinstance(value, str):
         return bool(value.strip())
@@ -119,7 +119,7 @@ def is_pool_request(value: Any) -> bool:
     return isinstance(value, dict) and "from_pool" in value
 
 
-def cannot_be_supplied(kind: Kind, path: KeyPath) -> str | None:
+def explain_unwritable_key(kind: Kind, path: KeyPath) -> str | None:
     """Why no create can supply this part of a key; None where it can."""
     if path.relationship is not None:
         relationship = kind.relationships.get(path.relationship)
@@ -139,7 +139,7 @@ def cannot_be_supplied(kind: Kind, path: KeyPath) -> str | None:
 def _uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> list[tuple[KeyPath, str]]:
     problems = []
     for path in key:
-        reason = cannot_be_supplied(kind, path)
+        reason = explain_unwritable_key(kind, path)
         if reason is None and path.field not in operation.identity:
             reason = "is not in the identity"
         if reason is not None:
@@ -166,7 +166,7 @@ def _value_problem(operation: PlannedOperation, path: KeyPath) -> str | None:
         return f"has no single peer: relationship {path.relationship} is given as many"
     peer = reference.peers[0]
     if path.attribute is None:
-        return None if any(usable(value) for value in peer.values()) else "has a peer without any usable value"
+        return None if any(is_usable(value) for value in peer.values()) else "has a peer without any usable value"
     if path.attribute not in peer:
         return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"
     return _unusable(peer[path.attribute])
@@ -175,7 +175,7 @@ def _value_problem(operation: PlannedOperation, path: KeyPath) -> str | None:
 def _unusable(value: Any) -> str | None:
     if is_pool_request(value):
         return "comes from a pool"
-    if usable(value):
+    if is_usable(value):
         return None
     if value is None:
         return "is null"
@@ -191,7 +191,7 @@ def _key_text(key: Sequence[KeyPath]) -> str:
 
 
 def _object(operation: PlannedOperation, kind: Kind, schema: DestinationSchema | None) -> str:
-    shown = object_text(operation.kind, operation.identity, secrets=SecretFields.of(kind, schema))
+    shown = format_object(operation.kind, operation.identity, secrets=SecretFields.for_kind(kind, schema))
     return f"{shown} ({operation.operation_id})"
 
 

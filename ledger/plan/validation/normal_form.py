@@ -66,11 +66,11 @@ def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
     plain = value if type(value) is str and is_plain(value) else canonical_value(value, kind=kind, field=attribute.name)
     if not isinstance(plain, str):
         return plain
-    respelled = spelling(attribute, plain)
+    respelled = normalise_text(attribute, plain)
     return plain if respelled is None else respelled
 
 
-def spelling(attribute: Attribute, text: str) -> str | None:
+def normalise_text(attribute: Attribute, text: str) -> str | None:
     """The destination's spelling of a text value; None where the attribute's kind does not take this text."""
     respell = _SPELLINGS.get(attribute.kind)
     return text if respell is None else respell(text)

@@ -1,7 +1,7 @@
 """The checks of all operations at once: keys, schema, values, secrets, collisions (P52, C52, design 7.4).
 
 The plan maker asks when a plan is made, the writer asks again before its first write (the schema may have changed, and
-a plan may have been made elsewhere). The write surface asks :func:`operation_faults` for each operation. One set of
+a plan may have been made elsewhere). The write surface asks :func:`validate_operation` for each operation. One set of
 functions, so that the three never disagree (P63).
 """
 
@@ -12,17 +12,17 @@ from typing import Final
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.plan.format.errors import FurtherFaultsError
+from ledger.plan.format.errors import TooManyFindingsError
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.collision import CollisionSearch
-from ledger.plan.validation.keying import check_key_coverage, check_key_values, prove_create_key
+from ledger.plan.validation.keying import check_create_key, check_key_coverage, check_key_values
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 
 MAX_FINDINGS: Final = 10_000
 """Faults of one plan that are named one by one; the number of further ones is reported."""
 
 
-def operation_findings(
+def validate_operations(
     operations: Collection[PlannedOperation], schema: DestinationSchema, *, planning: bool = False
 ) -> list[Finding]:
     """What is wrong with these operations, in their order, collisions last; empty = may be applied.
@@ -32,13 +32,13 @@ def operation_findings(
     Args:
         operations: all operations of one plan; gone through once more where objects may collide.
         schema: the destination's schema now.
-        planning: True when the plan is being made, see :func:`operation_faults`.
+        planning: True when the plan is being made, see :func:`validate_operation`.
     """
     search = CollisionSearch(schema)
     findings: list[Finding] = []
     more = 0
     for operation in operations:
-        for fault in operation_faults(operation, schema, planning=planning):
+        for fault in validate_operation(operation, schema, planning=planning):
             if len(findings) < MAX_FINDINGS:
                 findings += fault.findings
             else:
@@ -52,7 +52,7 @@ def operation_findings(
 def _further(faults: int, colliding: int) -> list[Finding]:
     if not faults and not colliding:
         return []
-    refusal = FurtherFaultsError(
+    refusal = TooManyFindingsError(
         checked="all operations of the plan",
         expected="no fault in any of them",
         found=f"besides those that are named, {faults:,} faults of single operations, and {colliding:,} operations "
@@ -62,7 +62,7 @@ def _further(faults: int, colliding: int) -> list[Finding]:
     return list(refusal.findings)
 
 
-def operation_faults(
+def validate_operation(
     operation: PlannedOperation, schema: DestinationSchema, *, planning: bool = False
 ) -> list[ApplyLedgerError]:
     """Return all faults of a single operation; nothing is raised.
@@ -83,7 +83,7 @@ def operation_faults(
         kind = require_known_kind(operation, schema)
     except ApplyLedgerError as exc:
         return [exc]
-    checks = (prove_create_key,) if planning else (check_key_coverage, check_key_values)
+    checks = (check_create_key,) if planning else (check_key_coverage, check_key_values)
     for check in checks:
         try:
             check(operation, kind, schema=schema)

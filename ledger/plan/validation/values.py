@@ -15,21 +15,21 @@ from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
-from ledger.plan.format.describe import SecretFields, is_reference, object_text, quoted_name, value_text
+from ledger.plan.format.describe import SecretFields, format_object, format_value, is_reference, quote_name
 from ledger.plan.format.errors import (
     NullRelationshipValueError,
+    ReservedNameError,
     SchemaMismatchError,
     SecretValueRefusedError,
-    WriteNeverTakenError,
 )
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 
 _FIELDS = {"get": ("create", "update"), "items": ("update",), "keys": ("update",)}
 """What fields of these names keep the destination from. Those of the mapping's other methods do no harm there."""
 
 
-def why_never_taken(kind: Kind, action: str) -> list[str]:
+def find_reserved_names(kind: Kind, action: str) -> list[str]:
     """What about the names of a kind and its fields keeps the destination from each such write of it; nothing: []."""
     fields = kind.attributes.keys() | kind.relationships.keys()
     reasons = [f"a field named '{name}'" for name, actions in _FIELDS.items() if action in actions and name in fields]
@@ -75,13 +75,13 @@ def check_operation_values(
 def _never_taken(subject: _Subject) -> list[ApplyLedgerError]:
     action = subject.operation.action
     return [
-        WriteNeverTakenError(
+        ReservedNameError(
             checked=str(subject),
             expected=f"a kind of which the destination takes {action}s",
             found=f"{why}, because of which it answers each of them with an error",
             next_action="change that name in the destination's schema, or leave the kind out",
         )
-        for why in why_never_taken(subject.kind, action)
+        for why in find_reserved_names(subject.kind, action)
     ]
 
 
@@ -94,13 +94,13 @@ class _Subject:
     schema: DestinationSchema | None
 
     def __str__(self) -> str:
-        secrets = SecretFields.of(self.kind, self.schema)
-        shown = object_text(self.operation.kind, self.operation.identity, secrets=secrets)
+        secrets = SecretFields.for_kind(self.kind, self.schema)
+        shown = format_object(self.operation.kind, self.operation.identity, secrets=secrets)
         return f"{self.operation.action} {shown} ({self.operation.operation_id})"
 
     def where(self, field: str) -> str:
         """The field, as the ``checked`` of an error."""
-        return f"field {value_text(field)} of {self}"
+        return f"field {format_value(field)} of {self}"
 
     def mismatch(self, field: str, expected: str, found: str) -> SchemaMismatchError:
         """A fault of one field."""
@@ -121,7 +121,7 @@ def require_known_kind(operation: PlannedOperation, schema: DestinationSchema) -
     raise SchemaMismatchError(
         checked=f"the kind of {operation.action} {operation.operation_id}",
         expected="a kind that the destination's schema has and that can be written",
-        found=quoted_name(operation.kind)
+        found=quote_name(operation.kind)
         + (", a generic" if operation.kind in schema.kinds else ", which the schema does not have"),
         next_action="load the schema that this plan was made for, or make a new plan",
     )
@@ -135,7 +135,7 @@ def _payload_faults(subject: _Subject, name: str, value: Any) -> list[ApplyLedge
         return []
     if attribute.read_only:
         return [subject.mismatch(name, "a field that can be written", "a read-only attribute")]
-    return [subject.mismatch(name, fault.expected, fault.found) for fault in value_faults(attribute, value)]
+    return [subject.mismatch(name, fault.expected, fault.found) for fault in check_value(attribute, value)]
 
 
 def _not_an_attribute(subject: _Subject, name: str, value: Any) -> list[ApplyLedgerError]:
@@ -143,7 +143,7 @@ def _not_an_attribute(subject: _Subject, name: str, value: Any) -> list[ApplyLed
     if relationship is None:
         return [
             subject.mismatch(
-                name, f"a field of {subject.kind.kind}", f"{quoted_name(name)}, which the schema does not have"
+                name, f"a field of {subject.kind.kind}", f"{quote_name(name)}, which the schema does not have"
             )
         ]
     if value is not None or relationship.cardinality == "many":
@@ -165,9 +165,7 @@ def _reference_faults(subject: _Subject, reference: RelationshipReference) -> li
     relationship = subject.kind.relationships.get(name)
     if relationship is None:
         found = (
-            "an attribute"
-            if name in subject.kind.attributes
-            else f"{quoted_name(name)}, which the schema does not have"
+            "an attribute" if name in subject.kind.attributes else f"{quote_name(name)}, which the schema does not have"
         )
         return [subject.mismatch(name, f"a relationship of {subject.kind.kind}", found)]
     faults: list[ApplyLedgerError] = []
@@ -198,12 +196,12 @@ def _peer_kind_faults(
 ) -> list[ApplyLedgerError]:
     peer = schema.node(reference.peer_kind)
     if peer is None:
-        found = f"{quoted_name(reference.peer_kind)}, which is not one in the schema"
+        found = f"{quote_name(reference.peer_kind)}, which is not one in the schema"
         return [subject.mismatch(reference.field, "a concrete kind of peer", found)]
     # A stored schema document may leave out the generics of the core; then any known kind may stand there.
     if relationship.peer not in schema.kinds or reference.peer_kind in schema.concrete_kinds(relationship.peer):
         return []
-    return [subject.mismatch(reference.field, f"peers of kind {relationship.peer}", quoted_name(reference.peer_kind))]
+    return [subject.mismatch(reference.field, f"peers of kind {relationship.peer}", quote_name(reference.peer_kind))]
 
 
 def _missing_faults(subject: _Subject) -> Iterator[ApplyLedgerError]:

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.core.schema import parse_schema
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_answers
@@ -49,7 +49,7 @@ def planned(field: str, value: Any) -> tuple[list[str], Any]:
         form = normal_form(attribute, value, kind="ProbeValue")
     except UnserializablePayloadValueError as exc:
         return [exc.found], None
-    return [fault.expected for fault in value_faults(attribute, form)], form
+    return [fault.expected for fault in check_value(attribute, form)], form
 
 
 @pytest.mark.rules("G6", "P70")

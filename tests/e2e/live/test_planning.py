@@ -14,7 +14,7 @@ from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.objects import put_cable_ends
 from tests.e2e.live.writing import create
-from tests.support.plans.planning import CLOCK, entry, mapped, small
+from tests.support.plans.planning import CLOCK, entry, mapped, write_config
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -36,7 +36,7 @@ async def plan(
     folder.mkdir()
     settings = InfrahubSettings(url=branch.url, branch=branch.name, token=SecretStr(branch.token))
     async with open_reader(settings) as reader:
-        loaded = small(folder, {"addresses": rows}, [mapping])
+        loaded = write_config(folder, {"addresses": rows}, [mapping])
         return await make_plan(loaded, reader, root=folder, options=PlanOptions(), clock=CLOCK, environ={})
 
 

@@ -45,7 +45,7 @@ def test_g01_a_run_is_committed_here_and_carried_out_there_and_its_copies_are_go
     snapshots = [record["path"] for record in manifest["source_snapshot"]]
     assert snapshots
     for path in ["plan/manifest.json", "plan/operations.jsonl", *snapshots]:
-        assert s3.call("GET", store.key(f"{planned['run']}/{path}")) == (run_dir / path).read_bytes(), path
+        assert s3.call("GET", store.build_key(f"{planned['run']}/{path}")) == (run_dir / path).read_bytes(), path
 
     copies, nothing = tmp_path / "copies", tmp_path / "nothing"
     copies.mkdir()

@@ -13,8 +13,8 @@ import pytest
 from consumers.writer.runs import RunOutcome
 from consumers.writer.state.errors import ArtifactLocationError
 from ledger.events.commit import PlanCommit
-from ledger.plan.artifact.object_store import ObjectStore, fetched_run
-from ledger.plan.format.errors import ArtifactInStoreDiffersError, ArtifactStoreAwayError
+from ledger.plan.artifact.object_store import ObjectStore, fetch_run
+from ledger.plan.format.errors import ArtifactStoreUnavailableError, StoredArtifactConflictError
 from ledger.plan.format.layout import MANIFEST_FILE, OPERATIONS_FILE
 from producers.errors import AlteredPlanError
 from producers.runs.commit import store_run
@@ -70,7 +70,7 @@ async def test_g01_an_object_that_was_changed_after_the_commit_is_refused(
 ) -> None:
     commit = saved(real)
     store_run(store, real.root / "here", commit)
-    key = store.key(f"{commit.artifact}/{OPERATIONS_FILE}")
+    key = store.build_key(f"{commit.artifact}/{OPERATIONS_FILE}")
     s3.call("PUT", key, s3.call("GET", key).replace(b"two", b"twx"))
     found = refusals(await apply(elsewhere(real, store), commit))
     assert "ArtifactDigestMismatchError" in found
@@ -84,9 +84,9 @@ async def test_g01_what_happens_to_the_objects_after_they_were_fetched_changes_n
     commit = saved(real)
     store_run(store, real.root / "here", commit)
     before = (real.root / "here" / commit.artifact / OPERATIONS_FILE).read_bytes()
-    with fetched_run(store, commit.artifact, within=tmp_path) as root:
+    with fetch_run(store, commit.artifact, within=tmp_path) as root:
         assert stat.S_IMODE(root.stat().st_mode) == 0o700
-        s3.call("PUT", store.key(f"{commit.artifact}/{OPERATIONS_FILE}"), b"{}\n")
+        s3.call("PUT", store.build_key(f"{commit.artifact}/{OPERATIONS_FILE}"), b"{}\n")
         assert (root / commit.artifact / OPERATIONS_FILE).read_bytes() == before
     assert not root.exists()
 
@@ -106,7 +106,7 @@ async def test_g11_a_run_that_is_missing_or_half_there_is_refused_by_name(
     commit = saved(real)
     store_run(store, real.root / "here", commit)
     for name in gone:
-        s3.call("DELETE", store.key(f"{commit.artifact}/{name}"))
+        s3.call("DELETE", store.build_key(f"{commit.artifact}/{name}"))
     assert told in refusals(await apply(elsewhere(real, store), commit))
     assert real.sent() == []
 
@@ -118,7 +118,7 @@ async def test_g11_a_store_that_is_away_leaves_the_order_open_and_the_run_goes_o
     commit = saved(real)
     store_run(store, real.root / "here", commit)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
-    with pytest.raises(ArtifactStoreAwayError, match="s3://"):
+    with pytest.raises(ArtifactStoreUnavailableError, match="s3://"):
         await apply(elsewhere(real, store), commit)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
     monkeypatch.setenv("AWS_ENDPOINT_URL", s3.url)
@@ -145,13 +145,13 @@ async def test_g01_a_stored_plan_is_never_replaced_and_a_half_stored_one_is_comp
     commit = saved(real)
     root = real.root / "here"
     store_run(store, root, commit)
-    manifest = store.key(f"{commit.artifact}/{MANIFEST_FILE}")
+    manifest = store.build_key(f"{commit.artifact}/{MANIFEST_FILE}")
     whole = s3.call("GET", manifest)
     s3.call("DELETE", manifest)
     assert store_run(store, root, commit) is True
     assert s3.call("GET", manifest) == whole
     s3.call("PUT", manifest, whole.replace(b"0", b"1"))
-    with pytest.raises(ArtifactInStoreDiffersError):
+    with pytest.raises(StoredArtifactConflictError):
         store_run(store, root, commit)
     with pytest.raises(AlteredPlanError):
         store_run(store, root, commit.model_copy(update={"artifact_digest": "0" * 64}))
@@ -162,11 +162,11 @@ async def test_g12_a_bucket_that_is_not_there_is_trouble_of_the_store_and_no_key
     real: RealWriter, store: ObjectStore
 ) -> None:
     commit, nowhere = saved(real), replace(store, bucket="no-such-bucket")
-    with pytest.raises(ArtifactStoreAwayError) as refused:
+    with pytest.raises(ArtifactStoreUnavailableError) as refused:
         await apply(elsewhere(real, nowhere), commit)
     assert os.environ["AWS_SECRET_ACCESS_KEY"] not in str(refused.value)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
-    with pytest.raises(ArtifactStoreAwayError):
-        nowhere.holds(commit.artifact)
-    with pytest.raises(ArtifactStoreAwayError):
+    with pytest.raises(ArtifactStoreUnavailableError):
+        nowhere.has_run(commit.artifact)
+    with pytest.raises(ArtifactStoreUnavailableError):
         store_run(nowhere, real.root / "here", commit)

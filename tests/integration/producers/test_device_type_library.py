@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.validation.validate import operation_findings
+from ledger.plan.validation.validate import validate_operations
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination, real_schema
-from tests.support.plans.planning import LIBRARY, edited, entries, library, netbox, operations, plan
+from tests.support.plans.planning import LIBRARY, edit_config, entries, library, netbox, operations, plan
 
 CPU_SECONDS = 20.0
 """What planning the whole library may cost; it takes about a third of it."""
@@ -34,7 +34,7 @@ async def _refusal(folder: Path, edit: Callable[[dict[str, Any]], None]) -> Plan
         edit(document)
 
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(edited(LIBRARY, folder, smaller), FakeDestination(), folder)
+        await plan(edit_config(LIBRARY, folder, smaller), FakeDestination(), folder)
     return caught.value
 
 
@@ -54,7 +54,7 @@ async def test_every_row_of_the_library_is_created_in_bounded_time_and_then_noth
         (2, "DcimConsolePortTemplate"): 686,
         (2, "DcimPowerPortTemplate"): 572,
     }
-    assert operation_findings(stored, real_schema()) == []
+    assert validate_operations(stored, real_schema()) == []
     absent = [op for op in stored if op.kind == "DcimInterfaceTemplate" and "mgmt_only" not in (op.payload or {})]
     assert len(absent) == 12709
     destination.apply(stored)
@@ -91,7 +91,7 @@ async def test_without_int_every_height_and_weight_is_named(tmp_path: Path) -> N
 @pytest.mark.rules("P148", "C35")
 async def test_a_second_source_updates_what_both_have_and_records_the_rest_as_deletes(tmp_path: Path) -> None:
     destination = FakeDestination()
-    types = edited(LIBRARY, tmp_path, _without_templates)
+    types = edit_config(LIBRARY, tmp_path, _without_templates)
     destination.apply(operations(await plan(types, destination, tmp_path)))
     run = await plan(netbox("day1"), destination, tmp_path)
     kinds = Counter((op.action, op.kind) for op in operations(run))

@@ -22,7 +22,7 @@ from producers.errors import PlanRefusedError
 from producers.planning.sync import PlannedRun
 from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import NETBOX, edited, entries, netbox, operations, plan
+from tests.support.plans.planning import NETBOX, edit_config, entries, netbox, operations, plan
 
 pytestmark = pytest.mark.timeout(600)
 """Every test plans a whole inventory; a loaded machine is no failure."""
@@ -33,7 +33,7 @@ CREATED = {"create": 3291, "update": 0, "remove": 0, "skip": 0, "none": 1}
 
 async def _refusal(folder: Path, edit: Any, *, day: str = "day0") -> PlanRefusedError:
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(edited(NETBOX, folder, edit, day=day), FakeDestination(), folder)
+        await plan(edit_config(NETBOX, folder, edit, day=day), FakeDestination(), folder)
     assert not list(folder.glob("*/*/plan"))
     return caught.value
 
@@ -197,7 +197,7 @@ async def test_ff07_without_its_transform_three_panels_collide(tmp_path: Path) -
     assert [finding.name for finding in refusal.findings] == ["DestinationIdentityCollisionError"] * 3
     assert all('DcimDevice(name="PP:MDF")' in finding.checked for finding in refusal.findings)
     assert all(node_id in str(refusal) for node_id in ("id 90", "id 91", "id 92"))
-    run = await plan(edited(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
+    run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path, continue_on_error=True)
     assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 150, "none": 1}
 
 

@@ -23,8 +23,8 @@ from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
+    deleted_manufacturer,
     device_type,
-    gone_manufacturer,
     manufacturer,
 )
 from tests.support.waiting import until_true
@@ -123,7 +123,7 @@ async def test_g05_a_stale_id_is_the_destinations_own_proof_that_nothing_was_wri
 @pytest.mark.rules("P80", "P83", "P132", "G5")
 async def test_ff29_a_missing_peer_stops_the_run_and_resume_goes_on_when_it_is_there(real: RealWriter) -> None:
     operations = await real.commit(
-        "run-1", [manufacturer("Juniper"), device_type("Cisco", "C9200"), gone_manufacturer("Old")]
+        "run-1", [manufacturer("Juniper"), device_type("Cisco", "C9200"), deleted_manufacturer("Old")]
     )
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.failed"
     assert (await real.body("run-1", "operation.failed"))["error"] == "PeerNotFoundError"
@@ -252,7 +252,7 @@ async def test_ff36_an_older_plan_after_a_newer_one_is_stale_unless_a_person_say
 
 @pytest.mark.rules("G1", "P102")
 async def test_g01_what_is_stored_with_the_run_is_what_was_committed(real: RealWriter) -> None:
-    operations = await real.commit("run-1", [manufacturer("Juniper"), gone_manufacturer("Old")])
+    operations = await real.commit("run-1", [manufacturer("Juniper"), deleted_manufacturer("Old")])
     await real.writer().drain("run-1", by="ada")
     commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
     assert commit is not None

@@ -12,8 +12,8 @@ from ledger.plan.format.model import PlannedOperation
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
+    deleted_manufacturer,
     device_type,
-    gone_manufacturer,
     interface_template,
     manufacturer,
 )
@@ -24,7 +24,7 @@ def mixed_operations(known_id: str) -> list[PlannedOperation]:
     return [
         manufacturer("Juniper", description="first"),
         changed_manufacturer("Known", known_id, description="after"),
-        gone_manufacturer("Unlisted"),
+        deleted_manufacturer("Unlisted"),
         device_type("Juniper", "EX9214", slug="ex9214"),
         interface_template("Juniper", "EX9214", "xe-0/0/0"),
         interface_template("Juniper", "EX9214", "xe-0/0/1"),

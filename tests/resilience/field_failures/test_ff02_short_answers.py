@@ -15,7 +15,7 @@ from producers.runs.guards import count_snapshot_rows
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.pipeline import WholePath, names, operations
-from tests.support.plans.planning import Rows, entry, mapped, small
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
 SITES = entry("LabSite", "sites", ["name"], mapped("name"), mapped("asset"))
@@ -84,7 +84,7 @@ async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_
 
 @pytest.mark.parametrize("broken", ['{"id": 7, "na', "", "[]", "null", "\ufeff{}"], ids=repr)
 async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: WholePath, broken: str) -> None:
-    loaded = small(lab.folder, tags(6), [TAGS])
+    loaded = write_config(lab.folder, tags(6), [TAGS])
     file = lab.folder / "rows" / "tags.jsonl"
     file.write_text(file.read_text() + f"{broken}\n", encoding="utf-8")
     with pytest.raises(SourceUnreadableError, match=r"tags\.jsonl line 7") as caught:
@@ -111,7 +111,7 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
 
 
 async def test_ff02_an_endpoint_that_is_not_there_is_no_empty_one(lab: WholePath) -> None:
-    loaded = small(lab.folder, tags(6), [TAGS])
+    loaded = write_config(lab.folder, tags(6), [TAGS])
     (lab.folder / "rows" / "tags.jsonl").unlink()
     with pytest.raises(SourceUnreadableError, match="a missing endpoint is not an empty one"):
         await lab.plan_loaded(loaded)
@@ -129,7 +129,7 @@ async def test_ff02_not_computed_and_none_read_differently(lab: WholePath) -> No
     await planned_and_applied(lab)
     none = await lab.plan(tags(10), [TAGS])
     some = await lab.plan(tags(9), [TAGS])
-    blind = await lab.plan_loaded(small(lab.folder, tags(9), [TAGS], diffsync_flags=["SKIP_UNMATCHED_DST"]))
+    blind = await lab.plan_loaded(write_config(lab.folder, tags(9), [TAGS], diffsync_flags=["SKIP_UNMATCHED_DST"]))
     assert [run.manifest.delete_operations_computed for run in (none, some, blind)] == [True, True, False]
     assert [run.counts["remove"] for run in (none, some, blind)] == [0, 1, 0]
     assert [operation.action for operation in operations(some)] == ["delete"]

@@ -17,7 +17,7 @@ from producers.errors import PlanRefusedError
 from producers.planning.sync import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.pipeline import WholePath, operations
-from tests.support.plans.planning import Rows, entry, mapped, small
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
 PARTS = entry("LabPart", "parts", ["first", "second"], mapped("first"), mapped("second"), mapped("notes"))
@@ -55,7 +55,7 @@ async def test_ff04_a_column_that_first_appears_later_is_there_for_every_row(lab
 
 @pytest.mark.rules("A61", "A74", "C4")
 async def test_ff04_a_first_row_without_anything_and_a_kind_without_rows_have_all_columns(lab: WholePath) -> None:
-    loaded = small(lab.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
+    loaded = write_config(lab.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
     run = await lab.plan_loaded(loaded, continue_on_error=True)
     assert snapshot(run, "LabTag") == [{"name": None}, {"name": "t"}]
     empty = pq.read_table(run.run_dir / "A" / "LabPart.parquet")

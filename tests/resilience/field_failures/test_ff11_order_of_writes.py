@@ -12,7 +12,7 @@ from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import WholePath, names, operations
 from tests.support.plans.operations import create, one
-from tests.support.plans.planning import Rows, entry, mapped, small
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 GROUPS = entry(
     "LabGroup", "groups", ["name"], mapped("name"), *(mapped(name, name, "LabGroup") for name in ("parent", "friend"))
@@ -116,7 +116,7 @@ async def test_ff11_an_explicit_order_with_children_first_is_executed_and_stops_
     }
     tags = entry("LabTag", "tags", ["name"], mapped("name"))
     order = ["LabTag", "LabDevice", "LabSite"]
-    run = await lab.plan_loaded(small(lab.folder, rows, [SITES, DEVICES, tags], order=order))
+    run = await lab.plan_loaded(write_config(lab.folder, rows, [SITES, DEVICES, tags], order=order))
     planned = operations(run)
     assert [operation.kind for operation in planned] == order
     outcome = await lab.apply(run)

@@ -18,7 +18,7 @@ from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, lab_reader, text
 from tests.support.harness.pipeline import WholePath
-from tests.support.plans.planning import Rows, entry, mapped, small
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 DEVICES = entry(
     "LabDevice",
@@ -73,7 +73,7 @@ async def test_ff17_what_is_no_number_is_refused_by_kind_field_and_type_when_pla
 @pytest.mark.rules("A20", "G11")
 @pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
 async def test_ff17_tokens_of_a_source_file_are_refused_by_kind_and_field(lab: WholePath, token: str) -> None:
-    loaded = small(lab.folder, devices(), [SITES, DEVICES])
+    loaded = write_config(lab.folder, devices(), [SITES, DEVICES])
     lines = [
         f'{{"id":1,"name":"a","site":"dc1","height":{token}}}',
         f'{{"id":2,"name":"b","site":"dc1","settings":{{"x":[{token}]}}}}',
@@ -158,7 +158,7 @@ NO_JSON = ["+1", "01", ".5", "1.", "0x1", "1_000", "1e", "--1", "0b1", "\u0661"]
 async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_read(lab: WholePath) -> None:
     lab.add("LabSite", name="dc1")
     rows = devices()
-    loaded = small(lab.folder, rows, [SITES, DEVICES])
+    loaded = write_config(lab.folder, rows, [SITES, DEVICES])
     lines = [f'{{"id":{n},"name":"d{n}","site":"dc1","settings":{{"x":{text}}}}}' for n, text in enumerate(KEPT)]
     (lab.folder / "rows" / "devices.jsonl").write_text("\n".join(lines) + "\n")
     run = await lab.plan_loaded(loaded)
@@ -223,7 +223,7 @@ async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: Whole
     ids=lambda text: text[:8],
 )
 async def test_ff18_a_source_line_that_no_parser_takes_is_refused_by_its_number(lab: WholePath, row: str) -> None:
-    loaded = small(lab.folder, devices({}), [SITES, DEVICES])
+    loaded = write_config(lab.folder, devices({}), [SITES, DEVICES])
     file = lab.folder / "rows" / "devices.jsonl"
     file.write_text(file.read_text() + row + "\n")
     with pytest.raises(SourceUnreadableError, match=r"devices\.jsonl line 2") as caught:

@@ -20,7 +20,7 @@ from tests.support.harness.pipeline import WholePath
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.committed import tag
 from tests.support.plans.field_schema import field_schema
-from tests.support.plans.planning import Rows, entry, mapped, small
+from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
 DEVICES = entry(
@@ -90,7 +90,7 @@ async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all
 async def test_ff19_a_source_file_is_refused_raw_and_escaped(
     lab: WholePath, raw: bytes, refusal: type[Exception]
 ) -> None:
-    loaded = small(lab.folder, {"tags": []}, [TAGS])
+    loaded = write_config(lab.folder, {"tags": []}, [TAGS])
     (lab.folder / "rows" / "tags.jsonl").write_bytes(raw + b"\n")
     with pytest.raises(refusal, match="tags") as caught:
         await lab.plan_loaded(loaded)

@@ -23,7 +23,7 @@ from tests.resilience.faults.writer_process import WAITING, Action, Task, run
 from tests.support.harness.memory_writer import Pauses
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
-from tests.support.plans.inventory_operations import gone_manufacturer, manufacturer
+from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.servers.database_faults import refusing
 from tests.support.servers.postgres import run_apart
 
@@ -60,7 +60,7 @@ def start(real: RealWriter) -> Iterator[Start]:
 
 async def four(real: RealWriter, **policy: str) -> list[PlannedOperation]:
     """Three creates and a recorded delete, committed."""
-    operations = [*(manufacturer(name) for name in ("first", "second", "third")), gone_manufacturer("gone")]
+    operations = [*(manufacturer(name) for name in ("first", "second", "third")), deleted_manufacturer("gone")]
     return await real.commit("run-1", operations, policy=Policy.model_validate(policy))
 
 

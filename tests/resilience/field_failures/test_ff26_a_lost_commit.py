@@ -15,7 +15,7 @@ from ledger.store.db.errors import AlarmError, DuplicateFactError, EventConflict
 from ledger.store.writer import WriterStore
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import applied, chain_is_whole, claim, connection_to, open_writer
-from tests.support.plans.inventory_operations import gone_manufacturer, manufacturer
+from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.proxies.postgres import PostgresRelay, relay_to
 from tests.support.servers.database_faults import held_commits, lease_has_run_out, refusing
 from tests.support.waiting import until_true
@@ -26,7 +26,7 @@ ONCE = [(0, "applied", 1), (1, "applied", 1), (2, "skipped", 1)]
 
 
 async def three(real: RealWriter, run_id: str) -> None:
-    operations = [manufacturer(f"{run_id}-a"), manufacturer(f"{run_id}-b"), gone_manufacturer(run_id)]
+    operations = [manufacturer(f"{run_id}-a"), manufacturer(f"{run_id}-b"), deleted_manufacturer(run_id)]
     await real.commit(run_id, operations, source=f"source-of-{run_id}")
 
 

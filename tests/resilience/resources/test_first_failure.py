@@ -11,7 +11,7 @@ from ledger.plan.format.errors import PlanWriteFailedError
 from producers.errors import PlanRefusedError
 from producers.planning import sync as planning
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import entry, mapped, plan, small
+from tests.support.plans.planning import entry, mapped, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
@@ -25,7 +25,7 @@ async def test_a_refused_plan_is_told_by_its_fault_although_the_record_of_it_fin
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(planning, "write_run_record", _no_room)
-    loaded = small(tmp_path, {"tags": [{"id": "1", "name": None}]}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": [{"id": "1", "name": None}]}, [TAGS])
     with capture_logs() as logs, pytest.raises(PlanRefusedError):
         await plan(loaded, FakeDestination(namespaces=()), tmp_path)
     assert any("No space left" in line.get("error", "") for line in logs)

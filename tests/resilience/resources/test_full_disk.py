@@ -112,7 +112,7 @@ async def test_an_order_waits_for_room_for_its_private_copy(
     real: RealWriter, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """The plan has no fault: it is not refused, it is said once what is missing, and it goes on by itself."""
-    monkeypatch.setattr(private_copy, "HELD_IN_MEMORY", 64)
+    monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 64)
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     stop = asyncio.Event()
     with small_disk(kibibytes=16) as disk, capture_logs() as logs:

@@ -21,7 +21,7 @@ from ledger.cli.main import main
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.storage.snapshot_process import read_apart
+from ledger.plan.storage.snapshot_process import digest_in_subprocess
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.store.db.sqlstates import translated
 from tests.resilience.resources.program import Ended, Limits, call, plan
@@ -146,7 +146,7 @@ def _alone(run_dir: str, connection: Connection) -> None:
     resource.setrlimit(resource.RLIMIT_NPROC, (1, 1))
     named: list[str] = []
     attempts: list[Callable[[], object]] = [
-        lambda: read_apart([Path(run_dir) / "A" / "BuiltinTag.parquet"]),
+        lambda: digest_in_subprocess([Path(run_dir) / "A" / "BuiltinTag.parquet"]),
         lambda: asyncio.run(asyncio.to_thread(os.getpid)),
     ]
     for attempt in attempts:
@@ -171,7 +171,7 @@ def _narrow(paths: list[str], connection: Connection) -> None:
     """Read snapshots where processes may have little memory."""
     resource.setrlimit(resource.RLIMIT_AS, (600 * MIB, 600 * MIB))
     try:
-        connection.send(str([reading.problem for reading in read_apart([Path(path) for path in paths])]))
+        connection.send(str([reading.problem for reading in digest_in_subprocess([Path(path) for path in paths])]))
     except ResourceExhaustedError as short:
         connection.send(f"{type(short).__name__}: {short.found}")
 

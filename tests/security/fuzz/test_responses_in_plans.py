@@ -12,7 +12,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.reader import load_plan_artifact
 from tests.security.fuzz.responses.documents import nested
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import entry, mapped, plan, small
+from tests.support.plans.planning import entry, mapped, plan, write_config
 
 ODD: list[Any] = [
     "nul \x00 inside",
@@ -44,7 +44,7 @@ async def test_ff19_a_value_that_only_a_destination_can_hold_is_compared_or_refu
     rows = {"tags": [{"id": 1, "name": "prod", "description": "b"}]}
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))
     try:
-        run = await plan(small(tmp_path, rows, [tags]), destination, tmp_path / "runs")
+        run = await plan(write_config(tmp_path, rows, [tags]), destination, tmp_path / "runs")
     except ApplyLedgerError as refusal:
         _require_good_words(refusal)
         assert not list((tmp_path / "runs").rglob("manifest.json"))

@@ -32,7 +32,7 @@ from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub
 from tests.support.plans.artifacts import manifest_document
 from tests.support.plans.committed import commit_of, in_order, save
-from tests.support.plans.planning import CLOCK, small
+from tests.support.plans.planning import CLOCK, write_config
 
 Rows = Mapping[str, Sequence[Mapping[str, Any]]]
 
@@ -105,7 +105,7 @@ class WholePath:
         self, rows: Rows, mapping: Sequence[Mapping[str, Any]], *, page_size: int = 50, **options: Any
     ) -> PlannedRun:
         """Plan these rows with this mapping against the branch as it is now."""
-        return await self.plan_loaded(small(self.folder, rows, mapping), page_size=page_size, **options)
+        return await self.plan_loaded(write_config(self.folder, rows, mapping), page_size=page_size, **options)
 
     async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> PlannedRun:
         """Plan a configuration whose rows are in place."""

@@ -13,7 +13,7 @@ from ledger.events.commit import PlanCommit, Policy
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
 from producers.runs.commit import build_commit
 from tests.support.harness.real_writer import TOKEN, RealWriter
-from tests.support.plans.planning import CLOCK, Rows, small
+from tests.support.plans.planning import CLOCK, Rows, write_config
 
 
 @dataclass
@@ -26,7 +26,7 @@ class SyncBench:
 
     async def plan(self, rows: Rows, **options: Any) -> PlannedRun:
         """Read both sides and save the plan; the ledger's position is that before the reading."""
-        loaded = small(self.real.root, rows, self.mapping, name=self.name)
+        loaded = write_config(self.real.root, rows, self.mapping, name=self.name)
         settings = InfrahubSettings.model_validate(
             {"url": self.real.sandbox.url, "branch": self.real.branch, "token": TOKEN}
         )

@@ -17,7 +17,7 @@ from typing import Any
 
 from ledger.events.catalog import RunResumed
 from ledger.events.commit import Policy
-from ledger.plan.artifact.checksum import checksummed_body, plan_checksum
+from ledger.plan.artifact.checksum import encode_checksum_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageLine
 from ledger.plan.format.model import PlannedOperation
@@ -77,7 +77,7 @@ def told_plan(
     }
     checksum = plan_checksum(document, lines)
     manifest = canonical_json_bytes({**document, "plan_checksum": checksum})
-    return RecordedPlan(run_id, source, tuple(ordered), manifest, checksummed_body(document), checksum, coverage)
+    return RecordedPlan(run_id, source, tuple(ordered), manifest, encode_checksum_body(document), checksum, coverage)
 
 
 def _covered(operation: PlannedOperation, observed: Mapping[str, Any]) -> CoverageLine:

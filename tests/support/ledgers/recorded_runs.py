@@ -28,7 +28,7 @@ from ledger.events.catalog import (
     new_event,
 )
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
-from ledger.plan.artifact.checksum import artifact_digest, checksummed_body, plan_checksum
+from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.ledger import Ledger
@@ -96,7 +96,7 @@ def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: 
     }
     checksum = plan_checksum(document, lines)
     manifest = canonical_json_bytes({**document, "plan_checksum": checksum})
-    return RecordedPlan(run_id, source, tuple(operations), manifest, checksummed_body(document), checksum, coverage)
+    return RecordedPlan(run_id, source, tuple(operations), manifest, encode_checksum_body(document), checksum, coverage)
 
 
 def make_commit(plan: RecordedPlan) -> PlanCommit:

@@ -30,7 +30,7 @@ def changed_tag(name: str, destination_id: str, **fields: Any) -> PlannedOperati
     return update("BuiltinTag", {"name": name}, {"name": name, **fields}, destination_id=destination_id)
 
 
-def gone_tag(name: str) -> PlannedOperation:
+def deleted_tag(name: str) -> PlannedOperation:
     """A recorded delete of a tag."""
     return delete("BuiltinTag", {"name": name})
 

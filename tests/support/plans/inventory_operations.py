@@ -20,7 +20,7 @@ def changed_manufacturer(name: str, destination_id: str, **fields: Any) -> Plann
     return update(_MANUFACTURER, {"name": name}, {"name": name, **fields}, destination_id=destination_id)
 
 
-def gone_manufacturer(name: str) -> PlannedOperation:
+def deleted_manufacturer(name: str) -> PlannedOperation:
     """The recorded delete of one."""
     return delete(_MANUFACTURER, {"name": name})
 

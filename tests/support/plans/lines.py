@@ -15,7 +15,7 @@ A, B, C = sorted((line(record(identity={"name": name})) for name in "abc"), key=
 """Three creates, in stored order."""
 
 
-def faults_of(root: Path, operations: bytes, **manifest: Any) -> list[str]:
+def load_faults(root: Path, operations: bytes, **manifest: Any) -> list[str]:
     """The names of all faults with which the artifact is refused as torn."""
     run_dir = raw_run(root, operations, manifest_document(operations, **manifest))
     with pytest.raises(TornPlanArtifactError) as caught:

@@ -52,7 +52,7 @@ def library() -> LoadedConfiguration:
     return load_configuration(LIBRARY)
 
 
-def edited(
+def edit_config(
     path: Path, folder: Path, edit: Callable[[dict[str, Any]], None], *, day: str = "day0"
 ) -> LoadedConfiguration:
     """A copy of a real configuration with a change, beside which the real data still lies."""
@@ -77,7 +77,7 @@ def operations(run: PlannedRun) -> tuple[PlannedOperation, ...]:
     return tuple(load_plan_artifact(run.run_dir).operations)
 
 
-def small(
+def write_config(
     folder: Path,
     rows: Mapping[str, Sequence[Mapping[str, Any]]],
     mapping: Sequence[Mapping[str, Any]],

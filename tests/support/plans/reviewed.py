@@ -14,7 +14,7 @@ from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import create, operation, pair, ref, save_plan, update
 
 
-def shown(run_dir: Path, *, colour: bool = False, width: int = 200, **options: Any) -> str:
+def render_text(run_dir: Path, *, colour: bool = False, width: int = 200, **options: Any) -> str:
     """What a terminal shows of a plan."""
     out = io.StringIO()
     console = Console(file=out, width=width, force_terminal=colour, color_system="truecolor" if colour else None)
@@ -22,7 +22,7 @@ def shown(run_dir: Path, *, colour: bool = False, width: int = 200, **options: A
     return out.getvalue()
 
 
-def world(run_dir: Path, **manifest: Any) -> Path:
+def save_sample_plan(run_dir: Path, **manifest: Any) -> Path:
     """Three creates, two updates, two recorded deletes, a skip, forty unchanged."""
     site = pair("LocationSite", name="dc1")
     operations = [

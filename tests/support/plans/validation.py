@@ -12,7 +12,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind, Relationship, parse_key_path, parse_schema
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes, operation_id
-from ledger.plan.format.coverage import CoverageLine, MappingEntry, Providers, counts, coverage_bytes
+from ledger.plan.format.coverage import CoverageLine, MappingEntry, Providers, count_by_action, encode_coverage
 from ledger.plan.format.model import Action, PlannedOperation, RelationshipReference
 from scripts.paths import ROOT
 
@@ -139,9 +139,9 @@ def save_plan(
         "destination_binding": DestinationBinding(url="http://infrahub.example:8000", branch="main").model_dump(),
     }
     if coverage is not None:
-        account = b"".join(coverage_bytes(coverage))
+        account = b"".join(encode_coverage(coverage))
         (plan / "coverage.jsonl").write_bytes(account)
-        document["coverage"] = {"counts": counts(coverage), "digest": hashlib.sha256(account).hexdigest()}
+        document["coverage"] = {"counts": count_by_action(coverage), "digest": hashlib.sha256(account).hexdigest()}
     document |= manifest
     document.setdefault("plan_checksum", plan_checksum(document, data))
     (plan / "operations.jsonl").write_bytes(data)

@@ -35,7 +35,7 @@ class S3Server:
         """A new, empty bucket."""
         bucket = f"runs-{uuid.uuid4().hex[:12]}"
         self.call("PUT", bucket)
-        return ObjectStore.at(f"s3://{bucket}/{prefix}")
+        return ObjectStore.from_url(f"s3://{bucket}/{prefix}")
 
     def call(self, method: str, key: str, content: bytes | None = None) -> bytes:
         """One plain request on ``bucket/key``."""

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.audit.history.before_images import find_coverage
-from ledger.plan.format.asserted import coverage_order
+from ledger.plan.format.asserted import get_sort_key
 from ledger.plan.format.canonical import operation_id
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import StoredPlan
@@ -50,7 +50,7 @@ def _record(number: int, *, written: bool) -> dict[str, Any]:
 async def test_each_operation_finds_its_own_line(written: list[bool], wrong: int) -> None:
     lines = sorted(
         (_record(number, written=flag) for number, flag in enumerate(written)),
-        key=lambda record: coverage_order(record) or (0, ""),
+        key=lambda record: get_sort_key(record) or (0, ""),
     )
     operations = [line for line in lines if line["action"] != "none"]
     for ordinal, operation in enumerate(operations):
@@ -66,9 +66,7 @@ async def test_each_operation_finds_its_own_line(written: list[bool], wrong: int
 @given(kept=st.integers(0, 20), ordinal=st.integers(0, 40))
 async def test_a_line_that_is_not_there_is_none_after_few_look_ups(kept: int, ordinal: int) -> None:
     """An account that somebody shortened, or one of another plan."""
-    lines = sorted(
-        (_record(n, written=True) for n in range(kept)), key=lambda record: coverage_order(record) or (0, "")
-    )
+    lines = sorted((_record(n, written=True) for n in range(kept)), key=lambda record: get_sort_key(record) or (0, ""))
     account = _Account(40, lines)
     missing = _record(99, written=True)
     assert await find_coverage(cast("Ledger", account), "c", missing, ordinal=ordinal) is None

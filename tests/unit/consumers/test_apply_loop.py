@@ -23,7 +23,7 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import Bench
-from tests.support.plans.committed import changed_tag, gone_tag, tag
+from tests.support.plans.committed import changed_tag, deleted_tag, tag
 
 
 def _bodies(bench: Bench, kind: str, run_id: str = "run-1") -> list[dict[str, Any]]:
@@ -94,7 +94,7 @@ async def test_g04_outcome_and_next_mark_travel_in_one_append(bench: Bench) -> N
 
 @pytest.mark.rules("P111", "P115", "P145", "P146", "P147", "P148", "P149", "A28")
 async def test_g03_deletes_are_recorded_and_never_dispatched(bench: Bench) -> None:
-    operations = bench.commit([tag("a"), gone_tag("x"), gone_tag("y"), tag("b"), gone_tag("z")])
+    operations = bench.commit([tag("a"), deleted_tag("x"), deleted_tag("y"), tag("b"), deleted_tag("z")])
     with capture_logs() as logs:
         outcome = await bench.drain()
     deletes = [operation.operation_id for operation in operations if operation.action == "delete"]
@@ -114,7 +114,7 @@ async def test_g03_deletes_are_recorded_and_never_dispatched(bench: Bench) -> No
 
 @pytest.mark.rules("P111")
 async def test_many_consecutive_deletes_share_appends_of_bounded_size(bench: Bench) -> None:
-    bench.commit([gone_tag(f"gone-{number}") for number in range(1203)])
+    bench.commit([deleted_tag(f"gone-{number}") for number in range(1203)])
     outcome = await bench.drain()
     assert outcome.ending == "run.applied"
     assert bench.destination.received == []

@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_destination import refused, unknown
 from tests.support.harness.memory_writer import Bench
-from tests.support.plans.committed import gone_tag, tag
+from tests.support.plans.committed import deleted_tag, tag
 
 
 @pytest.mark.rules("G2")
@@ -80,7 +80,7 @@ async def test_ff38_the_same_operation_of_another_run_is_applied_again(bench: Be
 
 @pytest.mark.rules("P66", "P112", "P129", "G3")
 async def test_ff29_resume_starts_at_the_first_operation_without_success_after_the_whole_gate(bench: Bench) -> None:
-    operations = bench.commit([tag("a"), gone_tag("gone"), tag("b"), tag("c")])
+    operations = bench.commit([tag("a"), deleted_tag("gone"), tag("b"), tag("c")])
     bench.destination.answers = {operations[2].operation_id: [refused()]}
     assert (await bench.drain()).ending == "run.failed"
     order = bench.ledger.resume("run-1", by="grace", reason="peer was created")

@@ -14,7 +14,7 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import ForeignWrite
 from tests.support.fakes.scripted_destination import refused
 from tests.support.harness.memory_writer import Bench
-from tests.support.plans.committed import CREATED_AT, changed_tag, gone_tag, port, tag
+from tests.support.plans.committed import CREATED_AT, changed_tag, deleted_tag, port, tag
 
 
 def _written_by_another(
@@ -34,7 +34,7 @@ def _written_by_another(
 async def test_a_run_says_which_objects_and_fields_of_another_source_it_overwrites(bench: Bench) -> None:
     # A recorded delete overwrites nothing, whoever wrote the object.
     bench.ledger.foreign = [_written_by_another(tag("shared", description="theirs")), _written_by_another(tag("gone"))]
-    operations = bench.commit([tag("shared", description="ours"), tag("own"), gone_tag("gone")])
+    operations = bench.commit([tag("shared", description="ours"), tag("own"), deleted_tag("gone")])
     assert (await bench.drain()).ending == "run.applied"
     (overlap,) = bench.ledger.body("run.started")["overlaps"]
     assert overlap == {

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text
-from ledger.plan.format.describe import quoted_name
+from ledger.plan.format.describe import quote_name
 
 UNSEEN = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
 ANY_TEXT = st.text(st.characters(exclude_categories=[]), max_size=40)  # surrogates too
@@ -88,10 +88,10 @@ def test_g12_no_refusal_shows_what_may_be_secret_in_a_url(found: str, shown: str
 
 @pytest.mark.rules("G12", "G11")
 def test_g12_what_is_no_name_is_not_shown_as_one() -> None:
-    assert quoted_name("LocationSite") == "'LocationSite'"
-    assert quoted_name("name") == "'name'"
+    assert quote_name("LocationSite") == "'LocationSite'"
+    assert quote_name("name") == "'name'"
     for text in ("", "s3cret-value", "two words", "9lives", "x" * 301, "name\n"):
-        assert quoted_name(text) == f"a text of {len(text):,} characters that is no name"
+        assert quote_name(text) == f"a text of {len(text):,} characters that is no name"
 
 
 @pytest.mark.rules("G11")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ledger.plan.artifact import verify
-from ledger.plan.storage.snapshot_process import read_here
+from ledger.plan.storage.snapshot_process import digest_in_process
 
 
 @pytest.fixture
 def snapshots_read_here(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests that verify hundreds of times: snapshots are read without a process of their own, which costs most."""
-    monkeypatch.setattr(verify, "read_apart", lambda paths: [read_here(path) for path in paths])
+    monkeypatch.setattr(verify, "digest_in_subprocess", lambda paths: [digest_in_process(path) for path in paths])

@@ -11,7 +11,7 @@ import ledger.plan
 from ledger.plan.artifact import reader, verify
 from ledger.plan.format import errors, model
 from ledger.plan.format.errors import PlanArtifactError
-from ledger.plan.format.layout import shown
+from ledger.plan.format.layout import short_repr
 
 PUBLIC = {
     "read_saved_plan", "SavedPlan", "PlanManifest", "PlannedOperation", "PlanSummary", "RelationshipReference",
@@ -82,5 +82,5 @@ def test_no_field_groups_operations_into_write_units() -> None:
     "value", ["x" * 10**6, "\x1b[31m", "a\nb", 10**600, [1] * 1000, {"a": 1}, None, 1.5, True, b"x"]
 )
 def test_a_shown_value_is_short_and_on_one_line(value: object) -> None:
-    assert len(shown(value)) <= 80
-    assert shown(value).isprintable()
+    assert len(short_repr(value)) <= 80
+    assert short_repr(value).isprintable()

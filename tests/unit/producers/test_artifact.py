@@ -16,7 +16,7 @@ from ledger.plan.storage.snapshot_digest import snapshot_digest
 from producers.planning.sync import PlannedRun
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 TAGS = entry(
     "BuiltinTag",
@@ -50,7 +50,7 @@ def _coverage(run: PlannedRun) -> dict[str, CoverageLine]:
 
 @pytest.mark.rules("C40", "C41", "C42", "C44", "C45")
 async def test_a_run_holds_a_table_of_its_changes_for_queries(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     rows = pq.read_table(run.run_dir / "plan.parquet").to_pylist()
     operations = [json.loads(line) for line in (run.run_dir / "plan" / "operations.jsonl").read_bytes().splitlines()]
     assert [(row["action"], row["resource"]) for row in rows] == [(op["action"], op["kind"]) for op in operations]
@@ -65,7 +65,7 @@ async def test_a_run_holds_a_table_of_its_changes_for_queries(tmp_path: Path) ->
 
 @pytest.mark.rules("A1", "A2", "C1", "C4", "C6", "C7", "C8", "C10", "C20", "H3")
 async def test_a_run_holds_plan_snapshots_and_sidecars(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path, ledger_position=12)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path, ledger_position=12)
     files = sorted(str(path.relative_to(run.run_dir)) for path in run.run_dir.rglob("*") if path.is_file())
     assert files == [
         "A/BuiltinTag.parquet",
@@ -95,10 +95,10 @@ async def test_a_run_holds_plan_snapshots_and_sidecars(tmp_path: Path) -> None:
 
 @pytest.mark.rules("C5")
 async def test_no_errors_no_error_table_and_with_errors_one(tmp_path: Path) -> None:
-    clean = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    clean = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     assert not (clean.run_dir / "errors.parquet").exists()
     faulty: Rows = {**ROWS, "sites": [{"id": 1, "name": None}]}
-    run = await plan(small(tmp_path, faulty, [TAGS, SITES]), _destination(), tmp_path, continue_on_error=True)
+    run = await plan(write_config(tmp_path, faulty, [TAGS, SITES]), _destination(), tmp_path, continue_on_error=True)
     table = pq.read_table(run.run_dir / "errors.parquet").to_pylist()
     assert [row["name"] for row in table] == ["UnkeyedCreateRefusedError"]
     assert set(table[0]) == {"name", "message", "checked", "expected", "found", "next_action"}
@@ -106,7 +106,7 @@ async def test_no_errors_no_error_table_and_with_errors_one(tmp_path: Path) -> N
 
 @pytest.mark.rules("H5", "H6", "H7", "H8", "H9", "H11", "H12", "H15", "H16", "H17", "H18", "H22")
 async def test_coverage_has_one_line_for_every_resource_considered(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     lines = _coverage(run)
     assert {name: line.action for name, line in lines.items()} == {
         "t0": "none",
@@ -140,7 +140,7 @@ async def test_coverage_has_one_line_for_every_resource_considered(tmp_path: Pat
 @pytest.mark.rules("A37", "A38", "A39", "A44", "A45", "A46")
 async def test_an_update_carries_identity_recorded_id_and_all_fields(tmp_path: Path) -> None:
     destination = _destination()
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), destination, tmp_path)
     update = next(op for op in operations(run) if op.action == "update")
     assert update.destination_id == destination.named("LocationSite", name="s").id
     assert update.payload == {"facility": "new", "name": "s"}
@@ -152,7 +152,7 @@ async def test_an_update_carries_identity_recorded_id_and_all_fields(tmp_path: P
 async def test_two_runs_over_an_unchanged_world_are_byte_identical(
     tmp_path: Path, concurrent: tuple[bool, bool]
 ) -> None:
-    loaded = small(tmp_path, ROWS, [TAGS, SITES])
+    loaded = write_config(tmp_path, ROWS, [TAGS, SITES])
     runs = [
         await plan(loaded, _destination(), tmp_path, concurrent_load=concurrent[number], ledger_position=number)
         for number in range(2)
@@ -171,7 +171,7 @@ async def test_two_runs_over_an_unchanged_world_are_byte_identical(
 
 @pytest.mark.rules("A61", "A74")
 async def test_snapshots_hold_the_selected_rows_and_are_bound_by_path(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     recorded = {item.path: (item.digest, item.row_count) for item in run.manifest.source_snapshot}
     assert list(recorded) == sorted(recorded) == ["A/BuiltinTag.parquet", "A/LocationSite.parquet"]
     for path, digest_and_count in recorded.items():
@@ -182,7 +182,7 @@ async def test_snapshots_hold_the_selected_rows_and_are_bound_by_path(tmp_path: 
 
 @pytest.mark.rules("C4")
 async def test_ff04_a_kind_without_rows_still_has_a_snapshot_with_its_columns(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, {"tags": []}, [TAGS]), FakeDestination(namespaces=()), tmp_path)
+    run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     table = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet")
     assert table.num_rows == 0
     assert table.column_names[:2] == ["description", "name"]
@@ -190,23 +190,23 @@ async def test_ff04_a_kind_without_rows_still_has_a_snapshot_with_its_columns(tm
 
 async def test_ff04_columns_do_not_come_from_the_first_row(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "a"}, {"id": 2, "name": "b", "description": "late"}]}
-    run = await plan(small(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
+    run = await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     values = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet").to_pylist()
     assert [row["description"] for row in values] == [None, "late"]
 
 
 @pytest.mark.rules("A63", "C37", "C38", "P148", "A79")
 async def test_deletes_that_a_flag_hides_are_not_computed_and_that_is_in_the_manifest(tmp_path: Path) -> None:
-    with_deletes = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    with_deletes = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     assert with_deletes.manifest.delete_operations_computed is True
-    hidden = small(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
+    hidden = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
     without = await plan(hidden, _destination(), tmp_path)
     assert without.manifest.delete_operations_computed is False
     assert without.counts == {"create": 3, "update": 1, "remove": 0, "skip": 0, "none": 1}
 
 
 async def test_creates_that_a_flag_hides_are_skips_and_so_is_what_needs_them(tmp_path: Path) -> None:
-    hidden = small(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_SRC"])
+    hidden = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_SRC"])
     run = await plan(hidden, _destination(), tmp_path)
     assert run.counts == {"create": 0, "update": 0, "remove": 1, "skip": 4, "none": 1}
     lines = _coverage(run)
@@ -216,7 +216,7 @@ async def test_creates_that_a_flag_hides_are_skips_and_so_is_what_needs_them(tmp
 
 @pytest.mark.rules("P145", "C35", "C18")
 async def test_deletes_are_recorded_by_set_difference_without_payload(tmp_path: Path) -> None:
-    run = await plan(small(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
     (delete,) = (op for op in operations(run) if op.action == "delete")
     assert delete.record().keys() == {"action", "identity", "kind", "operation_id", "tier"}
 
@@ -224,7 +224,7 @@ async def test_deletes_are_recorded_by_set_difference_without_payload(tmp_path: 
 @pytest.mark.rules("A16", "H30", "H31", "H32")
 async def test_ff03_plan_apply_plan_is_empty(tmp_path: Path) -> None:
     destination = _destination()
-    loaded = small(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
+    loaded = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
     destination.apply(operations(await plan(loaded, destination, tmp_path)))
     again = await plan(loaded, destination, tmp_path)
     assert again.manifest.operations_count == 0
@@ -235,7 +235,7 @@ async def test_ff03_plan_apply_plan_is_empty(tmp_path: Path) -> None:
 @pytest.mark.rules("G12")
 async def test_g12_no_credential_of_the_configuration_reaches_the_run(tmp_path: Path) -> None:
     secret = "s3cr3t-t0ken-value"
-    loaded = small(
+    loaded = write_config(
         tmp_path,
         ROWS,
         [TAGS, SITES],

@@ -19,13 +19,13 @@ from producers.errors import ConfigurationChangedError, RunDirectoryError, Unexp
 from producers.planning.sync import PlannedRun
 from producers.runs.commit import build_commit
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import CLOCK, entry, mapped, plan, small
+from tests.support.plans.planning import CLOCK, entry, mapped, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
 
 async def _planned(folder: Path) -> PlannedRun:
-    loaded = small(folder, {"tags": [{"id": 1, "name": "t"}]}, [TAGS])
+    loaded = write_config(folder, {"tags": [{"id": 1, "name": "t"}]}, [TAGS])
     overridden = load_configuration(loaded.path, source_settings={"directory": str(folder / "rows")})
     return await plan(overridden, FakeDestination(), folder, ledger_position=41)
 

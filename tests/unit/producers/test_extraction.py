@@ -16,7 +16,7 @@ from producers.planning.sync import PlanOptions, make_plan
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
 from tests.support.fakes.reader import FakeDestination, StoredObject
-from tests.support.plans.planning import CLOCK, Rows, entry, mapped, operations, plan, small
+from tests.support.plans.planning import CLOCK, Rows, entry, mapped, operations, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 SITES = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
@@ -61,7 +61,7 @@ class PagedDestination(FakeDestination):
 async def test_ff01_pages_that_overlap_or_miss_fail_the_extraction(
     tmp_path: Path, destination: FakeDestination, found: str, concurrent: bool
 ) -> None:
-    loaded = small(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(loaded, destination, tmp_path, concurrent_load=concurrent)
     assert caught.value.checked == "the destination side, kind BuiltinTag"
@@ -73,7 +73,7 @@ async def test_ff01_pages_that_overlap_or_miss_fail_the_extraction(
 async def test_ff01_a_repeated_id_in_the_source_fails_the_extraction(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": n % 100, "name": f"t{n}"} for n in range(101)]}
     with pytest.raises(IncompleteExtractionError) as caught:
-        await plan(small(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
+        await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
     assert caught.value.checked == "the source side, endpoint tags"
     assert "id 0" in caught.value.found
 
@@ -85,7 +85,7 @@ async def test_ff01_fewer_rows_than_the_source_counted_fail_the_extraction(
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
-        await plan(small(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
+        await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
     assert (caught.value.expected, caught.value.found) == ("3 rows, as the source counted before", "2 rows")
 
 
@@ -98,7 +98,7 @@ async def test_ff01_who_knows_more_of_a_moving_destination_is_asked_and_of_a_mov
             checked=refusal.checked, expected=refusal.expected, found="run x writes", next_action="wait for run x"
         )
 
-    loaded = small(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
     options = PlanOptions(concurrent_load=concurrent)
 
     async def refusal(destination: FakeDestination) -> IncompleteExtractionError:
@@ -119,7 +119,7 @@ async def test_ff01_a_peer_that_no_page_brought_fails_the_extraction(tmp_path: P
     site = destination.add("LocationSite", name="s")
     site.many["tags"] = [PeerPointer("BuiltinTag", "not-there")]
     with pytest.raises(IncompleteExtractionError, match="not-there"):
-        await plan(small(tmp_path, {"tags": [], "sites": []}, [TAGS, SITES]), destination, tmp_path)
+        await plan(write_config(tmp_path, {"tags": [], "sites": []}, [TAGS, SITES]), destination, tmp_path)
 
 
 async def test_peers_of_kinds_that_nobody_maps_are_read_by_their_own_key(tmp_path: Path) -> None:
@@ -129,18 +129,18 @@ async def test_peers_of_kinds_that_nobody_maps_are_read_by_their_own_key(tmp_pat
     regions = entry("LocationRegion", "regions", ["slug"], mapped("slug"), mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("parent", "parent", "LocationRegion"))
     rows: Rows = {"sites": [{"id": 1, "name": "s", "parent": None}], "regions": []}
-    run = await plan(small(tmp_path, rows, [sites]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [sites]), destination, tmp_path)
     assert run.counts["none"] == 1
     assert destination.requested["LocationRegion"] == FieldSelection(attributes=("slug",))
     both: Rows = {
         "sites": [{"id": 1, "name": "s", "parent": {"id": 1}}],
         "regions": [{"id": 1, "slug": "r", "name": "R"}],
     }
-    assert (await plan(small(tmp_path, both, [regions, sites]), destination, tmp_path)).counts["none"] == 2
+    assert (await plan(write_config(tmp_path, both, [regions, sites]), destination, tmp_path)).counts["none"] == 2
 
 
 async def test_g11_failures_of_both_sides_are_told_together(tmp_path: Path) -> None:
-    loaded = small(tmp_path, {"tags": []}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, PagedDestination(repeated=True), tmp_path)
@@ -149,7 +149,7 @@ async def test_g11_failures_of_both_sides_are_told_together(tmp_path: Path) -> N
 
 @pytest.mark.rules("C5", "C8")
 async def test_a_failed_plan_leaves_its_findings_and_no_plan(tmp_path: Path) -> None:
-    loaded = small(tmp_path, {"tags": []}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(SourceUnreadableError):
         await plan(loaded, FakeDestination(), tmp_path)
@@ -164,7 +164,7 @@ async def test_a_defect_does_not_hide_behind_a_refusal(tmp_path: Path) -> None:
         async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
             raise ZeroDivisionError(kinds)
 
-    loaded = small(tmp_path, {"tags": []}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(ZeroDivisionError):
         await plan(loaded, Broken(), tmp_path)
@@ -174,12 +174,12 @@ async def test_a_defect_does_not_hide_behind_a_refusal(tmp_path: Path) -> None:
 async def test_several_objects_of_one_identity_at_the_destination_are_never_updated_by_guess(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     twins: list[StoredObject] = [destination.add("BuiltinTag", name="twin") for _ in range(2)]
-    loaded = small(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(loaded, destination, tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
     assert all(twin.id in str(caught.value) for twin in twins)
-    nobody = await plan(small(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
+    nobody = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
     assert (nobody.counts["skip"], nobody.manifest.operations_count) == (2, 0)
 
 
@@ -188,7 +188,7 @@ async def test_ff19_text_at_the_destination_that_cannot_be_recorded_is_refused_b
     destination = FakeDestination(namespaces=())
     tag = destination.add("BuiltinTag", name="a\u0000b")
     with pytest.raises(UnserializablePayloadValueError) as caught:
-        await plan(small(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
+        await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
     assert caught.value.checked == f"the value of BuiltinTag.name at the destination, id {tag.id}"
 
 
@@ -198,6 +198,6 @@ async def test_an_object_without_an_identity_at_the_destination_is_a_skip(tmp_pa
     vlans = entry(
         "IpamVLAN", "vlans", ["vlan_group", "vlan_id"], mapped("vlan_id"), mapped("vlan_group", "site", "LocationSite")
     )
-    run = await plan(small(tmp_path, {"vlans": []}, [vlans]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, {"vlans": []}, [vlans]), destination, tmp_path)
     assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 1, "none": 0}
     assert operations(run) == ()

@@ -10,7 +10,7 @@ from producers.errors import PlanRefusedError, RunDirectoryError
 from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop
 from producers.runs.run_directory import ROWCOUNTS_FILE, read_rowcounts, write_rowcounts
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import Rows, entry, mapped, plan, small
+from tests.support.plans.planning import Rows, entry, mapped, plan, write_config
 
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
@@ -56,10 +56,10 @@ def test_g11_a_drop_has_one_next_action() -> None:
 
 @pytest.mark.rules("C3", "C55", "A61")
 async def test_ff02_the_manifest_of_the_last_plan_is_the_baseline_of_the_next(tmp_path: Path) -> None:
-    first = await plan(small(tmp_path, _rows(10), [TAGS]), FakeDestination(), tmp_path)
+    first = await plan(write_config(tmp_path, _rows(10), [TAGS]), FakeDestination(), tmp_path)
     baseline = count_snapshot_rows(first.manifest.source_snapshot)
     assert baseline == {"BuiltinTag": 10}
-    dropped = small(tmp_path, _rows(4), [TAGS])
+    dropped = write_config(tmp_path, _rows(4), [TAGS])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(dropped, FakeDestination(), tmp_path, baseline=baseline)
     assert [finding.name for finding in caught.value.findings] == ["RowCountDropError"]
@@ -74,7 +74,7 @@ async def test_without_a_ledger_the_file_of_the_last_apply_is_the_baseline(tmp_p
     write.mkdir()
     write_rowcounts(write, {"BuiltinTag": 10})
     assert read_rowcounts(write) == {"BuiltinTag": 10}
-    loaded = small(tmp_path, _rows(4), [TAGS])
+    loaded = write_config(tmp_path, _rows(4), [TAGS])
     with pytest.raises(PlanRefusedError):
         await plan(loaded, FakeDestination(), tmp_path)
     # what the ledger says is newer than the file

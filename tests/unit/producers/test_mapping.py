@@ -11,7 +11,7 @@ from ledger.core.schema import DestinationSchema, parse_key_path
 from producers.errors import PlanRefusedError
 from producers.extract.mapping import compile_mapping
 from tests.support.fakes.reader import FakeDestination, real_schema
-from tests.support.plans.planning import entry, mapped, netbox, plan, small
+from tests.support.plans.planning import entry, mapped, netbox, plan, write_config
 
 
 def _with_attribute(kind: str, name: str, attribute_kind: str) -> DestinationSchema:
@@ -44,7 +44,7 @@ async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(
     ]
     destination = FakeDestination()
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(small(tmp_path, {}, mapping), destination, tmp_path)
+        await plan(write_config(tmp_path, {}, mapping), destination, tmp_path)
     found = [(finding.checked, finding.found) for finding in caught.value.findings]
     assert found == [
         ("schema_mapping.0.name", "NoSuchKind: no such kind"),
@@ -69,7 +69,7 @@ async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(
 async def test_g12_a_field_that_goes_to_a_password_kind_is_refused(tmp_path: Path, attribute_kind: str) -> None:
     schema = _with_attribute("BuiltinTag", "door_code", attribute_kind)
     mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("door_code", "code"))]
-    loaded = small(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
+    loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(schema), tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["SecretValueRefusedError"]
@@ -82,7 +82,7 @@ async def test_g12_secret_attributes_are_not_even_read(tmp_path: Path) -> None:
     known = schema.kinds["BuiltinTag"]
     constraint = (parse_key_path("door_code__value", known.relationships),)
     schema = replace(schema, kinds={**schema.kinds, "BuiltinTag": replace(known, uniqueness_constraints=(constraint,))})
-    config = small(tmp_path, {}, [entry("BuiltinTag", "tags", ["name"], mapped("name"))]).config
+    config = write_config(tmp_path, {}, [entry("BuiltinTag", "tags", ["name"], mapped("name"))]).config
     assert compile_mapping(config, schema).select_fields("BuiltinTag").attributes == ("name",)
 
 
@@ -92,7 +92,7 @@ async def test_identifiers_come_from_the_first_entry_that_has_any(tmp_path: Path
         entry("BuiltinTag", "b", ["name"], mapped("name")),
         entry("BuiltinTag", "c", ["description"], mapped("name"), mapped("description")),
     ]
-    config = small(tmp_path, {}, mapping).config
+    config = write_config(tmp_path, {}, mapping).config
     assert compile_mapping(config, real_schema()).kinds["BuiltinTag"].identifiers == ("name",)
 
 
@@ -102,12 +102,12 @@ async def test_without_identifiers_the_unique_attributes_that_are_mapped_are_use
     known = schema.kinds["IpamRouteTarget"]
     unique = replace(known, attributes={**known.attributes, "name": replace(known.attributes["name"], unique=True)})
     schema = replace(schema, kinds={**schema.kinds, "IpamRouteTarget": unique})
-    assert compile_mapping(small(tmp_path, {}, mapping).config, schema).kinds["IpamRouteTarget"].identifiers == (
+    assert compile_mapping(write_config(tmp_path, {}, mapping).config, schema).kinds["IpamRouteTarget"].identifiers == (
         "name",
     )
     neither = [entry("IpamRouteTarget", "a", [], mapped("description"))]
     with pytest.raises(PlanRefusedError, match="the identifiers of IpamRouteTarget"):
-        compile_mapping(small(tmp_path, {}, neither).config, schema)
+        compile_mapping(write_config(tmp_path, {}, neither).config, schema)
 
 
 @pytest.mark.rules("A49")
@@ -120,7 +120,7 @@ def test_candidates_of_a_reference_are_those_of_all_entries_of_the_kind() -> Non
 
 @pytest.mark.rules("P61")
 def test_key_parts_are_read_even_when_nobody_maps_them(tmp_path: Path) -> None:
-    config = small(tmp_path, {}, [entry("DcimDeviceType", "types", ["slug"], mapped("slug"))]).config
+    config = write_config(tmp_path, {}, [entry("DcimDeviceType", "types", ["slug"], mapped("slug"))]).config
     mapping = compile_mapping(config, real_schema())
     selection = mapping.select_fields("DcimDeviceType")
     assert (selection.attributes, selection.one) == (("name", "slug"), ("manufacturer",))

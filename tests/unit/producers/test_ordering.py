@@ -9,7 +9,7 @@ import pytest
 from ledger.plan.artifact.coverage import read_coverage
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 REGIONS = entry(
     "LocationRegion",
@@ -38,7 +38,7 @@ async def test_ff11_parents_of_a_self_referencing_kind_come_before_their_childre
         ]
     }
     destination = FakeDestination(namespaces=())
-    run = await plan(small(tmp_path, rows, [REGIONS]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [REGIONS]), destination, tmp_path)
     stored = operations(run)
     assert [(op.identity["slug"], op.tier) for op in stored] == [("a", 0), ("b", 1), ("c", 2)]
     destination.apply(stored)
@@ -48,7 +48,7 @@ async def test_ff11_parents_of_a_self_referencing_kind_come_before_their_childre
 async def test_ff11_an_optional_cycle_is_cut_said_so_and_carried_by_the_next_plan(tmp_path: Path) -> None:
     rows: Rows = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
     destination = FakeDestination(namespaces=())
-    loaded = small(tmp_path, rows, [GROUPS])
+    loaded = write_config(tmp_path, rows, [GROUPS])
     first = await plan(loaded, destination, tmp_path)
     cut = [op for op in operations(first) if op.relationships is None]
     assert len(cut) == 1
@@ -65,7 +65,7 @@ async def test_ff11_an_optional_cycle_is_cut_said_so_and_carried_by_the_next_pla
 
 async def test_an_object_that_is_its_own_peer_is_created_first_and_linked_by_the_next_plan(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
-    loaded = small(tmp_path, {"groups": [{"id": 1, "name": "a", "parent": {"id": 1}}]}, [GROUPS])
+    loaded = write_config(tmp_path, {"groups": [{"id": 1, "name": "a", "parent": {"id": 1}}]}, [GROUPS])
     destination.apply(operations(await plan(loaded, destination, tmp_path)))
     second = await plan(loaded, destination, tmp_path)
     assert second.counts["update"] == 1
@@ -85,7 +85,7 @@ async def test_an_explicit_order_is_the_tier_and_nothing_is_computed(tmp_path: P
     order = ["LocationSite", "OrganizationTenantGroup", "BuiltinTag"]
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="gone")
-    run = await plan(small(tmp_path, rows, [tags, sites, GROUPS], order=order), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [tags, sites, GROUPS], order=order), destination, tmp_path)
     stored = operations(run)
     assert {(op.kind, op.tier) for op in stored} == {(kind, index) for index, kind in enumerate(order)}
     assert all(op.relationships for op in stored if op.kind == "OrganizationTenantGroup")
@@ -122,7 +122,7 @@ async def test_ff11_a_mandatory_cycle_fails_the_plan_naming_the_circle(tmp_path:
     circular = type(schema)(kinds={**schema.kinds, manufacturer.kind: changed})
     makers["fields"].append(mapped("flagship", "flagship", "DcimDeviceType"))
     rows["makers"][0]["flagship"] = {"id": 1}
-    loaded = small(tmp_path, rows, [makers, device_types])
+    loaded = write_config(tmp_path, rows, [makers, device_types])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path)
     assert {finding.name for finding in caught.value.findings} == {"ReferenceCycleError"}
@@ -140,7 +140,7 @@ async def test_a_recorded_delete_stands_after_the_update_that_lets_go_of_it(tmp_
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
     rows: Rows = {"tags": [], "sites": [{"id": 1, "name": "s", "tags": []}]}
-    run = await plan(small(tmp_path, rows, [tags, sites]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [tags, sites]), destination, tmp_path)
     stored = [(op.action, op.kind, op.tier) for op in operations(run)]
     assert stored == [("update", "LocationSite", 0), ("delete", "BuiltinTag", 1)]
 
@@ -152,7 +152,7 @@ async def test_the_order_of_rows_and_entries_decides_nothing(tmp_path: Path) -> 
         "groups": [{"id": n, "name": f"g{n}"} for n in range(9)],
     }
     turned: Rows = {endpoint: list(reversed(items)) for endpoint, items in rows.items()}
-    first = await plan(small(tmp_path / "a", rows, [REGIONS, GROUPS]), FakeDestination(), tmp_path / "a")
-    second = await plan(small(tmp_path / "b", turned, [GROUPS, REGIONS]), FakeDestination(), tmp_path / "b")
+    first = await plan(write_config(tmp_path / "a", rows, [REGIONS, GROUPS]), FakeDestination(), tmp_path / "a")
+    second = await plan(write_config(tmp_path / "b", turned, [GROUPS, REGIONS]), FakeDestination(), tmp_path / "b")
     plans = [(run.run_dir / "plan" / "operations.jsonl").read_bytes() for run in (first, second)]
     assert plans[0] == plans[1]

@@ -11,7 +11,7 @@ from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 SITES = entry("LocationSite", "sites", ["name"], mapped("name"))
 GROUPS = entry("IpamVLANGroup", "groups", ["name"], mapped("name"))
@@ -57,7 +57,7 @@ async def test_one_field_of_two_entries_means_two_kinds_and_peers_are_nested_pai
             {"id": 2, "vid": 10, "name": "b", "group": None, "site": {"id": 1}},
         ],
     }
-    run = await plan(small(tmp_path, rows, [SITES, GROUPS, *VLANS]), FakeDestination(), tmp_path)
+    run = await plan(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), FakeDestination(), tmp_path)
     vlans = {op.payload["name"]: op for op in operations(run) if op.kind == "IpamVLAN" and op.payload}
     assert vlans["a"].identity["vlan_group"] == {"identity": {"name": "g1"}, "peer_kind": "IpamVLANGroup"}
     assert vlans["b"].identity["vlan_group"] == {"identity": {"name": "s1"}, "peer_kind": "LocationSite"}
@@ -73,7 +73,7 @@ async def test_an_identity_that_two_candidate_kinds_have_is_refused_with_all_fou
         "groups": [{"id": 1, "name": "same"}],
         "vlans": [{"id": 1, "vid": 10, "name": "a", "group": {"id": 1}}],
     }
-    findings = await _refused(small(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
+    findings = await _refused(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 1
     for part in ("IpamVLAN", "vlan_group", "'1'", "IpamVLANGroup or LocationSite", 'LocationSite(name="same")'):
         assert part in findings[0]
@@ -89,7 +89,7 @@ async def test_an_object_whose_row_cannot_be_planned_is_wanted_and_no_delete(tmp
         "groups": [{"id": 1, "name": "same"}],
         "vlans": [{"id": 1, "vid": 10, "name": "a", "group": {"id": 1}}],
     }
-    loaded = small(tmp_path, rows, [SITES, GROUPS, *VLANS])
+    loaded = write_config(tmp_path, rows, [SITES, GROUPS, *VLANS])
     run = await plan(loaded, destination, tmp_path, continue_on_error=True)
     assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 1, "none": 2}
 
@@ -101,7 +101,7 @@ async def test_references_that_resolve_to_nothing_are_all_listed(tmp_path: Path)
         "groups": [],
         "vlans": [{"id": n, "vid": n, "name": f"v{n}", "group": None, "site": {"id": n}} for n in range(1, 4)],
     }
-    findings = await _refused(small(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
+    findings = await _refused(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 2
     assert all("UnresolvedReferenceError" in text and "vlan_group" in text for text in findings)
     assert all("Add the peer to the source" in text for text in findings)
@@ -111,7 +111,7 @@ async def test_references_that_resolve_to_nothing_are_all_listed(tmp_path: Path)
 async def test_g11_a_peer_of_a_kind_that_this_configuration_does_not_map_is_told_as_that(tmp_path: Path) -> None:
     rows: Rows = {"racks": [{"id": 1, "name": "r1", "site": {"id": 7}}, {"id": 2, "name": "r2", "site": "dc1"}]}
     racks = entry("LocationRack", "racks", ["name"], mapped("name"), mapped("site", "site", "LocationSite"))
-    found = await _refused(small(tmp_path, rows, [racks]), tmp_path)
+    found = await _refused(write_config(tmp_path, rows, [racks]), tmp_path)
     findings = [text for text in found if "UnresolvedReferenceError" in text]
     assert len(findings) == 2
     assert all("no entry of this configuration is for LocationSite" in text for text in findings)
@@ -148,12 +148,12 @@ async def test_ff09_a_unique_id_is_looked_up_whole_and_a_clash_of_joined_texts_i
         ],
     }
     mapping = [SITES, racks, makers, types, devices]
-    found = await _plan(small(tmp_path, rows, mapping), tmp_path)
+    found = await _plan(write_config(tmp_path, rows, mapping), tmp_path)
     location = next(item for item in found["DcimDevice", "d1"].relationships or [] if item.field == "location")
     assert location.peers == [{"name": "z", "site": {"identity": {"name": "x__y"}, "peer_kind": "LocationSite"}}]
 
     rows["racks"].append({"id": 3, "name": "y__z", "site": "x"})
-    findings = await _refused(small(tmp_path / "clash", rows, mapping), tmp_path / "clash")
+    findings = await _refused(write_config(tmp_path / "clash", rows, mapping), tmp_path / "clash")
     assert len(findings) == 1
     assert "'x__y__z'" in findings[0]
 
@@ -164,7 +164,7 @@ async def test_ff16_source_keys_1_and_true_are_two_keys(tmp_path: Path) -> None:
         "groups": [{"id": n, "name": f"g{n}", "scope": {"id": key}} for n, key in enumerate([1, True, "a"])],
     }
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
-    found = await _plan(small(tmp_path, rows, [SITES, groups]), tmp_path)
+    found = await _plan(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
     scopes = [(found["IpamVLANGroup", f"g{n}"].relationships or [])[0].peers[0]["name"] for n in range(3)]
     assert scopes == ["one", "true", "text"]
 
@@ -182,7 +182,7 @@ async def test_ff03_peer_lists_are_sorted_and_each_peer_stands_once(tmp_path: Pa
             {"id": 4, "name": "s4", "tags": None},
         ],
     }
-    found = await _plan(small(tmp_path, rows, [tags, sites]), tmp_path)
+    found = await _plan(write_config(tmp_path, rows, [tags, sites]), tmp_path)
     peers = {name: found["LocationSite", name].relationships for name in ("s1", "s2", "s3", "s4")}
     assert (peers["s1"] or [])[0].peers == [{"name": "a"}, {"name": "b"}]
     assert [(item.cardinality, item.peer_kind, item.peers) for item in peers["s2"] or []] == [
@@ -196,7 +196,7 @@ async def test_ff03_peer_lists_are_sorted_and_each_peer_stands_once(tmp_path: Pa
 async def test_g11_a_reference_of_another_shape_is_a_fault_of_its_row(tmp_path: Path, value: Any) -> None:
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
     rows: Rows = {"sites": [{"id": 1, "name": "s1"}], "groups": [{"id": 1, "name": "g", "scope": value}]}
-    findings = await _refused(small(tmp_path, rows, [SITES, groups]), tmp_path)
+    findings = await _refused(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
     assert len(findings) == 1
     assert "InvalidRowError" in findings[0]
     assert "scope" in findings[0]
@@ -214,15 +214,15 @@ async def test_a_constant_peer_may_exist_at_the_destination_alone_and_is_no_dele
     namespaces = entry("IpamNamespace", "vrfs", ["name"], mapped("name"))
     rows: Rows = {"prefixes": [{"id": 1, "prefix": "10.0.0.0/8"}], "vrfs": []}
     run = await plan(
-        small(tmp_path, rows, [namespaces, prefixes]), FakeDestination(namespaces=["default", "old"]), tmp_path
+        write_config(tmp_path, rows, [namespaces, prefixes]), FakeDestination(namespaces=["default", "old"]), tmp_path
     )
     assert run.counts == {"create": 1, "update": 0, "remove": 1, "skip": 0, "none": 1}
     assert [op.identity for op in operations(run) if op.action == "delete"] == [{"name": "old"}]
-    unmapped = await plan(small(tmp_path / "u", rows, [prefixes]), FakeDestination(), tmp_path / "u")
+    unmapped = await plan(write_config(tmp_path / "u", rows, [prefixes]), FakeDestination(), tmp_path / "u")
     assert unmapped.counts["create"] == 1
     findings = []
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(small(tmp_path / "n", rows, [prefixes]), FakeDestination(namespaces=[]), tmp_path / "n")
+        await plan(write_config(tmp_path / "n", rows, [prefixes]), FakeDestination(namespaces=[]), tmp_path / "n")
     findings = [str(finding) for finding in caught.value.findings]
     assert "at the destination" in findings[0]
 
@@ -266,7 +266,7 @@ async def test_g11_peers_of_several_kinds_in_one_relationship_are_refused(tmp_pa
             mapped("terminations", "interfaces", "DcimCableEnd"),
         ),
     ]
-    findings = await _refused(small(tmp_path, rows, mapping), tmp_path)
+    findings = await _refused(write_config(tmp_path, rows, mapping), tmp_path)
     assert any("InvalidRowError" in text and "DcimConsolePort, InterfacePhysical" in text for text in findings)
 
 
@@ -280,8 +280,8 @@ async def test_an_identity_that_needs_itself_is_refused(tmp_path: Path) -> None:
         mapped("parent_group", "parent", "OrganizationTenantGroup"),
     )
     by_key = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
-    findings = await _refused(small(tmp_path, by_key, [groups]), tmp_path)
+    findings = await _refused(write_config(tmp_path, by_key, [groups]), tmp_path)
     assert ["depends on itself" in text for text in findings] == [True, True]
     by_text = {"groups": [{"id": 1, "name": "a", "parent": "nobody"}]}
-    findings = await _refused(small(tmp_path / "t", by_text, [groups]), tmp_path / "t")
+    findings = await _refused(write_config(tmp_path / "t", by_text, [groups]), tmp_path / "t")
     assert [text.split(":")[0] for text in findings] == ["UnresolvedReferenceError"]

@@ -11,7 +11,7 @@ from producers.errors import InvalidRowError, PlanRefusedError
 from producers.extract.source import ABSENT, get_path_value
 from producers.runs.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import Rows, entry, mapped, operations, plan, small
+from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ async def test_ff12_a_null_is_planned_on_create_and_on_update_and_an_absent_fiel
             {"id": 4, "name": "bare"},
         ]
     }
-    run = await plan(small(tmp_path, rows, [TAGS]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
     payloads = {op.identity["name"]: (op.action, op.payload) for op in operations(run)}
     assert payloads == {
         "cleared": ("update", {"name": "cleared", "description": None}),
@@ -71,7 +71,7 @@ async def test_ff12_a_null_is_planned_on_create_and_on_update_and_an_absent_fiel
         "bare": ("create", {"name": "bare"}),
     }
     destination.apply(operations(run))
-    again = await plan(small(tmp_path, rows, [TAGS]), destination, tmp_path)
+    again = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
     assert again.manifest.operations_count == 0
 
 
@@ -80,19 +80,19 @@ async def test_null_and_empty_text_are_two_values(tmp_path: Path) -> None:
     for name, value in (("a", "x"), ("b", None), ("c", "")):
         destination.add("BuiltinTag", name=name, description=value)
     rows: Rows = {"tags": [{"id": n, "name": n, "description": v} for n, v in (("a", ""), ("b", ""), ("c", None))]}
-    run = await plan(small(tmp_path, rows, [TAGS]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
     assert run.counts["update"] == 3
     destination.apply(operations(run))
-    assert (await plan(small(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3
+    assert (await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3
 
 
 async def test_null_under_a_default_is_the_default(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     rows: Rows = {"sites": [{"id": 1, "name": "s", "status": None, "facility": None, "description": None}]}
-    run = await plan(small(tmp_path, rows, [SITES]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)
     assert operations(run)[0].payload == {"name": "s", "status": "active", "facility": None, "description": None}
     destination.apply(operations(run))
-    assert (await plan(small(tmp_path, rows, [SITES]), destination, tmp_path)).manifest.operations_count == 0
+    assert (await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)).manifest.operations_count == 0
 
 
 @pytest.mark.parametrize(
@@ -109,11 +109,11 @@ async def test_ff15_one_normal_form_in_identity_payload_and_comparison(tmp_path:
     )
     destination = FakeDestination()
     rows: Rows = {"addresses": [{"id": 1, "address": given}]}
-    run = await plan(small(tmp_path, rows, [addresses]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [addresses]), destination, tmp_path)
     create = operations(run)[0]
     assert (create.identity["address"], (create.payload or {})["address"]) == (stored, stored)
     destination.apply(operations(run))
-    assert (await plan(small(tmp_path, rows, [addresses]), destination, tmp_path)).manifest.operations_count == 0
+    assert (await plan(write_config(tmp_path, rows, [addresses]), destination, tmp_path)).manifest.operations_count == 0
 
 
 @pytest.mark.rules("G11", "A20")
@@ -133,7 +133,7 @@ async def test_a_value_that_cannot_be_planned_is_refused_by_kind_and_field(
 ) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "ok"}, {"id": 2, "name": "bad", "description": value}]}
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(small(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
+        await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     assert len(caught.value.findings) == 1
     text = str(caught.value.findings[0])
     assert "BuiltinTag" in text
@@ -165,7 +165,7 @@ async def test_faults_of_filters_transforms_values_and_identities_are_listed_tog
         ]
     }
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(small(tmp_path, rows, [tags]), FakeDestination(namespaces=()), tmp_path)
+        await plan(write_config(tmp_path, rows, [tags]), FakeDestination(namespaces=()), tmp_path)
     assert [finding.name for finding in caught.value.findings] == [
         "InvalidRowError",
         "InvalidRowError",
@@ -180,7 +180,7 @@ async def test_faults_of_filters_transforms_values_and_identities_are_listed_tog
 async def test_a_missing_identifier_that_is_no_part_of_the_key_makes_a_nameless_object(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name", "description"], mapped("name"), mapped("description"))
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(small(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
+        await plan(write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
     (finding,) = caught.value.findings
     assert (finding.name, finding.found) == ("InvalidRowError", "description is absent")
 
@@ -197,7 +197,7 @@ async def test_rows_that_cannot_be_planned_are_skipped_with_their_reason_on_dema
         ],
     }
     run = await plan(
-        small(tmp_path, rows, [TAGS, sites]), FakeDestination(namespaces=()), tmp_path, continue_on_error=True
+        write_config(tmp_path, rows, [TAGS, sites]), FakeDestination(namespaces=()), tmp_path, continue_on_error=True
     )
     assert run.counts == {"create": 2, "update": 0, "remove": 0, "skip": 4, "none": 0}
     assert {op.identity["name"] for op in operations(run)} == {"good", "on good"}
@@ -225,7 +225,7 @@ async def test_ff07_a_create_that_lands_on_another_object_is_refused_and_can_be_
             {"id": 4, "address": "10.0.0.9", "fqdn": "ours"},
         ]
     }
-    loaded = small(tmp_path, rows, [addresses])
+    loaded = write_config(tmp_path, rows, [addresses])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, destination, tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"] * 2
@@ -242,7 +242,7 @@ async def test_a_skipped_row_whose_object_exists_keeps_its_dependants_and_is_no_
         "tags": [{"id": 1, "name": "t", "description": "x" * 5_000}],
         "sites": [{"id": 1, "name": "s", "tags": [{"id": 1}]}],
     }
-    run = await plan(small(tmp_path, rows, [TAGS, sites]), destination, tmp_path, continue_on_error=True)
+    run = await plan(write_config(tmp_path, rows, [TAGS, sites]), destination, tmp_path, continue_on_error=True)
     assert run.counts == {"create": 1, "update": 0, "remove": 0, "skip": 1, "none": 0}
 
 
@@ -252,7 +252,7 @@ async def test_filtered_rows_are_counted_per_entry(tmp_path: Path) -> None:
         "BuiltinTag", "tags", ["name"], mapped("name"), filters=[{"field": "id", "operation": "<", "value": 3}]
     )
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(5)]}
-    run = await plan(small(tmp_path, rows, [kept]), FakeDestination(namespaces=()), tmp_path)
+    run = await plan(write_config(tmp_path, rows, [kept]), FakeDestination(namespaces=()), tmp_path)
     assert run.filtered_rows == {"0:tags": 2}
     assert run.manifest.source_snapshot[0].row_count == 3
 
@@ -265,7 +265,7 @@ async def test_a_row_is_left_out_where_no_entry_of_its_endpoint_selects_it(tmp_p
 
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(10)], "sites": [{"id": 1, "name": "s"}]}
     mapping = [selecting("<", 3), selecting(">", 6), entry("LocationSite", "sites", ["name"], mapped("name"))]
-    run = await plan(small(tmp_path, rows, mapping), FakeDestination(namespaces=()), tmp_path)
+    run = await plan(write_config(tmp_path, rows, mapping), FakeDestination(namespaces=()), tmp_path)
     assert run.filtered_rows == {"0:tags": 7, "1:tags": 7, "2:sites": 0}
     record = read_run_record(run.run_dir)
     assert record.source_rows == run.source_rows
@@ -279,6 +279,6 @@ async def test_a_row_is_left_out_where_no_entry_of_its_endpoint_selects_it(tmp_p
 async def test_a_column_that_no_row_has_is_a_warning(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description", "descripton"))
     run = await plan(
-        small(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(namespaces=()), tmp_path
+        write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(namespaces=()), tmp_path
     )
     assert any("descripton" in warning for warning in run.warnings)

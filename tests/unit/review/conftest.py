@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.plans.reviewed import world
+from tests.support.plans.reviewed import save_sample_plan
 from tests.support.plans.validation import RUN_ID
 
 
 @pytest.fixture
 def run_dir(tmp_path: Path) -> Path:
     """The run directory of it."""
-    return world(tmp_path / RUN_ID)
+    return save_sample_plan(tmp_path / RUN_ID)

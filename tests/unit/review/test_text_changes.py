@@ -10,8 +10,8 @@ import pytest
 
 from ledger.core.schema import Attribute
 from ledger.plan.format.coverage import Difference, MappingEntry
-from ledger.review import read_saved_plan, review_document
-from tests.support.plans.reviewed import shown
+from ledger.review import build_review_document, read_saved_plan
+from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import (
     create,
@@ -31,7 +31,7 @@ def test_texts_of_very_many_lines_are_counted_and_not_compared(tmp_path: Path) -
     planned = update("B", {"name": "b"}, {"text": new})
     told = {"text": Difference(observed=old, desired=new)}
     plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=told)])
-    text = " ".join(shown(plan, detail=True).split())
+    text = " ".join(render_text(plan, detail=True).split())
     assert "text: differs (2,001 lines; too many to compare here, --output json shows all)" in text
 
 
@@ -44,7 +44,7 @@ class TestHostileText:
             line("update", "B", {"name": "b"}, differences={hostile: Difference(observed=hostile, desired="")})
         )
         plan = save_plan(tmp_path / "a", [planned], lines, source=hostile, config_version="x")
-        text = shown(plan, detail=True)
+        text = render_text(plan, detail=True)
         for char in hostile:
             assert char.isprintable() or char not in text
         assert "[bold]x[/bold]" in text
@@ -77,8 +77,8 @@ class TestSecrets:
             line("remove", "Account", {field: "hunter2"}),
         ]
         plan = save_plan(tmp_path / "a", operations, lines)
-        text = shown(plan, detail=True, **options)
-        document = json.dumps(review_document(read_saved_plan(plan), **options))
+        text = render_text(plan, detail=True, **options)
+        document = json.dumps(build_review_document(read_saved_plan(plan), **options))
         assert "hunter2" not in text + document
         assert "two lines" not in text + document
         assert f"{field}: (sensitive)" in text
@@ -102,12 +102,12 @@ class TestBigTexts:
             line("update", "A", {"name": "a"}, differences={"text": Difference(observed=observed, desired=desired)})
         ]
         plan = save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": desired})], changed)
-        assert f"text: {wanted}" in shown(plan, detail=True)
-        (change,) = review_document(read_saved_plan(plan))["resources"][0]["changes"]
+        assert f"text: {wanted}" in render_text(plan, detail=True)
+        (change,) = build_review_document(read_saved_plan(plan))["resources"][0]["changes"]
         assert change == {"field": "text", "observed": observed, "desired": desired}
 
     def test_a_huge_difference_is_cut_and_the_cut_is_said(self, tmp_path: Path) -> None:
         old, new = "\n".join(f"a{n}" for n in range(500)), "\n".join(f"b{n}" for n in range(500))
         changed = [line("update", "A", {"name": "a"}, differences={"text": Difference(observed=old, desired=new)})]
-        text = shown(save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": new})], changed), detail=True)
+        text = render_text(save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": new})], changed), detail=True)
         assert "961 lines more; --output json shows all" in text

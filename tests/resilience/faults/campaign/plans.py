@@ -27,7 +27,7 @@ from producers.config.loader import LoadedConfiguration
 from producers.planning.sync import PlanOptions, make_plan
 from tests.support.fakes.reader import DATA, real_schema
 from tests.support.harness.real_writer import TOKEN, opener_for
-from tests.support.plans.planning import CLOCK, LIBRARY, NETBOX, edited
+from tests.support.plans.planning import CLOCK, LIBRARY, NETBOX, edit_config
 
 Operations = Sequence[PlannedOperation]
 _NETBOX_KINDS = [
@@ -230,4 +230,4 @@ def _cut(
         for entry in document["schema_mapping"]:
             entry["fields"] = [field for field in entry["fields"] if field.get("reference", kinds[0]) in kinds]
 
-    return edited(config, folder, edit)
+    return edit_config(config, folder, edit)

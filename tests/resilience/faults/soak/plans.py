@@ -21,8 +21,8 @@ from tests.resilience.faults.soak.script import Order
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
+    deleted_manufacturer,
     device_type,
-    gone_manufacturer,
     interface_template,
     manufacturer,
 )
@@ -64,7 +64,7 @@ def _operations(order: Order, rng: random.Random, known: dict[str, str]) -> list
     for number in range(order.size - 2):
         mark = next(marks)
         if number == 1:
-            chosen.append(gone_manufacturer(f"Unlisted of {order.run_id}"))
+            chosen.append(deleted_manufacturer(f"Unlisted of {order.run_id}"))
         elif number == 2:
             name = rng.choice(KNOWN)
             chosen.append(changed_manufacturer(name, known[name], description=mark))

@@ -27,7 +27,7 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import OpenDestination
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.review import read_saved_plan, render_review, review_document
+from ledger.review import build_review_document, read_saved_plan, render_review
 from tests.security.fuzz.artifacts.files import Artifact
 from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID
 from tests.security.fuzz.artifacts.schema import hostile_schema
@@ -158,7 +158,7 @@ def review(run_dir: Path, *, rendered: bool = True) -> Review:
         console = Console(file=io.StringIO(), width=120, highlight=False, markup=False)
         render_review(saved, console, detail=detail)
         texts.append(console.file.getvalue())  # type: ignore[attr-defined]  # it is the StringIO from above
-    return Review("", saved.problems, (*texts, document_text(review_document(saved))))
+    return Review("", saved.problems, (*texts, document_text(build_review_document(saved))))
 
 
 def refusal_text(refusal: ApplyLedgerError) -> str:

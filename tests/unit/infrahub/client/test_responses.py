@@ -15,7 +15,7 @@ from consumers.infrahub.client.responses import MAX_NESTING, Shape, read_answer
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, parse_schema
 from ledger.destination import FieldSelection, IncompleteExtractionError
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found, graphql, lab_reader, open_surface
 from tests.support.plans.lab_schema import lab_document
 from tests.unit.infrahub.adapter.test_reader import everything, page, peers
@@ -182,7 +182,7 @@ async def test_g11_a_schema_with_half_a_character_in_it_is_refused() -> None:
     "regex", ["(", "a{99999999999999999999}", "(" * 5000 + ")" * 5000], ids=["open", "huge", "deep"]
 )
 def test_g11_a_pattern_that_cannot_be_read_is_a_fault_of_the_schema(regex: str) -> None:
-    (fault,) = value_faults(Attribute(name="name", kind="Text", regex=regex), "value")
+    (fault,) = check_value(Attribute(name="name", kind="Text", regex=regex), "value")
     assert "a pattern in the schema that can be read" in fault.expected
 
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from ledger.plan.artifact.coverage import coverage_disagreements, read_coverage
+from ledger.plan.artifact.coverage import compare_coverage, read_coverage
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
@@ -19,8 +19,8 @@ from ledger.plan.format.coverage import (
     Difference,
     MappingEntry,
     Providers,
-    counts,
-    coverage_bytes,
+    count_by_action,
+    encode_coverage,
 )
 from ledger.plan.format.errors import CoverageInvalidError
 from ledger.plan.format.model import PlannedOperation
@@ -40,15 +40,15 @@ def forty() -> list[CoverageLine]:
 
 
 def data(lines: list[CoverageLine]) -> bytes:
-    return b"".join(coverage_bytes(lines))
+    return b"".join(encode_coverage(lines))
 
 
 @pytest.mark.rules("H5", "H11", "H12", "H14")
 def test_a_plan_over_forty_resources_reports_forty_with_all_five_counts() -> None:
     read = read_coverage(data(forty()))
     assert len(read) == 40
-    assert counts(read) == {"create": 3, "update": 1, "remove": 1, "skip": 1, "none": 34}
-    assert counts([]) == dict.fromkeys(COVERAGE_ACTIONS, 0)
+    assert count_by_action(read) == {"create": 3, "update": 1, "remove": 1, "skip": 1, "none": 34}
+    assert count_by_action([]) == dict.fromkeys(COVERAGE_ACTIONS, 0)
 
 
 UNCHANGED_FILTERS: list[list[dict[str, Any]]] = [[], [{"field": "a.b", "operation": "in", "value": ["é", 1, None]}]]
@@ -100,7 +100,7 @@ def test_lines_are_canonical_and_ordered_by_tier_and_operation() -> None:
 def test_two_actions_for_one_resource_are_refused_naming_both() -> None:
     twice = [line("none", "BuiltinTag", {"name": "a"}), line("skip", "BuiltinTag", {"name": "a"}, reason="why")]
     with pytest.raises(CoverageInvalidError) as refusal:
-        coverage_bytes(twice)
+        encode_coverage(twice)
     assert 'BuiltinTag(name="a")' in refusal.value.findings[0].checked
     text = b"".join(item.line() for item in sorted(twice, key=lambda item: item.order))
     with pytest.raises(CoverageInvalidError):
@@ -198,10 +198,10 @@ def test_account_and_operations_must_say_the_same() -> None:
         line("remove", "BuiltinTag", {"name": "c"}),
         line("none", "BuiltinTag", {"name": "d"}),
     ]
-    assert coverage_disagreements(lines, operations) == ()
-    (missing,) = coverage_disagreements(lines[1:], operations)
+    assert compare_coverage(lines, operations) == ()
+    (missing,) = compare_coverage(lines[1:], operations)
     assert operations[0].operation_id in missing.checked
-    (surplus,) = coverage_disagreements(lines, operations[1:])
+    (surplus,) = compare_coverage(lines, operations[1:])
     assert operations[0].operation_id in surplus.checked
 
 

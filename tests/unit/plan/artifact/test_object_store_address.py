@@ -21,7 +21,7 @@ from ledger.settings.installation import load_settings
     ],
 )
 def test_keys_stand_below_bucket_and_prefix(address: str, key: str) -> None:
-    assert ObjectStore.at(address).key("sync/run") == key
+    assert ObjectStore.from_url(address).build_key("sync/run") == key
 
 
 @pytest.mark.rules("G12")
@@ -43,7 +43,7 @@ def test_keys_stand_below_bucket_and_prefix(address: str, key: str) -> None:
 )
 def test_g12_other_addresses_are_refused_and_not_repeated(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ConfigurationError) as refused:
-        ObjectStore.at(address)
+        ObjectStore.from_url(address)
     assert "canary" not in str(refused.value)
     monkeypatch.setenv("APPLY_LEDGER_ARTIFACT_STORE", address)
     with pytest.raises(ConfigurationError, match="artifact_store") as refused:
@@ -55,7 +55,7 @@ def test_g12_other_addresses_are_refused_and_not_repeated(address: str, monkeypa
 @pytest.mark.parametrize("relative", ["../x", "/x", "a//b", "a/../../b", "a\\b", "a/\x00"])
 def test_g01_no_key_leads_out_of_the_prefix(relative: str) -> None:
     with pytest.raises(PathOutsideRunError):
-        ObjectStore.at("s3://runs/team").key(relative)
+        ObjectStore.from_url("s3://runs/team").build_key(relative)
 
 
 @pytest.mark.rules("G12")
@@ -63,5 +63,5 @@ def test_g01_no_key_leads_out_of_the_prefix(relative: str) -> None:
 def test_g12_another_server_is_named_by_its_plain_address(server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL", server)
     with pytest.raises(ConfigurationError, match="AWS_ENDPOINT_URL") as refused:
-        ObjectStore.at("s3://runs").fetch("sync/run", Path("unused"), within=Path("unused"))
+        ObjectStore.from_url("s3://runs").fetch("sync/run", Path("unused"), within=Path("unused"))
     assert "canary" not in str(refused.value)

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from ledger.plan.artifact.operation_check import certainly_valid
 from ledger.plan.artifact.operations import parse_operations
-from ledger.plan.artifact.stored_operations import StoredOperations, identifiers_of, object_keys_of
+from ledger.plan.artifact.stored_operations import StoredOperations, get_object_keys, iter_operation_ids
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
-from ledger.plan.format.duplicates import number_array, repeated
+from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import PlanArtifactError
 from ledger.plan.format.model import DECODED, PlannedOperation
 from tests.support.plans.artifacts import line, record
@@ -87,8 +87,8 @@ def test_ordinary_operations_take_the_short_way(values: dict[str, Any]) -> None:
     operations, _ = parse_operations(line(values), format_version=3)
     assert isinstance(operations, StoredOperations)
     assert operations[0].record() == json.loads(line(values))
-    assert list(identifiers_of(operations)) == [values["operation_id"]]
-    assert list(object_keys_of(operations)) == [object_key(values["kind"], values["identity"])]
+    assert list(iter_operation_ids(operations)) == [values["operation_id"]]
+    assert list(get_object_keys(operations)) == [object_key(values["kind"], values["identity"])]
 
 
 @pytest.mark.rules("A26", "A28", "A29", "A34", "A39", "A41", "A46", "A56")
@@ -152,6 +152,6 @@ def test_whatever_takes_the_short_way_the_model_accepts(data: st.DataObject, ver
 @pytest.mark.parametrize("part", [1, 3, 1000])
 @given(values=st.lists(st.integers(0, 30) | st.integers(2**64 - 3, 2**64 - 1), max_size=40))
 def test_numbers_that_repeat_are_found_in_parts(part: int, values: list[int]) -> None:
-    numbers = number_array()
+    numbers = new_uint64_array()
     numbers.extend(values)
-    assert repeated(numbers, at_once=part) == {value for value, times in Counter(values).items() if times > 1}
+    assert find_duplicates(numbers, at_once=part) == {value for value, times in Counter(values).items() if times > 1}

@@ -23,7 +23,7 @@ from ledger.plan.format.errors import (
 from ledger.plan.format.layout import OPERATIONS_FILE
 from ledger.plan.format.model import PlannedOperation
 from tests.support.plans.artifacts import line, manifest_document, operation, raw_run, record, tags, write_plan
-from tests.support.plans.lines import A, B, faults_of
+from tests.support.plans.lines import A, B, load_faults
 
 
 @pytest.mark.rules("A92", "G11")
@@ -49,7 +49,7 @@ def test_an_update_records_an_id_exactly_in_format_3(tmp_path: Path, version: in
     if not with_id:
         del values["destination_id"]
 
-    assert faults_of(tmp_path, line(values), format_version=version) == ["PlanOperationInvalidError"]
+    assert load_faults(tmp_path, line(values), format_version=version) == ["PlanOperationInvalidError"]
 
 
 LINE_FAULTS: dict[str, tuple[bytes, list[str]]] = {
@@ -89,7 +89,7 @@ LINE_FAULTS: dict[str, tuple[bytes, list[str]]] = {
 def test_g11_every_faulty_line_is_named(tmp_path: Path, operations: bytes, names: list[str]) -> None:
     count = len(operations.split(b"\n")) - (1 if operations.endswith(b"\n") else 0)
 
-    assert faults_of(tmp_path, operations, operations_count=count) == names
+    assert load_faults(tmp_path, operations, operations_count=count) == names
 
 
 @pytest.mark.rules("A55", "C15", "G11")

@@ -149,7 +149,7 @@ def test_g11_a_tear_and_every_other_failure_are_named_together(run_dir: Path) ->
         assert failure.found
         assert failure.next_action
     group = PlanVerificationError(
-        checked="the plan", findings=[failure.finding() for failure in failures], next_action="plan again"
+        checked="the plan", findings=[failure.to_finding() for failure in failures], next_action="plan again"
     )
     assert all(name in str(group) for name in names(failures))
 
@@ -325,6 +325,6 @@ def test_g12_long_and_secret_values_of_a_manifest_are_not_spilled(run_dir: Path)
     edit(run_dir, destination_binding={"url": "http://a:hunter2@b", "branch": "main", "token": "hunter2"})
     edit(run_dir, run_id="x" * 10_000)
 
-    text = "\n".join(str(failure.finding()) for failure in verify(run_dir))
+    text = "\n".join(str(failure.to_finding()) for failure in verify(run_dir))
     assert "hunter2" not in text
     assert len(text) < 2000

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from ledger.plan.format.decode import field_problems
+from ledger.plan.format.decode import format_validation_error
 from ledger.plan.format.model import DECODED, PlanManifest, PlannedOperation
 from tests.support.plans.artifacts import manifest_document, record
 
@@ -34,7 +34,7 @@ SAID: list[tuple[type[BaseModel], Any, str]] = [
 def test_g11_each_problem_is_said_by_field_and_without_its_value(model: type[BaseModel], value: Any, said: str) -> None:
     with pytest.raises(ValidationError) as caught:
         model.model_validate(value, context=DECODED)
-    told = field_problems(caught.value)
+    told = format_validation_error(caught.value)
     assert said in told
     assert "secret" not in told
     assert not any(
@@ -45,6 +45,6 @@ def test_g11_each_problem_is_said_by_field_and_without_its_value(model: type[Bas
 def test_ten_problems_are_told_and_the_others_counted() -> None:
     with pytest.raises(ValidationError) as caught:
         PlannedOperation.model_validate({f"key {number}": 1 for number in range(20)}, context=DECODED)
-    told = field_problems(caught.value)
+    told = format_validation_error(caught.value)
     assert told.count("; ") == 10
     assert told.endswith("; and 15 more")

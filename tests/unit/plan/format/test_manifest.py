@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.plan.artifact.checksum import artifact_digest, checksummed_body, plan_checksum
+from ledger.plan.artifact.checksum import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.format.decode import decode_json
 from ledger.plan.format.errors import ManifestInvalidError, TornPlanArtifactError, UnrecognisedPlanFormatError
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
@@ -131,7 +131,7 @@ def test_an_unknown_key_is_kept_and_inside_the_checksum() -> None:
 
     assert manifest.model_extra == {"note": {"by": ["me"]}}
     assert plan_checksum(document, b"") != plan_checksum({**document, "note": {"by": ["you"]}}, b"")
-    assert b'"note":{"by":["me"]}' in checksummed_body(document)
+    assert b'"note":{"by":["me"]}' in encode_checksum_body(document)
 
 
 @pytest.mark.rules("A58", "A59", "A66", "A68", "C29")
@@ -149,7 +149,7 @@ def test_three_keys_are_removed_from_the_checksum_and_nothing_else() -> None:
 @pytest.mark.rules("A66", "A69")
 def test_there_is_no_separator_between_body_and_operations() -> None:
     document = manifest_document(b"")
-    body = checksummed_body(document)
+    body = encode_checksum_body(document)
 
     assert plan_checksum(document, b"tail") == artifact_digest(body, b"tail") == artifact_digest(body + b"ta", b"il")
 

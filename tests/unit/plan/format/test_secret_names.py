@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.plan.format.describe import SENSITIVE, SecretFields, identity_text
-from ledger.review.changes import masked
+from ledger.plan.format.describe import SENSITIVE, SecretFields, format_identity
+from ledger.review.changes import mask_value
 from tests.support.plans.lab_schema import lab_schema
 
 HIDDEN = [
@@ -73,17 +73,17 @@ SHOWN = [
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize("name", HIDDEN)
 def test_g12_a_name_that_speaks_of_a_secret_hides_its_value(name: str) -> None:
-    assert masked("AnyKind", name, "hunter2", SecretFields()) == SENSITIVE
-    assert "hunter2" not in identity_text("AnyKind", {name: "hunter2"})
+    assert mask_value("AnyKind", name, "hunter2", SecretFields()) == SENSITIVE
+    assert "hunter2" not in format_identity("AnyKind", {name: "hunter2"})
 
 
 @pytest.mark.parametrize("name", SHOWN)
 def test_an_ordinary_name_is_shown(name: str) -> None:
-    assert masked("AnyKind", name, "value", SecretFields()) == "value"
+    assert mask_value("AnyKind", name, "value", SecretFields()) == "value"
 
 
 @pytest.mark.rules("G12")
 def test_g12_where_a_schema_is_known_its_kinds_decide_and_not_the_name() -> None:
     secrets = SecretFields(lab_schema())
-    assert masked("LabDevice", "secret", "hunter2", secrets) == SENSITIVE
-    assert masked("LabDevice", "name", "password", secrets) == "password"
+    assert mask_value("LabDevice", "secret", "hunter2", secrets) == SENSITIVE
+    assert mask_value("LabDevice", "name", "password", secrets) == "password"

@@ -19,7 +19,7 @@ from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.errors import PlanArtifactUnreadableError, PlanCopyFailedError
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.storage import private_copy
-from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy, copy_folder
+from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy, get_temp_folder
 from ledger.plan.storage.private_copy import private_copy as copy_of
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, manifest_document, raw_run, tags, write_plan
 
@@ -30,7 +30,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     folder = tmp_path / "copies"
     folder.mkdir()
     monkeypatch.setenv("TMPDIR", str(folder))
-    monkeypatch.setattr(private_copy, "HELD_IN_MEMORY", 0)
+    monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 0)
     monkeypatch.setattr(private_copy, "_CHUNK", 64)
     return folder
 
@@ -99,7 +99,7 @@ def test_g01_a_copy_has_no_name_belongs_to_its_owner_alone_and_ends_with_it(tmp_
 
 
 def test_a_small_file_needs_no_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(private_copy, "HELD_IN_MEMORY", 10)
+    monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 10)
     monkeypatch.setenv("TMPDIR", str(tmp_path / "nowhere"))
     (tmp_path / "file").write_bytes(b"0123456789")
 
@@ -150,14 +150,14 @@ def test_a_file_beyond_any_plan_is_refused_by_its_size_before_it_is_copied(tmp_p
 def test_a_file_that_grows_beyond_any_plan_while_it_is_read_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"x" * 200)
     with (tmp_path / "file").open("rb") as file, pytest.raises(PlanArtifactUnreadableError, match="more than 100"):
-        PrivateCopy.read_from(file, path=tmp_path / "file", at_most=100)
+        PrivateCopy.read_from(file, path=tmp_path / "file", max_size=100)
 
 
 def test_the_folder_is_the_one_that_is_named_and_never_memory_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", "/named")
-    assert copy_folder() == Path("/named")
+    assert get_temp_folder() == Path("/named")
     monkeypatch.delenv("TMPDIR")
-    assert copy_folder() == Path("/var/tmp")
+    assert get_temp_folder() == Path("/var/tmp")
 
 
 @given(
@@ -190,7 +190,7 @@ def test_a_copy_on_disk_reads_like_one_in_memory(
 def test_memory_does_not_grow_with_the_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Sixteen bytes for each operation stay; a model of one takes a kilobyte and more."""
     monkeypatch.undo()
-    monkeypatch.setattr(private_copy, "HELD_IN_MEMORY", 0)
+    monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 0)
     monkeypatch.setattr(private_copy, "_CHUNK", 4096)  # what is read at once is no longer the whole of a small file
     peaks = []
     for count in (500, 4500):

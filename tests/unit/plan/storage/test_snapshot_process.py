@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.plan.storage.snapshot_process import SnapshotReading, read_apart, read_here
+from ledger.plan.storage.snapshot_process import DigestResult, digest_in_process, digest_in_subprocess
 from ledger.runtime.resources import ResourceExhaustedError
 from tests.support.plans.artifacts import GOLDEN
 
@@ -37,18 +37,18 @@ def bomb(path: Path) -> Path:
 def test_readings_come_in_the_order_of_the_paths(tmp_path: Path) -> None:
     (tmp_path / "torn").write_bytes(TAGS.read_bytes()[:100])
     paths = [TAGS, tmp_path / "torn", tmp_path / "gone", TAGS]
-    good, torn, gone, again = read_apart(paths)
-    assert good == again == read_here(TAGS)
+    good, torn, gone, again = digest_in_subprocess(paths)
+    assert good == again == digest_in_process(TAGS)
     assert (good.rows, good.problem) == (3, "")
-    assert torn == SnapshotReading(problem="bytes that are not a Parquet table (ArrowInvalid)")
+    assert torn == DigestResult(problem="bytes that are not a Parquet table (ArrowInvalid)")
     assert (gone.problem, gone.unreadable) == ("nothing", True)
-    assert read_apart([]) == []
+    assert digest_in_subprocess([]) == []
 
 
 @pytest.mark.rules("A76", "A92")
 def test_a_table_that_needs_too_much_memory_is_a_problem_of_that_table(tmp_path: Path) -> None:
     assert bomb(tmp_path / "bomb").stat().st_size < 2_000
-    big, good = read_apart([tmp_path / "bomb", TAGS])
+    big, good = digest_in_subprocess([tmp_path / "bomb", TAGS])
     assert big.problem == TOO_LARGE
     assert good.rows == 3
 
@@ -62,8 +62,8 @@ def test_what_the_process_does_not_survive_is_a_verdict_and_the_rest_is_not_look
     dying.write_text('#!/bin/sh\necho begun\necho \'{"digest": "d", "rows": 1}\'\nkill -SEGV $$\n', encoding="utf-8")
     dying.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(dying))
-    first, second, third = read_apart([TAGS, TAGS, TAGS])
-    assert first == SnapshotReading("d", 1)
+    first, second, third = digest_in_subprocess([TAGS, TAGS, TAGS])
+    assert first == DigestResult("d", 1)
     assert second.problem == TOO_LARGE
     assert "another snapshot" in third.problem
 
@@ -73,10 +73,10 @@ def test_a_process_that_cannot_begin_is_no_verdict_about_the_plan(
 ) -> None:
     monkeypatch.setattr(sys, "executable", str(tmp_path / "no python"))
     with pytest.raises(ResourceExhaustedError, match="No such file"):
-        read_apart([TAGS])
+        digest_in_subprocess([TAGS])
     monkeypatch.setattr(sys, "executable", "/bin/false")
     with pytest.raises(ResourceExhaustedError, match="before it had begun"):
-        read_apart([TAGS])
+        digest_in_subprocess([TAGS])
 
 
 @pytest.mark.rules("G12")
@@ -86,12 +86,12 @@ def test_g12_the_process_sees_no_credential_and_imports_nothing_from_the_working
     (tmp_path / "json.py").write_text("raise SystemExit('imported from the working folder')", encoding="utf-8")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("INFRAHUB_API_TOKEN", "canary")
-    assert read_apart([TAGS])[0].rows == 3
+    assert digest_in_subprocess([TAGS])[0].rows == 3
     spy = tmp_path / "spy"
     spy.write_text(f"#!/bin/sh\nenv > {tmp_path}/seen\necho begun\n", encoding="utf-8")
     spy.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(spy))
-    read_apart([TAGS])
+    digest_in_subprocess([TAGS])
     assert "canary" not in (tmp_path / "seen").read_text(encoding="utf-8")
 
 
@@ -106,10 +106,10 @@ def test_g12_the_process_sees_no_credential_and_imports_nothing_from_the_working
 )
 def test_what_cannot_be_read_is_said(tmp_path: Path, table: pa.Table, says: str) -> None:
     pq.write_table(table, tmp_path / "x.parquet")
-    assert read_here(tmp_path / "x.parquet") == SnapshotReading(problem=says)
+    assert digest_in_process(tmp_path / "x.parquet") == DigestResult(problem=says)
 
 
 def test_the_limits_hold_for_the_reading_process_alone() -> None:
     before = resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)
-    read_apart([TAGS])
+    digest_in_subprocess([TAGS])
     assert (resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)) == before

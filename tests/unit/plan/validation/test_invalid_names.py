@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import DestinationSchema, parse_schema
-from ledger.plan.format.errors import WriteNeverTakenError
+from ledger.plan.format.errors import ReservedNameError
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.validation.validate import operation_findings
-from ledger.plan.validation.values import check_operation_values, why_never_taken
+from ledger.plan.validation.validate import validate_operations
+from ledger.plan.validation.values import check_operation_values, find_reserved_names
 from tests.support.plans.lab_schema import attribute, lab_document, node
 from tests.support.plans.operations import create, update
 
@@ -44,8 +44,8 @@ def refused(kind: dict[str, Any]) -> set[str]:
     found = set()
     for action, operation in operations(name).items():
         faults = check_operation_values(operation, schema.kinds[name], schema=schema)
-        assert all(isinstance(fault, WriteNeverTakenError) for fault in faults)
-        findings = operation_findings([operation], schema)
+        assert all(isinstance(fault, ReservedNameError) for fault in faults)
+        findings = validate_operations([operation], schema)
         assert [finding.found for finding in findings] == [fault.found for fault in faults]
         if faults:
             found.add(action)
@@ -80,7 +80,7 @@ def test_an_action_in_the_name_of_a_kind_stands_in_the_way_of_others(name: str, 
 
 def test_a_refusal_names_what_has_to_be_renamed() -> None:
     kind = schema_with(named("FirmwareUpdate", "get")).kinds["OddFirmwareUpdate"]
-    assert why_never_taken(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
+    assert find_reserved_names(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
     (fault, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], kind)
     assert "a field named 'get'" in str(fault)
     assert "change that name in the destination's schema" in str(fault)

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
-from ledger.plan.validation.keying import check_key_coverage, check_key_values, prove_create_key, usable
+from ledger.plan.validation.keying import check_create_key, check_key_coverage, check_key_values, is_usable
 from tests.support.plans.validation import create, kind, operation, pair, real_schema, ref, update
 
 NAME = Attribute(name="name", kind="Text", optional=False)
@@ -95,7 +95,7 @@ def test_g05_an_unusable_direct_component_is_refused_naming_kind_and_component(v
 @pytest.mark.rules("P47")
 @pytest.mark.parametrize("value", [0, False, 0.0, "0", "x", "\u200b", "NULL"])
 def test_zero_and_false_and_a_zero_width_character_are_usable(value: Any) -> None:
-    assert usable(value)
+    assert is_usable(value)
     check_key_values(create("LocationSite", {"name": value}), SITE)
 
 
@@ -245,14 +245,14 @@ def test_the_key_is_read_from_the_destination_schema_not_from_the_identifiers() 
 @pytest.mark.parametrize("name", ["", "   ", None])
 def test_planning_refuses_an_unusable_value_as_an_unkeyed_create(name: Any) -> None:
     with pytest.raises(UnkeyedCreateRefusedError) as refusal:
-        prove_create_key(address(namespace={"name": name}), IP)
+        check_create_key(address(namespace={"name": name}), IP)
     assert isinstance(refusal.value.__cause__, UnaccountedIdentityComponentError)
     assert refusal.value.found == refusal.value.__cause__.found
 
 
 @pytest.mark.rules("P56")
 def test_planning_passes_a_proven_key() -> None:
-    prove_create_key(address(), IP)
+    check_create_key(address(), IP)
 
 
 @pytest.mark.rules("G12")

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from ledger.core.schema import Attribute, Relationship
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form, normalise_peer_identity
 from tests.support.plans.validation import kind, pair, schema
 
@@ -78,7 +78,7 @@ def test_two_spellings_of_one_value_have_the_spelling_that_the_destination_store
 )
 def test_a_value_without_normal_form_stays_as_it_is_and_is_a_named_fault(attribute_kind: str, value: str) -> None:
     assert form(attribute_kind, value) == value
-    assert len(value_faults(Attribute(name="field", kind=attribute_kind), value)) == 1
+    assert len(check_value(Attribute(name="field", kind=attribute_kind), value)) == 1
 
 
 @pytest.mark.rules("H31", "H32", "A77")

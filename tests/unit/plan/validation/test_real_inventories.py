@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from ledger.plan.format.model import PlannedOperation
-from ledger.plan.validation.attribute_values import value_faults
+from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex
 from ledger.plan.validation.normal_form import normal_form
-from ledger.plan.validation.validate import operation_findings
+from ledger.plan.validation.validate import validate_operations
 from tests.support.plans.validation import DATA, create, pair, real_schema, ref
 
 SCHEMA = real_schema()
@@ -51,7 +51,7 @@ def test_13_233_interface_templates_of_a_kind_without_human_friendly_id_pass_the
     types = {row["id"]: device_type(row) for row in rows(LIBRARY, "dcim.device-types")}
     operations = [template(row, types) for row in rows(LIBRARY, "dcim.interface-templates")]
     assert len(operations) == 13_233
-    assert operation_findings(operations, SCHEMA) == []
+    assert validate_operations(operations, SCHEMA) == []
 
 
 @pytest.mark.rules("G11")
@@ -62,7 +62,7 @@ def test_the_two_tenants_without_customer_id_are_named_when_the_transform_is_dro
         )
         for row in rows(NETBOX, "tenancy.tenants")
     ]
-    found = operation_findings(operations, SCHEMA)
+    found = validate_operations(operations, SCHEMA)
     assert sorted(finding.checked.split('"')[3] for finding in found) == [
         "Jimbob's Banking & Trust",
         "NC State University",
@@ -74,7 +74,7 @@ def test_the_two_tenants_without_customer_id_are_named_when_the_transform_is_dro
 def test_fractional_heights_are_refused_and_zero_heights_are_not() -> None:
     height = SCHEMA.kinds["DcimDeviceType"].attributes["height"]
     found = Counter(
-        bool(value_faults(height, normal_form(height, value, kind="DcimDeviceType")))
+        bool(check_value(height, normal_form(height, value, kind="DcimDeviceType")))
         for row in rows(LIBRARY, "dcim.device-types")
         if isinstance(value := row["u_height"], (int, float)) and not (value and float(value).is_integer())
     )
@@ -96,7 +96,7 @@ def test_device_types_identified_by_name_alone_are_not_keyed() -> None:
         {},
         ref("manufacturer", "OrganizationManufacturer", {"name": "Avocent"}),
     )
-    (finding,) = operation_findings([by_name], SCHEMA)
+    (finding,) = validate_operations([by_name], SCHEMA)
     assert finding.name == "UnkeyedCreateRefusedError"
     assert "manufacturer__name__value is not in the identity" in finding.found
 
@@ -111,8 +111,8 @@ def test_the_two_sources_keep_their_near_misses_apart_and_name_them() -> None:
     for row in rows(LIBRARY, "dcim.device-types"):
         if device_type(row) not in there:
             index.add_operation(typed(device_type(row)))
-    assert index.collisions() == []
-    (warning,) = [text for text in index.near_misses() if "Flex" in text]
+    assert index.find_collisions() == []
+    (warning,) = [text for text in index.find_near_misses() if "Flex" in text]
     assert 'name="Flex System"' in warning
     assert 'name="Flex system"' in warning
 

@@ -11,7 +11,7 @@ from ledger.plan.validation import collision
 from ledger.plan.validation import collision as collision_search
 from ledger.plan.validation import validate as gate
 from ledger.plan.validation.keying import check_key_coverage, check_key_values
-from ledger.plan.validation.validate import operation_faults, operation_findings
+from ledger.plan.validation.validate import validate_operation, validate_operations
 from tests.support.plans.validation import create, operation, pair, real_schema, ref, update
 
 SCHEMA = real_schema()
@@ -35,7 +35,7 @@ def test_g11_the_gate_names_every_fault_of_every_operation_before_the_first_writ
         create("DcimCable", {"color": "c1"}),
         create("NoSuchKind", {"name": "a"}),
     ]
-    found = operation_findings(operations, SCHEMA)
+    found = validate_operations(operations, SCHEMA)
     names = [finding.name for finding in found]
     assert names == [
         "UnaccountedIdentityComponentError",
@@ -56,31 +56,33 @@ def test_g11_the_gate_names_every_fault_of_every_operation_before_the_first_writ
 
 
 def test_a_plan_without_fault_has_no_finding() -> None:
-    assert operation_findings([prefix("10.0.0.0/8"), prefix("10.0.0.0/16")], SCHEMA) == []
+    assert validate_operations([prefix("10.0.0.0/8"), prefix("10.0.0.0/16")], SCHEMA) == []
 
 
 @pytest.mark.rules("P61", "P63", "C52")
 def test_creates_that_the_destination_would_merge_are_refused_before_the_first_write() -> None:
-    found = operation_findings([prefix("2001:DB8::/32"), prefix("2001:db8::/32")], SCHEMA)
+    found = validate_operations([prefix("2001:DB8::/32"), prefix("2001:db8::/32")], SCHEMA)
     assert [finding.name for finding in found] == ["DestinationIdentityCollisionError"]
 
 
 @pytest.mark.rules("P62")
 def test_updates_are_no_subject_of_the_collision_check() -> None:
-    assert operation_findings([update("BuiltinTag", {"name": "a"}), update("BuiltinTag", {"name": "a "})], SCHEMA) == []
+    assert (
+        validate_operations([update("BuiltinTag", {"name": "a"}), update("BuiltinTag", {"name": "a "})], SCHEMA) == []
+    )
 
 
 @pytest.mark.rules("P31", "P53", "P54", "A44")
 def test_updates_of_any_kind_need_no_key() -> None:
     renamed = update("BuiltinTag", {"name": ""}, {"description": None})
     cable = update("DcimCable", {"color": "c1"})
-    assert operation_findings([renamed, cable], SCHEMA) == []
+    assert validate_operations([renamed, cable], SCHEMA) == []
 
 
 @pytest.mark.rules("C35", "G12")
 def test_a_recorded_delete_is_only_looked_at_for_secrets() -> None:
     deletes = [operation("delete", "NoSuchKind", {"name": "a"}), operation("delete", "BuiltinTag", {"nonsense": 1})]
-    assert operation_findings(deletes, SCHEMA) == []
+    assert validate_operations(deletes, SCHEMA) == []
 
 
 @pytest.mark.rules("P21", "P22", "P63", "G5")
@@ -88,8 +90,8 @@ def test_a_recorded_delete_is_only_looked_at_for_secrets() -> None:
 def test_g05_plan_gate_and_write_surface_refuse_the_same_create_for_the_same_reason(name: Any) -> None:
     planned = prefix("10.0.0.0/8", {"name": name})
     kind = SCHEMA.kinds["IpamPrefix"]
-    (while_planning,) = operation_faults(planned, SCHEMA, planning=True)
-    (at_the_gate,) = operation_faults(planned, SCHEMA)
+    (while_planning,) = validate_operation(planned, SCHEMA, planning=True)
+    (at_the_gate,) = validate_operation(planned, SCHEMA)
     check_key_coverage(planned, kind)
     with pytest.raises(type(at_the_gate)) as at_the_write_surface:
         check_key_values(planned, kind)
@@ -104,7 +106,7 @@ def test_g12_no_finding_shows_a_secret_of_a_peer() -> None:
     planned = create(
         "BuiltinTag", {"name": "a", "owner": pair("CoreAccount", **account)}, {}, ref("owner", "CoreAccount", account)
     )
-    found = operation_findings([planned], SCHEMA)
+    found = validate_operations([planned], SCHEMA)
     assert found
     assert "hunter2" not in "".join(map(str, found))
 
@@ -112,9 +114,9 @@ def test_g12_no_finding_shows_a_secret_of_a_peer() -> None:
 @pytest.mark.rules("G11")
 def test_g11_more_faults_than_can_be_kept_are_cut_with_their_total(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gate, "MAX_FINDINGS", 3)
-    found = operation_findings([create("NoSuchKind", {"name": str(number)}) for number in range(10)], SCHEMA)
+    found = validate_operations([create("NoSuchKind", {"name": str(number)}) for number in range(10)], SCHEMA)
 
-    assert [finding.name for finding in found] == ["SchemaMismatchError"] * 3 + ["FurtherFaultsError"]
+    assert [finding.name for finding in found] == ["SchemaMismatchError"] * 3 + ["TooManyFindingsError"]
     assert "7 faults" in found[-1].found
 
 
@@ -122,9 +124,9 @@ def test_g11_more_faults_than_can_be_kept_are_cut_with_their_total(monkeypatch: 
 def test_g11_more_collisions_than_can_be_kept_are_cut_with_their_total(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(collision_search, "MAX_COLLIDING", 2)
     spellings = ["2001:DB8::/32", "2001:db8::/32", "2001:db8:0::/32", "2001:0db8::/32", "10.0.0.0/8"]
-    found = operation_findings([prefix(spelling) for spelling in spellings], SCHEMA)
+    found = validate_operations([prefix(spelling) for spelling in spellings], SCHEMA)
 
-    assert [finding.name for finding in found] == ["DestinationIdentityCollisionError", "FurtherFaultsError"]
+    assert [finding.name for finding in found] == ["DestinationIdentityCollisionError", "TooManyFindingsError"]
     assert "and 2 operations that share a key" in found[-1].found
 
 
@@ -133,7 +135,7 @@ def test_keys_that_have_one_number_by_chance_are_told_apart(monkeypatch: pytest.
     monkeypatch.setattr(collision, "_NUMBER_BITS", 0)
     operations = [prefix("10.0.0.0/8"), prefix("10.0.0.0/16"), prefix("2001:DB8::/32"), prefix("2001:db8::/32")]
 
-    (finding,) = operation_findings(operations, SCHEMA)
+    (finding,) = validate_operations(operations, SCHEMA)
     assert finding.name == "DestinationIdentityCollisionError"
     assert "2 objects" in finding.checked
 
@@ -146,4 +148,4 @@ def test_updates_that_share_a_key_are_no_collision_however_many_there_are(monkey
     namespace = ref("ip_namespace", "IpamNamespace", DEFAULT)
     operations = [update("IpamPrefix", identity, {}, namespace) for identity in identities]
 
-    assert operation_findings(operations, SCHEMA) == []
+    assert validate_operations(operations, SCHEMA) == []

@@ -12,7 +12,7 @@ from ledger.plan.format.errors import (
     SchemaMismatchError,
     SecretValueRefusedError,
 )
-from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, value_faults
+from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, check_value
 from ledger.plan.validation.validate import unsent_nulls
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 from tests.support.plans.validation import create, kind, operation, pair, ref, schema, update
@@ -57,7 +57,7 @@ def device(payload: dict[str, Any] | None = None, *references: Any) -> Any:
 
 
 def value_fault(attribute_kind: str, value: Any, **fields: Any) -> str:
-    found = value_faults(Attribute(name="field", kind=attribute_kind, **fields), value)
+    found = check_value(Attribute(name="field", kind=attribute_kind, **fields), value)
     return "; ".join(f"{fault.expected} / {fault.found}" for fault in found)
 
 
