@@ -10,7 +10,7 @@ from multiprocessing.connection import Connection
 import httpx
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, KnownSchemas, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, SchemaCache, build_settings_lookup
 from consumers.infrahub.client.transport import TransportFactory
 from consumers.sandbox.faults import FaultRule
 from consumers.sandbox.server import serve
@@ -55,11 +55,11 @@ def opener(
     branch: str = BRANCH,
     token: str = TOKEN,
     factory: TransportFactory | None = None,
-    known: KnownSchemas | None = None,
+    known: SchemaCache | None = None,
 ) -> InfrahubOpener:
     """The product's own client, with ordinary times; ``factory`` makes the layer below it, ``known`` is a worker's."""
     settings = InfrahubSettings(url=url, branch=branch, token=SecretStr(token), request_timeout=REQUEST_TIMEOUT)
-    return InfrahubOpener(declared(settings), factory=factory, known=known)
+    return InfrahubOpener(build_settings_lookup(settings), factory=factory, schema_cache=known)
 
 
 def inventory(name: str, count: int) -> list[PlannedOperation]:

@@ -17,7 +17,7 @@ from benchmarks.destination import REQUEST_TIMEOUT, inventory, opener
 from benchmarks.live.place import Place
 from benchmarks.unrecorded import unrecorded_seconds
 from benchmarks.writer_runs import WriterRuns
-from consumers.infrahub.adapter.schema import KnownSchemas
+from consumers.infrahub.adapter.schema import SchemaCache
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.writer.state.ports import StoreConnector
 from ledger.core.binding import DestinationBinding
@@ -38,7 +38,7 @@ class Loops:
     dsns: Dsns
     ledger: Ledger
     root: Path
-    known: KnownSchemas = field(default_factory=KnownSchemas)
+    known: SchemaCache = field(default_factory=SchemaCache)
     """What a worker knows from the run before: schemas that have not changed."""
     _names: int = 0
 

@@ -1,1 +1,1 @@
-"""Infrahub: reader, write surface, sandbox."""
+"""The Infrahub destination: HTTP client, reader, write surface and health checks."""

@@ -231,7 +231,9 @@ def new_writer(
     return BindingWriter(
         dsns.writer,
         binding,
-        InfrahubOpener(lambda asked: infrahub_settings(settings, settings.declared(asked)), known=known_schemas()),
+        InfrahubOpener(
+            lambda asked: infrahub_settings(settings, settings.declared(asked)), schema_cache=known_schemas()
+        ),
         WriterSettings(artifact_root=settings.artifact_root, **settings.writer.model_dump()),
         aliases=settings.declared(binding).other_names,
         observe=shown,

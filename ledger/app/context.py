@@ -23,7 +23,7 @@ from ledger.runtime.tracing import export_spans
 from ledger.settings.installation import DestinationSettings, LogLevel, Settings, load_settings
 
 if TYPE_CHECKING:
-    from consumers.infrahub.adapter.schema import KnownSchemas
+    from consumers.infrahub.adapter.schema import SchemaCache
     from consumers.infrahub.client.settings import InfrahubSettings
     from ledger.store.embedded.server import Dsns, EmbeddedPostgres
     from ledger.store.ledger import ApiLedger
@@ -158,11 +158,11 @@ def infrahub_settings(
     )
 
 
-def known_schemas() -> KnownSchemas:
+def known_schemas() -> SchemaCache:
     """Schemas of destinations that earlier commands of this user fetched; they stand in the user's cache folder."""
-    from consumers.infrahub.adapter.schema import KnownSchemas
+    from consumers.infrahub.adapter.schema import SchemaCache
 
-    return KnownSchemas(_cache_folder(os.environ) / "schemas")
+    return SchemaCache(_cache_folder(os.environ) / "schemas")
 
 
 def _cache_folder(environ: Mapping[str, str]) -> Path:

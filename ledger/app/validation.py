@@ -55,7 +55,7 @@ def refuse_secrets(settings: Settings, *, config_file: Path | None = None, **wor
 
     redactor = Redactor(secret for secret in _known(settings, config_file) if len(secret) >= _LEAST)
     for option, text in words.items():
-        if text and (redactor.holds_secret(text) or SHAPE.search(text)):
+        if text and (redactor.contains_secret(text) or SHAPE.search(text)):
             raise SecretInTextError(
                 checked=f"--{option}",
                 expected="text without a credential: it is kept in the ledger for ever",

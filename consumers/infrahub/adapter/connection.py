@@ -1,6 +1,6 @@
-"""Opens an Infrahub for one run, as a reader or as a destination, and closes it at the end of the run.
+"""Context managers that open an Infrahub branch for reading or writing.
 
-One client belongs to one event loop and to one destination, and lives no longer than the block that opened it.
+A client belongs to one event loop and one destination, and is closed when its context exits.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 from consumers.infrahub.adapter.reader import InfrahubReader
-from consumers.infrahub.adapter.schema import KnownSchemas, fetch_schema
+from consumers.infrahub.adapter.schema import SchemaCache, fetch_schema
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
-from consumers.infrahub.client.client import new_client
+from consumers.infrahub.client.client import create_client
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import PooledTransport, TransportFactory
@@ -22,33 +22,44 @@ from ledger.destination import DispatchGuard, OpenDestination
 
 SettingsLookup = Callable[[DestinationBinding], InfrahubSettings]
 
-__all__ = ["InfrahubOpener", "InfrahubReader", "InfrahubSettings", "KnownSchemas", "declared", "open_reader"]
+__all__ = [
+    "InfrahubOpener",
+    "InfrahubReader",
+    "InfrahubSettings",
+    "SchemaCache",
+    "build_settings_lookup",
+    "open_reader",
+]
 
 
 class InfrahubOpener:
-    """Opens declared destinations for writing; implements :class:`ledger.destination.DestinationOpener`.
+    """Opens declared destinations for writing. Implements :class:`ledger.destination.DestinationOpener`.
 
     Args:
-        lookup: gives the settings of a binding, aliases resolved; raises for one that is not declared.
-        factory: the layer below httpx, for tests.
-        known: spares fetching a schema that has not changed.
+        lookup: Returns the settings of a binding, resolving aliases. Raises if the binding is not declared.
+        factory: Creates the httpx transport, for tests.
+        schema_cache: Avoids fetching an unchanged schema again.
     """
 
     def __init__(
-        self, lookup: SettingsLookup, *, factory: TransportFactory | None = None, known: KnownSchemas | None = None
+        self,
+        lookup: SettingsLookup,
+        *,
+        factory: TransportFactory | None = None,
+        schema_cache: SchemaCache | None = None,
     ) -> None:
         self._lookup = lookup
         self._factory = factory
-        self._known = known
+        self._schema_cache = schema_cache
 
     def __call__(
         self, binding: DestinationBinding, *, run_id: str, guard: DispatchGuard
     ) -> AbstractAsyncContextManager[OpenDestination]:
-        """Connect and fetch the schema; every request passes ``guard`` first.
+        """Connect and fetch the schema. Every request must pass ``guard``.
 
         Raises:
-            ConfigurationError: the binding is not declared.
-            DestinationReadError: the schema could not be fetched (on entering the block).
+            ConfigurationError: The binding is not declared.
+            DestinationReadError: The schema could not be fetched. Raised on entering the context.
         """
         return self._open(self._lookup(binding), run_id, guard)
 
@@ -56,72 +67,73 @@ class InfrahubOpener:
     async def _open(
         self, settings: InfrahubSettings, run_id: str, guard: DispatchGuard
     ) -> AsyncIterator[OpenDestination]:
-        longest = settings.request_timeout
-        async with _gateway(settings, guard, longest, self._factory, patience=longest) as gateway:
-            schema = await fetch_schema(gateway, self._known)
+        timeout = settings.request_timeout
+        async with _connect(settings, guard, timeout, self._factory, retry_timeout=timeout) as gateway:
+            schema = await fetch_schema(gateway, self._schema_cache)
             surface = InfrahubWriteSurface(gateway, schema, binding=settings.binding, run_id=run_id)
-            yield OpenDestination(writes=surface, schema=schema, longest_request=longest, waits_for_guard=True)
+            yield OpenDestination(writes=surface, schema=schema, longest_request=timeout, waits_for_guard=True)
 
 
 @asynccontextmanager
 async def open_reader(
-    settings: InfrahubSettings, *, factory: TransportFactory | None = None, known: KnownSchemas | None = None
+    settings: InfrahubSettings, *, factory: TransportFactory | None = None, schema_cache: SchemaCache | None = None
 ) -> AsyncIterator[InfrahubReader]:
-    """A reader of one branch; nothing is fetched before it is asked for, and no schema that is ``known``."""
-    async with _gateway(settings, _ReadingNeedsNoLease(), settings.read_timeout, factory, planning=True) as gateway:
-        yield InfrahubReader(gateway, known)
+    """Open a reader for one branch. Nothing is fetched until it is needed."""
+    async with _connect(settings, _NullGuard(), settings.read_timeout, factory, planning=True) as gateway:
+        yield InfrahubReader(gateway, schema_cache)
 
 
 @asynccontextmanager
 async def open_gateway(
     settings: InfrahubSettings, *, factory: TransportFactory | None = None
 ) -> AsyncIterator[InfrahubGateway]:
-    """The bare client of one branch, for questions that are about the server; its time-out is that of a request."""
-    async with _gateway(settings, _ReadingNeedsNoLease(), settings.request_timeout, factory, planning=True) as gateway:
+    """Open a gateway without a dispatch guard, for queries about the server itself."""
+    async with _connect(settings, _NullGuard(), settings.request_timeout, factory, planning=True) as gateway:
         yield gateway
 
 
-def declared(*destinations: InfrahubSettings) -> SettingsLookup:
-    """A lookup over a fixed list of destinations."""
-    known = {settings.binding: settings for settings in destinations}
+def build_settings_lookup(*destinations: InfrahubSettings) -> SettingsLookup:
+    """Return a function that finds the settings of a binding among ``destinations``."""
+    by_binding = {settings.binding: settings for settings in destinations}
 
     def lookup(binding: DestinationBinding) -> InfrahubSettings:
-        found = known.get(binding.normalised())
-        if found is None:
+        settings = by_binding.get(binding.normalised())
+        if settings is None:
             raise ConfigurationError(
+                f"Destination {binding.normalised()} is not declared.",
                 checked=f"the destination {binding.normalised()}",
-                expected=f"one of {', '.join(sorted(map(str, known))) or 'none'}",
+                expected=f"one of {', '.join(sorted(map(str, by_binding))) or 'none'}",
                 found="a destination that is not declared",
                 next_action="declare it, or commit the plan for a declared destination",
             )
-        return found
+        return settings
 
     return lookup
 
 
-class _ReadingNeedsNoLease:
-    """The guard of requests that write nothing."""
+class _NullGuard:
+    """The dispatch guard of a client that only reads."""
 
     async def ready(self) -> None:
-        """Nothing is marked for a read."""
+        """Return at once: a read needs no in-flight marker."""
 
     def before_send(self, *, write: bool = True) -> None:
-        """Let every read go."""
+        """Allow the request: a read needs no lease."""
 
 
 @asynccontextmanager
-async def _gateway(
+async def _connect(
     settings: InfrahubSettings,
     guard: DispatchGuard,
     deadline: float,
     factory: TransportFactory | None,
     *,
     planning: bool = False,
-    patience: float = math.inf,
+    retry_timeout: float = math.inf,
 ) -> AsyncIterator[InfrahubGateway]:
     transport = PooledTransport(settings, guard=guard, deadline=deadline, factory=factory)
-    client = new_client(settings, transport)
+    client = create_client(settings, transport)
     try:
-        yield InfrahubGateway(client, settings, requester=transport, planning=planning, patience=patience)
+        yield InfrahubGateway(client, settings, requester=transport, planning=planning, retry_timeout=retry_timeout)
     finally:
         await transport.aclose()

@@ -1,6 +1,7 @@
-"""Writes as Infrahub takes them: constant text per kind, all values in variables.
+"""GraphQL mutations for planned operations.
 
-Equal text lets the server reuse its parsed and checked form, and a value can never become syntax (FF14).
+Each kind has a constant document, and all values travel in variables. The server can therefore cache the parsed
+document, and a value cannot inject syntax (FF14).
 """
 
 from __future__ import annotations
@@ -21,41 +22,41 @@ from ledger.plan.validation.attribute_values import UNINDEXED_KINDS
 Form = Literal["Upsert", "Create", "Update"]
 Peers = str | list[str]
 
-_IN_NAMESPACES = frozenset({"BuiltinIPPrefix", "BuiltinIPAddress"})
-"""Generics of the server's own whose upsert puts an object without a named namespace into the default one."""
+_NAMESPACED_GENERICS = frozenset({"BuiltinIPPrefix", "BuiltinIPAddress"})
+"""Generics for which an upsert without a namespace moves the object to the default namespace."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """One write, ready to be sent."""
+    """A mutation that is ready to send."""
 
     query: str
     variables: Mapping[str, Any]
     expected: Expectation
 
 
-def replaces_unbounded(kind: Kind, payload: Mapping[str, Any]) -> bool:
-    """Whether an update sets an attribute whose present value, of which nothing is known here, may be of any size."""
+def may_replace_large_value(kind: Kind, payload: Mapping[str, Any]) -> bool:
+    """Return whether the payload sets an attribute whose current value has no size limit."""
     attributes = kind.attributes
     return any(name in attributes and attributes[name].kind in UNINDEXED_KINDS for name in payload)
 
 
 @lru_cache(maxsize=1024)
-def mutation_text(kind: str, form: Form) -> str:
-    """The document of every write of that kind. The id alone is asked for: the rest of the reply is not reliable."""
+def build_mutation_document(kind: str, form: Form) -> str:
+    """Return the mutation document for a kind. It selects only the id, because the other fields are unreliable."""
     return f"mutation {form}($data: {kind}{form}Input!) {{ {kind}{form}(data: $data) {{ ok object {{ id }} }} }}"
 
 
-def upsert(
+def build_upsert(
     kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers], *, destination_id: str | None
 ) -> Mutation:
-    """The convergent write (P32): with the recorded id it is an update of that object, without any it is a create.
+    """Build the convergent write (P32): an update if ``destination_id`` is given, otherwise a create.
 
-    A create carries no id at all; a null one would take the id path (P25, P34). A prefix or address is updated by
-    ``Update``: an upsert that does not name its namespace would move it into the default one, or end at what is there.
+    A create omits the id, because even a null id makes the server look the object up by id (P25, P34). Prefixes and
+    addresses are updated with ``Update``, because an upsert would move them to the default namespace.
     """
-    form: Form = "Update" if destination_id is not None and _IN_NAMESPACES & {*kind.inherit_from} else "Upsert"
-    data = write_data(kind, payload, peers)
+    form: Form = "Update" if destination_id is not None and _NAMESPACED_GENERICS & {*kind.inherit_from} else "Upsert"
+    data = build_input(kind, payload, peers)
     if destination_id is not None:
         data["id"] = destination_id
     expected = Expectation(
@@ -64,21 +65,21 @@ def upsert(
         node_id=destination_id,
         data=data,
     )
-    return Mutation(mutation_text(kind.kind, form), {"data": data}, expected)
+    return Mutation(build_mutation_document(kind.kind, form), {"data": data}, expected)
 
 
-def create_with_id(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers], *, own_id: str) -> Mutation:
-    """A create under an id of ours, for kinds that the server cannot match on an upsert (ADR on own ids)."""
-    data = {**write_data(kind, payload, peers), "id": own_id}
-    expected = Expectation(field=f"{kind.kind}Create", action="create", node_id=own_id, data=data)
-    return Mutation(mutation_text(kind.kind, "Create"), {"data": data}, expected)
+def build_create(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers], *, client_id: str) -> Mutation:
+    """Build a create with a client id, for kinds that the server cannot match in an upsert."""
+    data = {**build_input(kind, payload, peers), "id": client_id}
+    expected = Expectation(field=f"{kind.kind}Create", action="create", node_id=client_id, data=data)
+    return Mutation(build_mutation_document(kind.kind, "Create"), {"data": data}, expected)
 
 
-def write_data(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:
-    """The input object: ``{value}`` for attributes, ``{id}`` for one peer, ``[{id}]`` for the complete set (P94, P98).
+def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:
+    """Build the input: ``{value}`` for an attribute, ``{id}`` for a peer, ``[{id}]`` for all peers (P94, P98).
 
-    A null attribute is sent as ``{value: null}``, which clears it; a bare null would be ignored. A null
-    cardinality-one relationship is left out (P88). Repeated ids of one set collapse, as they do at the server.
+    A null attribute becomes ``{value: null}``, because the server ignores a bare null. A null relationship of
+    cardinality one is omitted (P88). Duplicate peer ids are removed, as the server would do.
     """
     data: dict[str, Any] = {name: {"value": value} for name, value in payload.items() if name in kind.attributes}
     for name, ids in peers.items():
@@ -86,27 +87,30 @@ def write_data(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers
     return data
 
 
-def own_node_id(binding: DestinationBinding, *, run_id: str, operation_id: str) -> str:
-    """UUIDv5 of url, branch, run and operation, in lower case: the server keeps other spellings as other ids."""
-    place = binding.normalised()
-    name = canonical_json_bytes([place.url, place.branch, run_id, operation_id])
+def derive_client_id(binding: DestinationBinding, *, run_id: str, operation_id: str) -> str:
+    """Return the node id for a create: a UUIDv5 that is the same for every attempt of the operation.
+
+    The id is in lower case, because the server compares ids case-sensitively.
+    """
+    normalized = binding.normalised()
+    name = canonical_json_bytes([normalized.url, normalized.branch, run_id, operation_id])
     return str(uuid.uuid5(NAMESPACE, name.decode()))
 
 
-def own_id_text(kind: str) -> str:
-    """The document that asks for the objects of one id. Two of them come as one row and a count of two."""
+def build_client_id_query(kind: str) -> str:
+    """Return the query for the objects with a given id. Duplicates appear as one row with a count of two."""
     return f"query OwnId($ids: [ID!]!) {{ {kind}(ids: $ids) {{ count edges {{ node {{ id }} }} }} }}"
 
 
-def count_of(node_id: str, data: Mapping[str, Any], kind: str) -> int | None:
-    """How many objects have that id; None where the answer does not tell, or tells of others."""
-    found = data.get(kind)
-    if not isinstance(found, dict):
+def count_objects_with_id(node_id: str, data: Mapping[str, Any], kind: str) -> int | None:
+    """Return the number of objects with ``node_id``, or None if the response is malformed or inconsistent."""
+    result = data.get(kind)
+    if not isinstance(result, dict):
         return None
-    count, edges = found.get("count"), found.get("edges")
+    count, edges = result.get("count"), result.get("edges")
     if not isinstance(count, int) or isinstance(count, bool) or not isinstance(edges, list):
         return None
-    told = (
+    consistent = (
         len(edges) <= count and bool(edges) == bool(count) and all(edge == {"node": {"id": node_id}} for edge in edges)
     )
-    return count if told else None
+    return count if consistent else None

@@ -1,7 +1,7 @@
-"""Checks of the write surface before anything is sent: those of planning, against the live schema (P63).
+"""Validation of an operation against the live schema, before anything is sent (P63).
 
-They are the plan maker's own functions, so that a hand-made plan and a schema that changed since planning are refused
-for the same reasons, and nothing is sent for such an operation (P29, P65).
+The checks are the planner's own, so a hand-written or outdated plan is rejected for the same reasons (P29, P65). The
+errors here are both planning errors and proof that nothing was written.
 """
 
 from __future__ import annotations
@@ -20,98 +20,96 @@ from ledger.plan.validation.values import check_operation_values, require_known_
 
 
 class OperationRefusedError(ProvenUnwrittenError):
-    """The write surface refuses an operation before anything is sent; ``findings`` holds every fault."""
+    """An operation is invalid and was not sent."""
 
     def __init__(
-        self, *, checked: str, expected: str, found: str, next_action: str, faults: Sequence[Finding] = ()
+        self,
+        message: str,
+        *,
+        checked: str,
+        expected: str,
+        found: str,
+        next_action: str,
+        problems: Sequence[Finding] = (),
     ) -> None:
-        super().__init__(checked=checked, expected=expected, found=found, next_action=next_action)
-        self._faults = tuple(faults)
+        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
+        self._problems = tuple(problems)
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """Every fault of the operation."""
-        return self._faults or super().findings
+        """All problems with the operation."""
+        return self._problems or super().findings
 
 
 class UnkeyedCreateRefusedError(OperationRefusedError, planning.UnkeyedCreateRefusedError):
-    """A create's identity does not cover a key of its kind (P21)."""
+    """The identity of a new object does not cover a key of its kind."""
 
 
 class UnaccountedIdentityComponentError(OperationRefusedError, planning.UnaccountedIdentityComponentError):
-    """A key component of a create arrives without a usable value (P22)."""
+    """A key field of a new object has no usable value."""
 
 
 class NullRelationshipValueError(OperationRefusedError, planning.NullRelationshipValueError):
-    """A mandatory cardinality-one relationship is null (P92)."""
+    """A mandatory relationship is null."""
 
 
 class SchemaMismatchError(OperationRefusedError, planning.SchemaMismatchError):
-    """The live schema does not accept a kind, field or value."""
+    """A kind, field or value does not match the destination's schema."""
 
 
 class SecretValueRefusedError(OperationRefusedError, planning.SecretValueRefusedError):
-    """A field of a Password kind; its value is not shown (G12)."""
+    """Password fields cannot be part of a plan."""
 
 
 class UnserializablePayloadValueError(OperationRefusedError, planning.UnserializablePayloadValueError):
-    """A value cannot be sent in a request."""
+    """A value cannot be represented as JSON."""
 
 
-class PlanOperationInvalidError(OperationRefusedError, planning.PlanOperationInvalidError):
-    """The operation contradicts itself."""
-
-
-class UnkeyedUpdateRefusedError(OperationRefusedError):
-    """An update has no destination id, so it does not name an object (P34, P108)."""
-
-
-class ActionNeverDispatchedError(OperationRefusedError):
-    """A recorded delete reached the write surface; deletes are never executed (P145)."""
-
-
-_FORMS: tuple[tuple[type[ApplyLedgerError], type[OperationRefusedError]], ...] = (
+_ERROR_CLASSES: tuple[tuple[type[ApplyLedgerError], type[OperationRefusedError]], ...] = (
     (planning.UnkeyedCreateRefusedError, UnkeyedCreateRefusedError),
     (planning.UnaccountedIdentityComponentError, UnaccountedIdentityComponentError),
     (planning.NullRelationshipValueError, NullRelationshipValueError),
     (planning.SchemaMismatchError, SchemaMismatchError),
     (planning.SecretValueRefusedError, SecretValueRefusedError),
     (planning.UnserializablePayloadValueError, UnserializablePayloadValueError),
-    (planning.PlanOperationInvalidError, PlanOperationInvalidError),
 )
 
 
-def refusal(faults: Sequence[ApplyLedgerError], *, operation_id: str) -> OperationRefusedError:
-    """The error to raise for one operation's faults; a fault without a form of its own keeps its name in findings."""
-    first = faults[0]
-    form = next((form for planned, form in _FORMS if isinstance(first, planned)), OperationRefusedError)
-    others = "".join(f"; also {fault.checked}: {fault.found}" for fault in faults[1:])
-    return form(
+def combine_errors(problems: Sequence[ApplyLedgerError], *, operation_id: str) -> OperationRefusedError:
+    """Combine the problems of an operation into one error, whose class corresponds to the first problem."""
+    first = problems[0]
+    error_class = next(
+        (error_class for base, error_class in _ERROR_CLASSES if isinstance(first, base)), OperationRefusedError
+    )
+    others = "".join(f"; also {problem.checked}: {problem.found}" for problem in problems[1:])
+    return error_class(
+        first.message,
         checked=first.checked if operation_id in first.checked else f"{first.checked} ({operation_id})",
         expected=first.expected,
         found=first.found + others,
         next_action=first.next_action,
-        faults=[finding for fault in faults for finding in fault.findings],
+        problems=[finding for problem in problems for finding in problem.findings],
     )
 
 
-def checked_kind(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
-    """The kind that an operation writes.
+def require_writable_kind(operation: PlannedOperation, schema: DestinationSchema) -> Kind:
+    """Return the kind that an operation writes.
 
     Raises:
-        ActionNeverDispatchedError: a delete (P145).
-        UnkeyedUpdateRefusedError: an update without a recorded id (P34).
-        SchemaMismatchError: the live schema has no such node kind.
+        OperationRefusedError: The operation is a delete (P145), or an update without a recorded id (P34, P108).
+        SchemaMismatchError: The live schema has no such node kind.
     """
     if operation.action == "delete":
-        raise ActionNeverDispatchedError(
+        raise OperationRefusedError(
+            f"Operation {operation.operation_id} deletes a {operation.kind}, but deletes are never executed.",
             checked=f"delete {operation.operation_id} of {operation.kind}",
-            expected="a create or an update: deletes are recorded, never executed",
-            found="a delete handed to the write surface",
-            next_action="record it as skipped; remove the object at the destination by hand where that is wanted",
+            expected="a create or an update",
+            found="a delete",
+            next_action="skip the operation, and delete the object by hand if needed",
         )
     if operation.action == "update" and operation.destination_id is None:
-        raise UnkeyedUpdateRefusedError(
+        raise OperationRefusedError(
+            f"Update {operation.operation_id} does not have the id of the {operation.kind} to change.",
             checked=f"update {operation.operation_id} of {operation.kind}",
             expected="the destination id recorded when the plan was made",
             found="none",
@@ -120,30 +118,29 @@ def checked_kind(operation: PlannedOperation, schema: DestinationSchema) -> Kind
     try:
         return require_known_kind(operation, schema)
     except PlanArtifactError as exc:
-        raise refusal([exc], operation_id=operation.operation_id) from exc
+        raise combine_errors([exc], operation_id=operation.operation_id) from exc
 
 
-def refuse_faults(operation: PlannedOperation, kind: Kind, schema: DestinationSchema) -> None:
-    """Refuse an operation with anything wrong in its key, fields or values; all faults are named (G11).
+def validate_operation(operation: PlannedOperation, kind: Kind, schema: DestinationSchema) -> None:
+    """Check the key, fields and values of an operation, and report all problems together (G11).
 
     Raises:
-        OperationRefusedError: in the form of the first fault: values without a form on the wire, key coverage (4a), key
-            values (4b), then the rest.
+        OperationRefusedError: The operation is invalid.
     """
-    faults: list[ApplyLedgerError] = []
+    problems: list[ApplyLedgerError] = []
     for name, value in (operation.payload or {}).items():
-        faults += _raised(canonical_value, value, kind=operation.kind, field=name)
-    if not faults:
-        faults += _raised(check_key_coverage, operation, kind)
-        faults += _raised(check_key_values, operation, kind)
-        faults += check_operation_values(operation, kind, schema=schema)
-    if faults:
-        raise refusal(faults, operation_id=operation.operation_id)
+        problems += _collect_errors(canonical_value, value, kind=operation.kind, field=name)
+    if not problems:
+        problems += _collect_errors(check_key_coverage, operation, kind)
+        problems += _collect_errors(check_key_values, operation, kind)
+        problems += check_operation_values(operation, kind, schema=schema)
+    if problems:
+        raise combine_errors(problems, operation_id=operation.operation_id)
 
 
-def _raised(check: Callable[..., object], *arguments: object, **named: object) -> list[PlanArtifactError]:
+def _collect_errors(check: Callable[..., object], *args: object, **kwargs: object) -> list[PlanArtifactError]:
     try:
-        check(*arguments, **named)
+        check(*args, **kwargs)
     except PlanArtifactError as exc:
         return [exc]
     return []

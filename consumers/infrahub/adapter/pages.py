@@ -1,4 +1,4 @@
-"""Pages of objects as GraphQL: the documents, and the reading of their answers."""
+"""GraphQL queries for pages of objects, and parsers for their responses."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 
 _POINTER = "node { id __typename }"
 _BY_ID = "order: { disable: true }"
-"""The server then orders by id alone."""
+"""With ordering disabled, the server sorts by id."""
 
 _KIND_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page. ``peer_counts`` holds the server's own count of peers per object id and many-relationship."""
+    """A page of objects. ``peer_counts`` is the server's total of peers, by object id and relationship."""
 
     count: int
     objects: tuple[ObservedObject, ...]
@@ -29,15 +29,15 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class PeersPage:
-    """Some peers of one object under one relationship, and how many it has there in all."""
+    """A page of the peers of one relationship, and their total count."""
 
     count: int
     peers: tuple[PeerPointer, ...]
 
 
 @lru_cache(maxsize=1024)
-def page_text(kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many: tuple[str, ...]) -> str:
-    """The document of every page of that kind with those fields."""
+def build_page_query(kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many: tuple[str, ...]) -> str:
+    """Return the query for a page of objects with the given fields."""
     fields = [
         "id",
         "__typename",
@@ -50,8 +50,8 @@ def page_text(kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many
 
 
 @lru_cache(maxsize=1024)
-def peers_page_text(kind: str, relationship: str) -> str:
-    """The document that reads one object's peers on."""
+def build_peers_query(kind: str, relationship: str) -> str:
+    """Return the query for a further page of an object's peers."""
     peers = f"{relationship}(offset: $offset, limit: $limit) {{ count edges {{ {_POINTER} }} }}"
     return (
         "query Peers($ids: [ID!]!, $offset: Int!, $limit: Int!) "
@@ -60,88 +60,93 @@ def peers_page_text(kind: str, relationship: str) -> str:
 
 
 @lru_cache(maxsize=1024)
-def count_text(kinds: tuple[str, ...]) -> str:
-    """The document that counts kinds; it asks for one object of each too, so that a 0 is said twice."""
-    counted = (f"{kind}(offset: 0, limit: 1, {_BY_ID}) {{ count edges {{ node {{ id }} }} }}" for kind in kinds)
-    return f"query Count {{ {' '.join(counted)} }}"
+def build_count_query(kinds: tuple[str, ...]) -> str:
+    """Return the query that counts objects. It also selects one object per kind, to confirm a count of zero."""
+    selections = (f"{kind}(offset: 0, limit: 1, {_BY_ID}) {{ count edges {{ node {{ id }} }} }}" for kind in kinds)
+    return f"query Count {{ {' '.join(selections)} }}"
 
 
 def read_count(data: Mapping[str, Any], kind: str) -> int | None:
-    """How many objects of a kind there are; None where the answer does not say it, or contradicts itself."""
+    """Return the number of objects of a kind, or None if the response is malformed or inconsistent."""
     try:
-        count, edges = _count(data[kind]["count"]), _list(data[kind]["edges"])
+        count, edges = _require_count(data[kind]["count"]), _require_list(data[kind]["edges"])
     except (KeyError, TypeError, ValueError):
         return None
     return count if len(edges) == min(count, 1) else None
 
 
 def read_page(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> Page | None:
-    """Take a page apart; None where anything that was asked for is missing: absent is never read as empty."""
+    """Parse a page. Return None if a requested field is missing, so that it is never mistaken for empty."""
     try:
         page = data[kind]
-        count = _count(page["count"])
-        nodes = [edge["node"] for edge in _list(page["edges"])]
-        objects = tuple(_object(node, kind, fields) for node in nodes)
-        counts = {node["id"]: {name: _count(node[name]["count"]) for name in fields.many} for node in nodes}
+        count = _require_count(page["count"])
+        nodes = [edge["node"] for edge in _require_list(page["edges"])]
+        objects = tuple(_parse_object(node, kind, fields) for node in nodes)
+        counts = {node["id"]: {name: _require_count(node[name]["count"]) for name in fields.many} for node in nodes}
     except (KeyError, TypeError, ValueError):
         return None
     return Page(count=count, objects=objects, peer_counts=counts)
 
 
 def read_peers(data: Mapping[str, Any], kind: str, relationship: str, *, node_id: str) -> PeersPage | None:
-    """One page of one object's peers; None where that object is not there."""
+    """Parse a page of peers. Return None if the response does not contain the object."""
     try:
-        (edge,) = _list(data[kind]["edges"])
+        (edge,) = _require_list(data[kind]["edges"])
         node = edge["node"]
         if node["id"] != node_id:
             return None
         page = node[relationship]
-        return PeersPage(_count(page["count"]), tuple(_pointer(inner["node"]) for inner in _list(page["edges"])))
+        return PeersPage(
+            _require_count(page["count"]), tuple(_parse_peer(inner["node"]) for inner in _require_list(page["edges"]))
+        )
     except (KeyError, TypeError, ValueError):
         return None
 
 
-def _object(node: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:
+def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:
     if node["__typename"] != kind:
-        raise ValueError("an object of another kind")
+        raise ValueError("unexpected kind")
     return ObservedObject(
         kind=kind,
-        id=_id(node["id"]),
+        id=_require_id(node["id"]),
         attributes={name: node[name]["value"] for name in fields.attributes},
-        one={name: _one(node[name]) for name in fields.one},
-        many={name: tuple(_pointer(edge["node"]) for edge in _list(node[name]["edges"])) for name in fields.many},
+        one={name: _parse_optional_peer(node[name]) for name in fields.one},
+        many={
+            name: tuple(_parse_peer(edge["node"]) for edge in _require_list(node[name]["edges"]))
+            for name in fields.many
+        },
     )
 
 
-def _one(related: Mapping[str, Any]) -> PeerPointer | None:
+def _parse_optional_peer(related: Mapping[str, Any]) -> PeerPointer | None:
     node = related["node"]
-    return None if node is None else _pointer(node)
+    return None if node is None else _parse_peer(node)
 
 
-def _pointer(node: Mapping[str, Any]) -> PeerPointer:
-    return PeerPointer(kind=_name(node["__typename"]), id=_id(node["id"]))
+def _parse_peer(node: Mapping[str, Any]) -> PeerPointer:
+    return PeerPointer(kind=_require_kind_name(node["__typename"]), id=_require_id(node["id"]))
 
 
-def _list(value: Any) -> list[Any]:
-    """Only a list: an empty object or text in its place would be read as "there are none"."""
+def _require_list(value: Any) -> list[Any]:
+    """Reject anything but a list, because an empty object or string would be read as no items."""
     if not isinstance(value, list):
-        raise TypeError("no list")
+        raise TypeError("not a list")
     return value
 
 
-def _id(value: Any) -> str:
+def _require_id(value: Any) -> str:
     if not is_node_id(value):
-        raise ValueError("no id of a node")
+        raise ValueError("invalid node id")
     return str(value)
 
 
-def _name(value: Any) -> str:
+def _require_kind_name(value: Any) -> str:
     if not isinstance(value, str) or _KIND_NAME.fullmatch(value) is None:
-        raise ValueError("no name of a kind")
+        raise ValueError("invalid kind name")
     return value
 
 
-def _count(value: Any) -> int:
+def _require_count(value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or value < 0:
         raise ValueError("not a count")
     return value

@@ -1,7 +1,7 @@
-"""The look-up of one peer as GraphQL: filters from schema paths, values in variables, and the proof of the answer.
+"""The GraphQL query that looks up a peer, and the verification of its result.
 
-The server drops a filter whose value is null and then matches anything, so no null reaches a query, and an answer
-counts only where it carries the values that were asked for (FF20).
+Infrahub ignores a filter whose value is null and then matches every object. A query therefore never contains a null,
+and a returned object counts only if it has the requested values (FF20).
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ _VARIABLE_TYPES = {"Number": "BigInt", "NumberPool": "BigInt", "Bandwidth": "Big
     "Checkbox": "Boolean",
 }
 LIMIT = 2
-"""Two objects are enough to tell one from many."""
+"""Two results are enough to detect an ambiguous peer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """One condition of a look-up, without its value: an attribute, one across a relationship, or a peer's id.
+    """A filter of a lookup, without its value: an attribute, a peer's attribute or a peer's id.
 
     Attributes:
-        relationship: crossed by the condition, None for an own attribute.
-        attribute: compared, None where the peer's id is compared.
-        variable_type: GraphQL type of the value.
+        relationship: The relationship to follow, or None for an attribute of the object itself.
+        attribute: The attribute to compare, or None to compare the peer's id.
+        variable_type: The GraphQL type of the value.
     """
 
     relationship: str | None
@@ -38,18 +38,18 @@ class Component:
     variable_type: str
 
     @classmethod
-    def value(cls, attribute: Attribute, *, across: str | None = None) -> Component:
-        """A condition on an attribute's value."""
+    def for_attribute(cls, attribute: Attribute, *, across: str | None = None) -> Component:
+        """Create a filter on an attribute value."""
         return cls(across, attribute.name, _VARIABLE_TYPES.get(attribute.kind, "String") + "!")
 
     @classmethod
-    def peer_id(cls, relationship: str) -> Component:
-        """A condition on the id of the peer of a relationship (P84)."""
+    def for_peer_id(cls, relationship: str) -> Component:
+        """Create a filter on the id of a related object (P84)."""
         return cls(relationship, None, "[ID!]!")
 
     @property
     def filter(self) -> str:
-        """The filter's name at the server."""
+        """The name of the GraphQL argument."""
         if self.attribute is None:
             return f"{self.relationship}__ids"
         return (
@@ -58,61 +58,63 @@ class Component:
 
     @property
     def selection(self) -> str:
-        """What the answer must show so that the condition can be checked."""
-        own = "id" if self.attribute is None else f"{self.attribute} {{ value }}"
-        return own if self.relationship is None else f"{self.relationship} {{ node {{ {own} }} }}"
+        """The fields to select in order to verify the filter."""
+        field = "id" if self.attribute is None else f"{self.attribute} {{ value }}"
+        return field if self.relationship is None else f"{self.relationship} {{ node {{ {field} }} }}"
 
-    def variable(self, value: Any) -> Any:
-        """The value as the variable takes it."""
+    def to_variable(self, value: Any) -> Any:
+        """Convert a value to the form of its GraphQL variable."""
         return [value] if self.attribute is None else value
 
-    def carried_by(self, node: Mapping[str, Any], value: Any) -> bool:
-        """Whether an answered object carries the value; types count, ``1`` and ``true`` are two values (FF16)."""
-        holder: Any = node
+    def matches(self, node: Mapping[str, Any], value: Any) -> bool:
+        """Return whether a returned object has ``value``. Types matter: ``1`` is not ``true`` (FF16)."""
+        parent: Any = node
         if self.relationship is not None:
-            holder = _member(_member(node, self.relationship), "node")
-        shown = _member(holder, "id") if self.attribute is None else _member(_member(holder, self.attribute), "value")
-        return shown is not None and same_bytes(shown, value)
+            parent = _get(_get(node, self.relationship), "node")
+        actual = _get(parent, "id") if self.attribute is None else _get(_get(parent, self.attribute), "value")
+        return actual is not None and same_bytes(actual, value)
 
 
 @lru_cache(maxsize=1024)
-def lookup_text(kind: str, components: tuple[Component, ...]) -> str:
-    """The document of every look-up of that kind by those conditions (P77, P78, P84)."""
-    declared = ", ".join(f"$v{n}: {component.variable_type}" for n, component in enumerate(components))
+def build_lookup_query(kind: str, components: tuple[Component, ...]) -> str:
+    """Return the query that finds objects of a kind by the given filters (P77, P78, P84)."""
+    variables = ", ".join(f"$v{n}: {component.variable_type}" for n, component in enumerate(components))
     filters = ", ".join(f"{component.filter}: $v{n}" for n, component in enumerate(components))
-    shown = " ".join(component.selection for component in components)
-    return f"query Peer({declared}) {{ {kind}({filters}, limit: {LIMIT}) {{ edges {{ node {{ id {shown} }} }} }} }}"
+    selections = " ".join(component.selection for component in components)
+    return (
+        f"query Peer({variables}) {{ {kind}({filters}, limit: {LIMIT}) {{ edges {{ node {{ id {selections} }} }} }} }}"
+    )
 
 
-def lookup_variables(conditions: Sequence[tuple[Component, Any]]) -> dict[str, Any]:
-    """The values of a look-up, named as in :func:`lookup_text`."""
-    return {f"v{n}": component.variable(value) for n, (component, value) in enumerate(conditions)}
+def build_lookup_variables(conditions: Sequence[tuple[Component, Any]]) -> dict[str, Any]:
+    """Return the variables for :func:`build_lookup_query`."""
+    return {f"v{n}": component.to_variable(value) for n, (component, value) in enumerate(conditions)}
 
 
 @dataclass(frozen=True, slots=True)
 class Hits:
-    """What a look-up found: ids that carry every value, and whether an object came that does not."""
+    """The ids that match every filter, and whether the server also returned an object that does not."""
 
     ids: tuple[str, ...]
-    foreign: bool
+    has_mismatch: bool
 
 
 def read_hits(data: Mapping[str, Any], kind: str, conditions: Sequence[tuple[Component, Any]]) -> Hits | None:
-    """Take the answer apart; None where it has no such shape."""
-    edges = _member(_member(data, kind), "edges")
+    """Parse and verify the result of a lookup. Return None if it is malformed."""
+    edges = _get(_get(data, kind), "edges")
     if not isinstance(edges, list):
         return None
-    nodes = [_member(edge, "node") for edge in edges]
-    ids = [_member(node, "id") for node in nodes]
+    nodes = [_get(edge, "node") for edge in edges]
+    ids = [_get(node, "id") for node in nodes]
     if not all(map(is_node_id, ids)):
         return None
-    carrying = [
+    matching = [
         str(node_id)
         for node, node_id in zip(nodes, ids, strict=True)
-        if isinstance(node, dict) and all(component.carried_by(node, value) for component, value in conditions)
+        if isinstance(node, dict) and all(component.matches(node, value) for component, value in conditions)
     ]
-    return Hits(ids=tuple(dict.fromkeys(carrying)), foreign=len(carrying) < len(nodes))
+    return Hits(ids=tuple(dict.fromkeys(matching)), has_mismatch=len(matching) < len(nodes))
 
 
-def _member(holder: Any, name: str) -> Any:
-    return holder.get(name) if isinstance(holder, dict) else None
+def _get(parent: Any, name: str) -> Any:
+    return parent.get(name) if isinstance(parent, dict) else None

@@ -1,8 +1,7 @@
-"""Finds the destination's id of a peer that a plan names by kind and identity (P67 to P84).
+"""Resolution of the peers in a plan to Infrahub node ids (P67 to P84).
 
-Built for one apply and gone with it. It knows what this apply wrote, and asks the destination for the rest; a hit is
-kept, a miss never (P73). Identities are brought into normal form first, so that a plan made elsewhere finds
-``10.0.0.1/32`` by ``10.0.0.1`` (design 4.8); what cannot be normalised ends in a loud refusal, not in a second object.
+A resolver lasts for one apply. It caches the objects that the apply wrote and successful lookups, but never a miss
+(P73). Identities are normalized first, so that ``10.0.0.1`` finds ``10.0.0.1/32``.
 """
 
 from __future__ import annotations
@@ -10,13 +9,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.adapter.peer_query import Component, Hits, lookup_text, lookup_variables, read_hits
+from consumers.infrahub.adapter.peer_query import Component, Hits, build_lookup_query, build_lookup_variables, read_hits
 from consumers.infrahub.client.classification import classify
-from consumers.infrahub.client.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
+from consumers.infrahub.client.errors import (
+    PeerAmbiguousError,
+    PeerLookupFailedError,
+    PeerNotFoundError,
+    format_failure,
+)
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.observation import observe
-from consumers.infrahub.client.responses import read_answer
+from consumers.infrahub.client.responses import parse_body
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import Identity, canonical_json_bytes
 from ledger.plan.format.describe import SecretFields, format_object, is_reference, quote_name
@@ -26,203 +30,214 @@ from ledger.plan.validation.normal_form import normalise_peer_identity
 
 Condition = tuple[Component, Any]
 
-_FILL = "make a plan whose reference names every part of the peer's key; nothing has to be created for that"
-_RETYPE = "make a plan whose reference has values of the types that the destination's schema says"
-_CREATE = "create the peer at the destination or in an earlier operation of the plan, then resume the run"
+_COMPLETE_KEY = "make a fresh plan in which the reference contains every field of the peer's key"
+_FIX_TYPES = "make a fresh plan in which the reference uses the value types of the destination's schema"
+_CREATE_PEER = "create the peer at the destination or in an earlier operation of the plan, then resume the run"
 
 
 class InfrahubPeerResolver:
-    """One apply's map from (kind, identity) to node id."""
+    """Maps a kind and identity to a node id during one apply."""
 
     def __init__(self, gateway: InfrahubGateway, schema: DestinationSchema) -> None:
         self._gateway = gateway
         self._schema = schema
-        self._known: dict[bytes, str] = {}
+        self._cache: dict[bytes, str] = {}
 
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
-        """Keep the id of an object that this apply wrote (P71)."""
-        self._known[self._key(kind, normalise_peer_identity(self._schema, kind, identity))] = node_id
+        """Cache the id of an object written by this apply (P71)."""
+        self._cache[self._make_cache_key(kind, normalise_peer_identity(self._schema, kind, identity))] = node_id
 
     async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
-        """The id of the one object of that kind and identity.
+        """Return the id of the only object with this kind and identity.
 
-        A generic kind stands for each of its node kinds; together they must have exactly one such object.
+        For a generic, exactly one object among all its node kinds must match.
 
         Raises:
-            PeerNotFoundError: no object, an identity that names none, or an answer without the values asked for.
-            PeerAmbiguousError: more than one object.
-            PeerLookupFailedError: the destination could not be asked; the write was not sent.
+            PeerNotFoundError: No object matches, or the identity is incomplete.
+            PeerAmbiguousError: More than one object matches.
+            PeerLookupFailedError: The lookup request failed. The write was not sent.
         """
-        wanted = normalise_peer_identity(self._schema, peer_kind, identity)
-        peer = _Peer(peer_kind, wanted, referring_operation_id, self._schema)
+        normalized = normalise_peer_identity(self._schema, peer_kind, identity)
+        peer = _Peer(peer_kind, normalized, referring_operation_id, self._schema)
         ids: list[str] = []
-        for kind in self._candidates(peer_kind, peer):
-            ids += await self._ids_of(kind, peer)
+        for kind in self._list_candidate_kinds(peer_kind, peer):
+            ids += await self._find_ids(kind, peer)
         if len(ids) > 1:
-            raise peer.ambiguous(len(ids), self._gateway.shown(", ".join(ids)))
+            raise peer.build_ambiguous_error(len(ids), self._gateway.redact(", ".join(ids)))
         if not ids:
-            raise peer.not_found("no such object", _CREATE)
+            raise peer.build_not_found_error("no such object exists at the destination", _CREATE_PEER)
         return ids[0]
 
-    def _candidates(self, peer_kind: str, peer: _Peer) -> list[str]:
-        """The node kinds to look among; of a generic, those whose key the identity can name at all."""
+    def _list_candidate_kinds(self, peer_kind: str, peer: _Peer) -> list[str]:
+        """Return the node kinds to search. For a generic, skip those whose key the identity does not cover."""
         kinds = self._schema.concrete_kinds(peer_kind)
         if not kinds:
-            raise peer.not_found(
+            raise peer.build_not_found_error(
                 f"the destination's schema has no kind {quote_name(peer_kind)}",
                 "load the schema that this plan was made for",
             )
         if kinds == (peer_kind,):
             return [peer_kind]
-        possible = [kind for kind in kinds if _names_key(self._schema.kinds[kind], peer.identity)]
-        if not possible:
-            raise peer.not_found(f"no kind of {peer_kind} has a key that this identity names", _FILL)
-        return possible
+        candidates = [kind for kind in kinds if _covers_key(self._schema.kinds[kind], peer.identity)]
+        if not candidates:
+            raise peer.build_not_found_error(
+                f"the identity does not cover the key of any kind of {peer_kind}", _COMPLETE_KEY
+            )
+        return candidates
 
-    async def _ids_of(self, kind: str, peer: _Peer) -> list[str]:
-        same = kind == peer.kind  # of a node kind the identity is in normal form already, of a generic's it is not yet
-        key = self._key(kind, peer.identity if same else normalise_peer_identity(self._schema, kind, peer.identity))
-        if key in self._known:
-            return [self._known[key]]
-        hits = await self._ask(kind, peer)
-        if hits.foreign:
-            raise peer.not_found(
-                f"the destination answered with a {kind} that does not carry the values asked for", _CREATE
+    async def _find_ids(self, kind: str, peer: _Peer) -> list[str]:
+        is_normalized = kind == peer.kind  # An identity given for a generic must be normalized again for the node kind.
+        key = self._make_cache_key(
+            kind, peer.identity if is_normalized else normalise_peer_identity(self._schema, kind, peer.identity)
+        )
+        if key in self._cache:
+            return [self._cache[key]]
+        hits = await self._query(kind, peer)
+        if hits.has_mismatch:
+            raise peer.build_not_found_error(
+                f"the destination returned a {kind} that does not have the requested values", _CREATE_PEER
             )
         if len(hits.ids) == 1:
-            self._known[key] = hits.ids[0]
+            self._cache[key] = hits.ids[0]
         return list(hits.ids)
 
-    async def _ask(self, kind: str, peer: _Peer) -> Hits:
-        conditions = await self._conditions(self._schema.kinds[kind], peer)
-        query = lookup_text(kind, tuple(component for component, _ in conditions))
+    async def _query(self, kind: str, peer: _Peer) -> Hits:
+        conditions = await self._build_conditions(self._schema.kinds[kind], peer)
+        query = build_lookup_query(kind, tuple(component for component, _ in conditions))
         try:
-            data = await self._gateway.read(query, lookup_variables(conditions))
-        except FailedExchange as failed:
-            raise self._lookup_failed(peer, failed) from None  # foreign text is not masked
+            data = await self._gateway.read(query, build_lookup_variables(conditions))
+        except FailedExchange as exc:
+            raise self._build_lookup_error(peer, exc) from None
         hits = read_hits(data, kind, conditions)
         if hits is None:
-            raise peer.not_found("the destination answered without a list of objects", _CREATE)
+            raise peer.build_not_found_error("the destination responded without a list of objects", _CREATE_PEER)
         return hits
 
-    async def _conditions(self, kind: Kind, peer: _Peer) -> list[Condition]:
-        """One condition for each part of the key, then for each part of the identity that the key leaves open.
+    async def _build_conditions(self, kind: Kind, peer: _Peer) -> list[Condition]:
+        """Return a condition for each key field, then for each remaining field of the identity.
 
-        Without the second half a key that says less than the identity would bind another object (P84).
+        If the key is less specific than the identity, the key alone could match the wrong object (P84).
         """
         conditions: dict[Component, Any] = {}
         covered: set[str] = set()
         for path in kind.human_friendly_id:
-            component, value = await self._key_condition(kind, path, peer)
+            component, value = await self._build_key_condition(kind, path, peer)
             conditions[component] = value
             covered.add(path.field)
         for name in peer.identity:
             if name not in covered:
-                component, value = await self._identity_condition(kind, name, peer)
+                component, value = await self._build_identity_condition(kind, name, peer)
                 conditions[component] = value
         if not conditions:
-            raise peer.not_found("an identity without any part", _FILL)
+            raise peer.build_not_found_error("the identity is empty", _COMPLETE_KEY)
         return list(conditions.items())
 
-    async def _key_condition(self, kind: Kind, path: KeyPath, peer: _Peer) -> Condition:
+    async def _build_key_condition(self, kind: Kind, path: KeyPath, peer: _Peer) -> Condition:
         if path.relationship is None:
-            return self._attribute_condition(kind, path.field, peer)
-        nested = peer.reference(path.relationship)
-        inner = self._schema.kinds.get(kind.relationships[path.relationship].peer)
-        attribute = inner.attributes.get(path.attribute) if inner is not None and path.attribute is not None else None
+            return self._build_attribute_condition(kind, path.field, peer)
+        nested = peer.require_reference(path.relationship)
+        peer_kind = self._schema.kinds.get(kind.relationships[path.relationship].peer)
+        attribute = (
+            peer_kind.attributes.get(path.attribute) if peer_kind is not None and path.attribute is not None else None
+        )
         if attribute is not None and set(nested["identity"]) == {attribute.name}:
-            value = peer.held_by(attribute, f"{path.relationship}.{attribute.name}", nested["identity"][attribute.name])
-            return Component.value(attribute, across=path.relationship), value
-        return await self._peer_condition(path.relationship, nested, peer)
+            value = peer.require_key_value(
+                attribute, f"{path.relationship}.{attribute.name}", nested["identity"][attribute.name]
+            )
+            return Component.for_attribute(attribute, across=path.relationship), value
+        return await self._build_peer_condition(path.relationship, nested, peer)
 
-    async def _identity_condition(self, kind: Kind, name: str, peer: _Peer) -> Condition:
+    async def _build_identity_condition(self, kind: Kind, name: str, peer: _Peer) -> Condition:
         if name in kind.attributes:
-            return self._attribute_condition(kind, name, peer)
+            return self._build_attribute_condition(kind, name, peer)
         relationship = kind.relationships.get(name)
         if relationship is None:
-            raise peer.not_found(f"{kind.kind} has no field {name!r}", _FILL)
-        return await self._peer_condition(name, peer.reference(name), peer)
+            raise peer.build_not_found_error(f"{kind.kind} has no field {name!r}", _COMPLETE_KEY)
+        return await self._build_peer_condition(name, peer.require_reference(name), peer)
 
-    def _attribute_condition(self, kind: Kind, name: str, peer: _Peer) -> Condition:
+    def _build_attribute_condition(self, kind: Kind, name: str, peer: _Peer) -> Condition:
         attribute = kind.attributes.get(name)
         if attribute is None or attribute.is_secret:
-            raise peer.not_found(f"{kind.kind} has no attribute {name!r} that could be looked up", _FILL)
-        return Component.value(attribute), peer.held_by(attribute, name, peer.identity.get(name))
+            raise peer.build_not_found_error(f"{kind.kind} has no searchable attribute {name!r}", _COMPLETE_KEY)
+        return Component.for_attribute(attribute), peer.require_key_value(attribute, name, peer.identity.get(name))
 
-    async def _peer_condition(self, relationship: str, nested: Mapping[str, Any], peer: _Peer) -> Condition:
+    async def _build_peer_condition(self, relationship: str, nested: Mapping[str, Any], peer: _Peer) -> Condition:
         node_id = await self.resolve(
             peer_kind=nested["peer_kind"], identity=nested["identity"], referring_operation_id=peer.operation_id
         )
-        return Component.peer_id(relationship), node_id
+        return Component.for_peer_id(relationship), node_id
 
-    def _lookup_failed(self, peer: _Peer, failed: FailedExchange) -> PeerLookupFailedError:
-        exchange = failed.exchange
-        answer = read_answer(exchange)
-        row = classify(observe(exchange, answer, None))
+    def _build_lookup_error(self, peer: _Peer, exc: FailedExchange) -> PeerLookupFailedError:
+        exchange = exc.exchange
+        body = parse_body(exchange)
+        row = classify(observe(exchange, body, None))
+        reason = self._gateway.describe(exchange, body)
         return PeerLookupFailedError(
-            checked=f"the look-up of peer {peer.text} for {peer.operation_id}",
-            expected="an answer; the write itself was not sent",
-            found=self._gateway.describe(exchange, answer),
+            format_failure(f"Could not look up {peer.label}, so the write was not sent", reason),
+            checked=f"the lookup of peer {peer.label} for {peer.operation_id}",
+            expected="a successful response",
+            found=reason,
             next_action=row.next_action,
             sent=False,
             http_status=exchange.status,
-            server_code=self._gateway.code_of(answer),
+            server_code=self._gateway.get_server_code(body),
             final=row.is_final,
         )
 
     @staticmethod
-    def _key(kind: str, normalised: Identity) -> bytes:
+    def _make_cache_key(kind: str, normalised: Identity) -> bytes:
         return canonical_json_bytes([kind, normalised])
 
 
 class _Peer:
-    """What is looked for, and the refusals that name it (P82)."""
+    """A peer being resolved, with its normalized identity. Builds the errors that name it (P82)."""
 
     def __init__(self, kind: str, identity: Identity, operation_id: str, schema: DestinationSchema) -> None:
-        """``identity`` is in the normal form of ``kind``."""
         self.kind = kind
         self.identity = identity
         self.operation_id = operation_id
         self._schema = schema
 
     @property
-    def text(self) -> str:
-        """The peer in words, fit to be stored."""
+    def label(self) -> str:
+        """The kind and identity for messages, without secret values."""
         return format_object(self.kind, self.identity, secrets=SecretFields(self._schema))
 
-    def held_by(self, attribute: Attribute, name: str, value: Any) -> Any:
-        """The value, refused where it keys nothing (``0`` and ``false`` do, P47) or no object can have it (FF16)."""
+    def require_key_value(self, attribute: Attribute, name: str, value: Any) -> Any:
+        """Return ``value`` if it is a usable key of the right type (FF16). ``0`` and ``false`` are usable (P47)."""
         if not is_usable(value) or isinstance(value, (list, dict)):
-            raise self.not_found(f"no usable value for {name} in the reference", _FILL)
+            raise self.build_not_found_error(f"the reference has no usable value for {name}", _COMPLETE_KEY)
         fault = check_type(attribute, value)
         if fault is not None:
-            raise self.not_found(f"{fault.found} for {name}, which holds {fault.expected}", _RETYPE)
+            raise self.build_not_found_error(f"{name} must be {fault.expected}, not {fault.found}", _FIX_TYPES)
         return value
 
-    def reference(self, name: str) -> Mapping[str, Any]:
-        """The nested ``{peer_kind, identity}`` under a relationship's name."""
+    def require_reference(self, name: str) -> Mapping[str, Any]:
+        """Return the nested ``{peer_kind, identity}`` of a relationship."""
         nested = self.identity.get(name)
         if not is_reference(nested):
-            raise self.not_found(f"no reference under {name} in the reference", _FILL)
+            raise self.build_not_found_error(f"{name} is missing or is not a reference", _COMPLETE_KEY)
         return nested
 
-    def not_found(self, found: str, next_action: str) -> PeerNotFoundError:
+    def build_not_found_error(self, reason: str, next_action: str) -> PeerNotFoundError:
         return PeerNotFoundError(
-            checked=f"peer {self.text} of {self.operation_id}",
+            f"Could not resolve the reference to {self.label}: {reason}.",
+            checked=f"peer {self.label} of {self.operation_id}",
             expected="exactly one object",
-            found=found,
+            found=reason,
             next_action=next_action,
         )
 
-    def ambiguous(self, count: int, ids: str) -> PeerAmbiguousError:
+    def build_ambiguous_error(self, count: int, ids: str) -> PeerAmbiguousError:
         return PeerAmbiguousError(
-            checked=f"peer {self.text} of {self.operation_id}",
+            f"The reference to {self.label} matches at least {count} objects at the destination.",
+            checked=f"peer {self.label} of {self.operation_id}",
             expected="exactly one object",
             found=f"at least {count}: {ids}",
-            next_action="delete or rename all but one of them at the destination, or name the peer by its whole key",
+            next_action="delete or rename all but one of them, or refer to the peer by its full key",
         )
 
 
-def _names_key(kind: Kind, identity: Mapping[str, Any]) -> bool:
+def _covers_key(kind: Kind, identity: Mapping[str, Any]) -> bool:
     fields = kind.attributes.keys() | kind.relationships.keys()
     return identity.keys() <= fields and {path.field for path in kind.human_friendly_id} <= identity.keys()

@@ -1,14 +1,13 @@
-"""Writes one planned operation to Infrahub (P17 to P28, adapted by design 8).
+"""Writing of planned operations to Infrahub (P17 to P28).
 
-In this order: refuse what must not be sent, resolve the peers, send one mutation, believe only a full confirmation,
-remember the id. Everything before the send is proven unwritten; everything after it is what the classification says.
+Each operation is validated, its peers are resolved, and one mutation is sent. The classification table then decides
+what the response proves.
 
-Creates and updates go through one convergent upsert. The exception is a create of a kind that the server cannot match
-on an upsert, because it is keyed by a constraint alone: it goes through ``<Kind>Create`` under an id of ours that
-follows from destination, run and operation. If an earlier attempt did write, the server says that this id is in use,
-and reading it back on this branch tells whether the object is there, and is there once. Two attempts must never
-overlap, or the server makes two nodes of one id: that is why the writer settles before it repeats, and why nothing here
-sends twice.
+Creates and updates use the same convergent upsert, except for kinds that are keyed only by a uniqueness constraint,
+which an upsert cannot match. Those are created with ``<Kind>Create`` and a client id derived from the destination, run
+and operation. If an earlier attempt succeeded, the server reports the id as in use, and reading it back confirms that
+the object exists exactly once. Overlapping attempts would create two nodes with the same id, so this module never
+resends a write, and the writer waits for the settle period before it retries.
 """
 
 from __future__ import annotations
@@ -20,16 +19,16 @@ import structlog
 from consumers.infrahub.adapter.mutations import (
     Mutation,
     Peers,
-    count_of,
-    create_with_id,
-    own_id_text,
-    own_node_id,
-    replaces_unbounded,
-    upsert,
+    build_client_id_query,
+    build_create,
+    build_upsert,
+    count_objects_with_id,
+    derive_client_id,
+    may_replace_large_value,
 )
-from consumers.infrahub.adapter.operation_checks import checked_kind, refusal, refuse_faults
+from consumers.infrahub.adapter.operation_checks import combine_errors, require_writable_kind, validate_operation
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
-from consumers.infrahub.adapter.write_errors import Attempted, UnconfirmedWrites
+from consumers.infrahub.adapter.write_errors import FailedWrite
 from consumers.infrahub.client.classification import Verdict, classify
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
@@ -44,13 +43,13 @@ _log = structlog.get_logger(__name__)
 
 
 class InfrahubWriteSurface(PlannedWriteDestination):
-    """One Infrahub branch as a destination of one run.
+    """Writes the operations of one run to an Infrahub branch.
 
     Args:
-        gateway: the client; every request of it passes the dispatch guard.
-        schema: of the branch, fetched once per apply.
-        binding: goes into ids of ours.
-        run_id: the run whose operations are written.
+        gateway: The client. Each of its requests passes the dispatch guard.
+        schema: The schema of the branch, fetched once per apply.
+        binding: The destination, used to derive client ids.
+        run_id: The run, used to derive client ids.
     """
 
     def __init__(
@@ -60,29 +59,28 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         self._schema = schema
         self._binding = binding
         self._run_id = run_id
-        self._unconfirmed = UnconfirmedWrites(gateway, schema)
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
-        """A resolver for one apply, knowing nothing yet (P69)."""
+        """Create an empty resolver for one apply (P69)."""
         return InfrahubPeerResolver(self._gateway, self._schema)
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
-        """Write one operation; returns the node id that the destination confirmed.
+        """Write one operation and return the node id that the destination confirmed.
 
         Raises:
-            ProvenUnwrittenError: refused before the send, a peer is missing or ambiguous, or the recorded id is stale.
-            OutcomeUnknownError: anything else that is no confirmation.
+            ProvenUnwrittenError: The operation is invalid, a peer is missing or ambiguous, or the recorded id is stale.
+            OutcomeUnknownError: The write was not confirmed for any other reason.
         """
-        kind = checked_kind(operation, self._schema)
-        refuse_faults(operation, kind, self._schema)
+        kind = require_writable_kind(operation, self._schema)
+        validate_operation(operation, kind, self._schema)
         resolved = await self._resolve_peers(operation, peers)
-        self._warn_of_nulls(operation, kind)
-        node_id = await self._dispatch(operation, kind, self._mutation(operation, kind, resolved))
+        self._warn_about_null_peers(operation, kind)
+        node_id = await self._dispatch(operation, kind, self._build_mutation(operation, kind, resolved))
         peers.remember(operation.kind, operation.identity, node_id)
         return node_id
 
     async def _resolve_peers(self, operation: PlannedOperation, peers: PeerResolver) -> dict[str, Peers]:
-        """Ids for every reference: one id, or the complete list in the plan's order (P20)."""
+        """Resolve each relationship to one id, or to a list of ids in plan order (P20)."""
         resolved: dict[str, Peers] = {}
         for reference in operation.relationships or ():
             try:
@@ -95,57 +93,56 @@ class InfrahubWriteSurface(PlannedWriteDestination):
                     for identity in reference.peers
                 ]
             except UnserializablePayloadValueError as exc:
-                raise refusal([exc], operation_id=operation.operation_id) from exc
+                raise combine_errors([exc], operation_id=operation.operation_id) from exc
             resolved[reference.field] = ids[0] if reference.cardinality == "one" else ids
         return resolved
 
-    def _warn_of_nulls(self, operation: PlannedOperation, kind: Kind) -> None:
-        """A null peer of an update is left out, and nobody may believe that it was cleared (P90)."""
+    def _warn_about_null_peers(self, operation: PlannedOperation, kind: Kind) -> None:
+        """Warn that a null relationship in an update is omitted and does not clear the peer (P90)."""
         if operation.action != "update":
             return
         for name, value in (operation.payload or {}).items():
             if value is None and name in kind.relationships:
                 _log.warning(
-                    "null relationship left out, nothing is cleared",
+                    "null relationship omitted, the existing peer is kept",
                     operation_id=operation.operation_id,
                     kind=operation.kind,
                     field=name,
                 )
 
-    def _mutation(self, operation: PlannedOperation, kind: Kind, resolved: dict[str, Peers]) -> Mutation:
+    def _build_mutation(self, operation: PlannedOperation, kind: Kind, resolved: dict[str, Peers]) -> Mutation:
         payload = operation.payload or {}
         if operation.action == "create" and kind.keyed_by_constraint_alone:
-            own_id = own_node_id(self._binding, run_id=self._run_id, operation_id=operation.operation_id)
-            return create_with_id(kind, payload, resolved, own_id=own_id)
-        return upsert(kind, payload, resolved, destination_id=operation.destination_id)
+            client_id = derive_client_id(self._binding, run_id=self._run_id, operation_id=operation.operation_id)
+            return build_create(kind, payload, resolved, client_id=client_id)
+        return build_upsert(kind, payload, resolved, destination_id=operation.destination_id)
 
     async def _dispatch(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:
-        """The one write of an operation."""
-        reply = await self._gateway.write(mutation.query, mutation.variables)
-        if operation.action == "update" and replaces_unbounded(kind, operation.payload or {}):
-            await self._gateway.leave_connections()
-        row = classify(observe(reply.exchange, reply.answer, mutation.expected))
+        """Send the mutation and return the confirmed node id."""
+        result = await self._gateway.write(mutation.query, mutation.variables)
+        if operation.action == "update" and may_replace_large_value(kind, operation.payload or {}):
+            await self._gateway.reset_connections()
+        row = classify(observe(result.exchange, result.body, mutation.expected))
         if row.verdict is Verdict.APPLIED:
-            return str(reply.answer.data[mutation.expected.field]["object"]["id"])
-        attempted = Attempted(operation, row, reply)
+            return str(result.body.data[mutation.expected.field]["object"]["id"])
+        failure = FailedWrite(self._gateway, self._schema, operation, row, result)
         if row.verdict is Verdict.UNWRITTEN:
-            raise self._unconfirmed.stale(attempted)
+            raise failure.build_stale_id_error()
         if row.verdict is Verdict.READ_BACK and mutation.expected.node_id is not None:
-            return await self._read_back(kind, mutation.expected.node_id, attempted)
-        raise self._unconfirmed.unknown(attempted)
+            return await self._read_back(kind, mutation.expected.node_id, failure)
+        raise failure.build_error()
 
-    async def _read_back(self, kind: Kind, own_id: str, attempted: Attempted) -> str:
-        """Our id is in use: an earlier attempt made the object where exactly one of that kind has it on this branch."""
+    async def _read_back(self, kind: Kind, client_id: str, failure: FailedWrite) -> str:
+        """Confirm that an earlier attempt created exactly one object with ``client_id`` on this branch."""
         try:
-            data = await self._gateway.read(own_id_text(kind.kind), {"ids": [own_id]})
-        except FailedExchange as failed:
-            found = self._gateway.describe(failed.exchange)
-            raise self._unconfirmed.own_id_unread(attempted, found) from None  # foreign text is not masked
-        count = count_of(own_id, data, kind.kind)
+            data = await self._gateway.read(build_client_id_query(kind.kind), {"ids": [client_id]})
+        except FailedExchange as exc:
+            raise failure.build_read_back_error(self._gateway.describe(exc.exchange)) from None
+        count = count_objects_with_id(client_id, data, kind.kind)
         if count is None:
-            raise self._unconfirmed.own_id_unread(attempted, self._gateway.shown(json.dumps(data)))
+            raise failure.build_read_back_error(self._gateway.redact(json.dumps(data)))
         if count > 1:
-            raise self._unconfirmed.own_id_doubled(attempted, count)
+            raise failure.build_duplicate_error(count)
         if count == 0:
-            raise self._unconfirmed.unknown(attempted)
-        return own_id
+            raise failure.build_error()
+        return client_id

@@ -1,7 +1,7 @@
-"""Reads the body of an answer within bounds: nothing that a server sends may fill this process's memory.
+"""Size-limited reading of response bodies.
 
-The HTTP library would decode whatever it is told to: nested encodings, bombs that grow a thousandfold, and a stream
-that was cut before its end. Here gzip alone is asked for and accepted, once, complete, and only up to a size.
+httpx would decode nested encodings, compression bombs and truncated streams. This module accepts only a plain body or
+one complete gzip stream, up to a fixed size, so that a server cannot exhaust the memory of the process.
 """
 
 from __future__ import annotations
@@ -13,91 +13,91 @@ import httpcore
 import httpx
 
 MAX_BYTES = 32 * 1024 * 1024
-"""Bytes of one answer, decoded. A schema takes half a million, a page of 200 objects a hundred thousand."""
+"""Limit on the decoded size of a response. A schema is about 500 kB, a page of 200 objects about 100 kB."""
 
 MAX_ITEMS = 2_000_000
-"""Commas and opening brackets of one answer: a few bytes of JSON can become a hundred bytes of memory."""
+"""Limit on commas and opening brackets, because a few bytes of JSON can take a hundred bytes once parsed."""
 
 
-class AnswerTooLarge(Exception):
-    """More bytes or items than are read."""
+class BodyTooLarge(Exception):
+    """The body exceeds the limit on bytes or items."""
 
 
-class AnswerUndecodable(Exception):
-    """The body is not what its content encoding says."""
+class BodyUndecodable(Exception):
+    """The body does not match its content encoding."""
 
 
 async def read_body(response: httpx.Response) -> bytes:
-    """The whole body, decoded, from the layer below the response; the caller closes the response.
+    """Read and decode the raw stream of ``response``. The caller must close the response.
 
     Raises:
-        AnswerTooLarge: :data:`MAX_BYTES` or :data:`MAX_ITEMS` are exceeded; nothing more is read.
-        AnswerUndecodable: an encoding other than gzip, or no complete gzip stream.
-        httpx.RequestError: the connection failed on the way.
+        BodyTooLarge: The body exceeds :data:`MAX_BYTES` or :data:`MAX_ITEMS`. The rest is not read.
+        BodyUndecodable: The encoding is not gzip, or the gzip stream is incomplete.
+        httpx.RequestError: The connection failed.
     """
     if not isinstance(response.stream, httpx.AsyncByteStream):
-        raise TypeError("the transport answered with a body that is no asynchronous stream")
-    decoder = _decoder(response.headers.get("content-encoding", ""))
+        raise TypeError("the response body must be an asynchronous stream")
+    decoder = _create_decoder(response.headers.get("content-encoding", ""))
     parts: list[bytes] = []
-    room = MAX_BYTES
+    remaining = MAX_BYTES
     async for chunk in response.stream:
-        part = decoder.feed(chunk, room + 1)
-        room -= len(part)
-        if room < 0:
-            raise AnswerTooLarge(f"more than {MAX_BYTES:,} bytes")
+        part = decoder.feed(chunk, remaining + 1)
+        remaining -= len(part)
+        if remaining < 0:
+            raise BodyTooLarge(f"more than {MAX_BYTES:,} bytes")
         parts.append(part)
-    decoder.end()
+    decoder.finish()
     body = b"".join(parts)
     if sum(map(body.count, (b",", b"[", b"{"))) > MAX_ITEMS:
-        raise AnswerTooLarge(f"more than {MAX_ITEMS:,} items")
+        raise BodyTooLarge(f"more than {MAX_ITEMS:,} items")
     return body
 
 
-class _Identity:
+class _IdentityDecoder:
     def feed(self, chunk: bytes, limit: int) -> bytes:
         return chunk[:limit]
 
-    def end(self) -> None:
-        """A body without an encoding ends where the framing says."""
+    def finish(self) -> None:
+        """Do nothing: HTTP framing already detects a truncated plain body."""
 
 
-class _Gzip:
+class _GzipDecoder:
     def __init__(self) -> None:
         self._inflate = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)
-        self._begun = False
+        self._started = False
 
     def feed(self, chunk: bytes, limit: int) -> bytes:
         if self._inflate.eof and chunk:
-            raise AnswerUndecodable("bytes after the end of the gzip stream")
-        self._begun = self._begun or bool(chunk)
+            raise BodyUndecodable("bytes after the end of the gzip stream")
+        self._started = self._started or bool(chunk)
         try:
             return self._inflate.decompress(chunk, limit)
         except zlib.error as exc:
-            raise AnswerUndecodable(str(exc)) from None
+            raise BodyUndecodable(str(exc)) from None
 
-    def end(self) -> None:
-        if self._begun and (not self._inflate.eof or self._inflate.unused_data):
-            raise AnswerUndecodable("a gzip stream that does not end with the body")
+    def finish(self) -> None:
+        if self._started and (not self._inflate.eof or self._inflate.unused_data):
+            raise BodyUndecodable("the gzip stream is truncated or followed by other data")
 
 
-def _decoder(encoding: str) -> _Identity | _Gzip:
+def _create_decoder(encoding: str) -> _IdentityDecoder | _GzipDecoder:
     match encoding.strip().lower():
         case "" | "identity":
-            return _Identity()
+            return _IdentityDecoder()
         case "gzip" | "x-gzip":
-            return _Gzip()
+            return _GzipDecoder()
         case _:
-            raise AnswerUndecodable("a content encoding that was not asked for")
+            raise BodyUndecodable("unsupported content encoding")
 
 
-def has_leftovers(transport: httpx.AsyncBaseTransport) -> bool:
-    """Whether an idle connection holds bytes that belong to no request.
+def has_trailing_data(transport: httpx.AsyncBaseTransport) -> bool:
+    """Return whether an idle connection holds bytes that would be mistaken for the next response.
 
-    This looks behind the library's public names. Where they are not found any more the answer is yes: connections are
-    then not used again, which is slow and right, and the test that connections are reused fails.
+    This inspects private attributes of httpx and httpcore. If they disappear, the result is True: connections are then
+    never reused, which is slow but safe, and the connection reuse test fails.
     """
     if not isinstance(transport, httpx.AsyncHTTPTransport):
-        return False  # a layer without connections
+        return False  # A mock transport has no connections.
     pool = getattr(transport, "_pool", None)
     if not isinstance(pool, httpcore.AsyncConnectionPool):
         return True

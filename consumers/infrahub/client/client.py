@@ -1,8 +1,8 @@
-"""Makes infrahub-sdk's client so that nothing in the environment can change what it does (FF24).
+"""An infrahub-sdk client that ignores the environment (FF24).
 
-Every field of the SDK's configuration that is not passed is read from ``INFRAHUB_*``: retries, branch, proxy, tracking,
-a recorder that writes tokens into files. So every field is passed, a test compares with the SDK's own list, and the
-variables are not looked at: one that the SDK cannot read would end the program even where its field is passed.
+By default, the SDK reads every unset option from ``INFRAHUB_*`` variables, including retries, the branch, proxies and a
+recorder that writes tokens to files. This module passes every option explicitly. It also disables the environment as a
+source, because the SDK fails on a malformed variable even if the option is passed.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.errors import ConfigurationError
 
 
-class _PassedAlone(Config):
-    """The SDK's configuration from what is passed and nothing else."""
+class _ExplicitConfig(Config):
+    """SDK configuration that uses constructor arguments only."""
 
     @classmethod
     def settings_customise_sources(
@@ -35,15 +35,15 @@ class _PassedAlone(Config):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """The SDK's own first source, without the environment, files and secrets behind it."""
-        passed, *_ = super().settings_customise_sources(
+        """Keep the constructor arguments and drop all other sources."""
+        arguments, *_ = super().settings_customise_sources(
             settings_cls, init_settings, env_settings, dotenv_settings, file_secret_settings
         )
-        return (passed,)
+        return (arguments,)
 
 
-def sdk_fields(settings: InfrahubSettings, requester: AsyncRequester) -> dict[str, Any]:
-    """A value for every field of the SDK's configuration. Holds the bare token: never log it."""
+def build_sdk_options(settings: InfrahubSettings, requester: AsyncRequester) -> dict[str, Any]:
+    """Return a value for every SDK option. The result contains the token, so never log it."""
     return {
         "address": settings.url,
         "api_token": settings.token.get_secret_value() if settings.token is not None else None,
@@ -84,21 +84,22 @@ def sdk_fields(settings: InfrahubSettings, requester: AsyncRequester) -> dict[st
     }
 
 
-def new_client(settings: InfrahubSettings, requester: AsyncRequester) -> InfrahubClient:
-    """One client for one destination.
+def create_client(settings: InfrahubSettings, requester: AsyncRequester) -> InfrahubClient:
+    """Create the SDK client for a destination.
 
     Raises:
-        ConfigurationError: the SDK does not accept a setting; its own text is left out, it prints the token (G12).
+        ConfigurationError: The SDK rejects a setting. Its message is dropped because it contains the token (G12).
     """
     try:
-        config = _PassedAlone(**sdk_fields(settings, requester))
-        # The SDK reads all authorities of the system for each client, for requests of its own that it never makes here.
-        # A context that trusts nobody costs nothing, and would fail such a request.
+        config = _ExplicitConfig(**build_sdk_options(settings, requester))
+        # The SDK would load the system's CA certificates for every client, although all requests go through our
+        # transport. An empty context is cheap, and makes a request that bypasses the transport fail.
         config.set_ssl_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         return InfrahubClient(config=config)
     except ValidationError as exc:
         fields = ", ".join(sorted({str(part) for error in exc.errors(include_input=False) for part in error["loc"]}))
     raise ConfigurationError(
+        f"The Infrahub SDK rejected the settings of {settings.binding}: {fields or 'invalid combination'}.",
         checked=f"the settings of the destination {settings.binding}",
         expected="settings that infrahub-sdk accepts",
         found=f"not accepted: {fields or 'their combination'}",

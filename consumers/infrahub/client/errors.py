@@ -1,121 +1,117 @@
-"""Every way in which Infrahub can fail us, one class each.
+"""Errors of the Infrahub destination.
 
-Three families. Below :class:`~ledger.destination.ProvenUnwrittenError`: nothing was written, proven (P132, P133).
-Below :class:`~ledger.destination.OutcomeUnknownError`: everything else that is no success, whatever the server says of
-itself (G5). :class:`DestinationReadError`: a read that is no part of writing an operation.
-Which answer becomes which class is decided in one place, :mod:`consumers.infrahub.client.classification`.
+A ``ProvenUnwrittenError`` proves that nothing was written (P132, P133). Every other failed write is an
+``OutcomeUnknownError``, whatever the server claims (G5). The ledger stores their codes, so that operators can tell the
+causes apart. :mod:`consumers.infrahub.client.classification` maps responses to these classes.
 """
 
 from __future__ import annotations
 
-from ledger.core.errors import ApplyLedgerError
+from typing import Self
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.destination import DestinationUnavailableError, OutcomeUnknownError, ProvenUnwrittenError
+
+_MAX_REASON_LENGTH = 400
+
+
+def format_failure(summary: str, reason: str) -> str:
+    """Join a summary and the start of a redacted reason into one sentence."""
+    if len(reason) > _MAX_REASON_LENGTH:
+        reason = reason[:_MAX_REASON_LENGTH] + "..."
+    return format_sentence(f"{summary}: {reason}")
 
 
 class StaleDestinationIdError(ProvenUnwrittenError):
-    """The destination does not know the id recorded for this update; an id-keyed write creates nothing (P27, P133)."""
+    """The object to update no longer exists at the destination."""
 
 
 class PeerNotFoundError(ProvenUnwrittenError):
-    """No object carries a peer's identity, or the identity cannot name one; never a silent skip (P80, P83)."""
+    """A referenced object was not found at the destination."""
 
 
 class PeerAmbiguousError(ProvenUnwrittenError):
-    """Several objects carry a peer's identity (P81)."""
+    """A reference matches more than one object at the destination."""
 
 
 class DestinationUnreachableError(OutcomeUnknownError):
-    """No connection was made: refused, unknown host, no free connection, or the deadline passed before sending."""
+    """No connection to the destination could be established."""
 
 
-class AnswerLostError(OutcomeUnknownError):
-    """The request was sent and no complete answer came back; the server may still be processing it."""
+class ResponseLostError(OutcomeUnknownError):
+    """The request was sent, but no complete response arrived."""
+
+    code = "AnswerLostError"
 
 
-class UnreadableAnswerError(OutcomeUnknownError):
-    """The answer is not a GraphQL answer."""
+class InvalidResponseError(OutcomeUnknownError):
+    """The response is not GraphQL, is too large or contains the API token."""
 
-
-class AnswerTooLargeError(OutcomeUnknownError):
-    """The answer is larger than any expected answer; it was not read to its end."""
-
-
-class CredentialEchoedError(OutcomeUnknownError):
-    """An answer contains the token of its request; it is not used, because the token would be recorded (G12)."""
-
-
-class AdmissionShedError(OutcomeUnknownError):
-    """The server says that it shed this request before running it (429 with its mark)."""
+    code = "UnreadableAnswerError"
 
 
 class CredentialRejectedError(OutcomeUnknownError):
-    """The destination does not accept the token."""
+    """The destination rejected the token."""
 
 
 class PermissionRefusedError(OutcomeUnknownError):
-    """The token's account may not do this."""
+    """The token's account lacks a required permission."""
 
 
 class BranchUnavailableError(OutcomeUnknownError):
-    """The branch is unknown, merged, or needs a rebase, or the address is not Infrahub's."""
+    """The branch does not exist, has been merged or needs a rebase."""
 
 
 class DestinationBusyError(OutcomeUnknownError):
-    """A merge holds the branch, or the server limits requests."""
+    """The server is limiting requests, or a merge has locked the branch."""
 
 
 class DestinationFaultError(OutcomeUnknownError):
-    """The server failed inside; such answers have hidden committed writes."""
+    """The server reported an internal error, possibly after committing the write."""
 
 
 class DestinationRejectedError(OutcomeUnknownError):
-    """The destination refused the operation for a reason of its own."""
+    """The destination rejected the operation."""
 
 
 class UniquenessConflictError(DestinationRejectedError):
-    """Another object holds a value that must be unique. Told by the message alone, so it proves nothing."""
-
-
-class KeyElsewhereError(DestinationRejectedError):
-    """The key of a create belongs to an object that this branch cannot reach: one made on the default branch since the
-    branch was made, or one of another kind of the same generic. No fresh plan sees it either.
-    """
-
-
-class ContradictoryAnswerError(OutcomeUnknownError):
-    """The answer carries errors and a result at once, or an empty list of errors."""
+    """Another object already has a key or value that must be unique."""
 
 
 class UnconfirmedWriteError(OutcomeUnknownError):
-    """No errors, but not ``ok: true`` with a node id either (G6)."""
+    """The response does not clearly confirm the write with the expected node id."""
 
 
-class OtherNodeError(OutcomeUnknownError):
-    """The destination answered with another id than the one that was sent (G6)."""
+class ClientIdConflictError(OutcomeUnknownError):
+    """The id of a new object is already in use, but not by exactly one object on this branch.
 
-
-class OwnIdElsewhereError(OutcomeUnknownError):
-    """Our id for a create is in use, but no object of that kind has it on this branch: it was deleted, or is elsewhere.
-
-    The id follows from the run, so no repeat under that run can end otherwise.
+    The id is derived from the run, so retrying in the same run cannot succeed.
     """
 
-
-class OwnIdDoubledError(OutcomeUnknownError):
-    """Several objects have our id for a create: two attempts overlapped at the server, and both made one."""
-
-
-class OwnIdUnreadError(OutcomeUnknownError):
-    """Our id for a create is in use, and the server did not say whether the object is there."""
+    code = "OwnIdElsewhereError"
 
 
 class PeerLookupFailedError(OutcomeUnknownError):
-    """A peer could not be looked up; the write itself was not sent."""
+    """A referenced object could not be looked up, so the write was not sent."""
 
 
 class DestinationReadError(ApplyLedgerError):
-    """Reading the schema or objects failed; nothing was written by it."""
+    """The schema or objects of the destination could not be read."""
+
+    @classmethod
+    def from_reason(cls, binding: DestinationBinding, subject: str, reason: str, next_action: str) -> Self:
+        """Build the error for a failed read of ``subject``. ``reason`` must already be redacted."""
+        return cls(
+            format_failure(f"Could not read {subject} of {binding}", reason),
+            checked=f"{subject} of {binding}",
+            expected="a valid response",
+            found=reason,
+            next_action=next_action,
+        )
 
 
-class DestinationNotAnsweringError(DestinationReadError, DestinationUnavailableError):
-    """A read failed, perhaps temporarily: no connection, no answer, a server fault, or a server that sheds load."""
+class TransientReadError(DestinationReadError, DestinationUnavailableError):
+    """The destination could not be read because it is unreachable, failing or overloaded."""
+
+    code = "DestinationNotAnsweringError"

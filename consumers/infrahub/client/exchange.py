@@ -1,4 +1,4 @@
-"""What became of one HTTP request: the facts on which every later claim rests."""
+"""The outcome of one HTTP request."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ import httpx
 
 
 class Event(StrEnum):
-    """How a request ended, seen from this side of the wire."""
+    """How a request ended, as seen by the client."""
 
-    REFUSED = "no connection: refused, or no such host"
-    CONNECT_TIMEOUT = "no connection in time"
-    NO_FREE_CONNECTION = "no free pooled connection in time"
-    DEADLINE_UNSENT = "the deadline passed before the request was sent"
-    TIMED_OUT = "no answer in time"
-    CONNECTION_LOST = "the connection broke before a whole answer"
-    UNDECODABLE = "an answer whose content encoding is broken"
-    TOO_LARGE = "an answer larger than is read"
-    CREDENTIAL_ECHOED = "an answer that holds the credential it was asked with"
-    OTHER_FAULT = "an unforeseen fault of the HTTP client"
-    ANSWERED = "an answer"
+    REFUSED = "connection refused or host not found"
+    CONNECT_TIMEOUT = "timed out while connecting"
+    NO_FREE_CONNECTION = "timed out waiting for a pooled connection"
+    DEADLINE_UNSENT = "timed out before the request was sent"
+    TIMED_OUT = "timed out waiting for the response"
+    CONNECTION_LOST = "the connection closed before the response was complete"
+    UNDECODABLE = "the response has an invalid content encoding"
+    TOO_LARGE = "the response is too large"
+    CREDENTIAL_ECHOED = "the response contains the API token"
+    OTHER_FAULT = "unexpected HTTP client error"
+    RESPONDED = "response received"
 
 
 NEVER_SENT = frozenset({Event.REFUSED, Event.CONNECT_TIMEOUT, Event.NO_FREE_CONNECTION, Event.DEADLINE_UNSENT})
-"""Events that prove that no byte of the request left."""
+"""Events that prove that no part of the request was sent."""
 
-WORTH_ASKING_AGAIN = frozenset(Event) - {Event.ANSWERED, Event.TOO_LARGE, Event.CREDENTIAL_ECHOED}
-"""Events after which a *read* may go better the next time."""
+TRANSIENT_EVENTS = frozenset(Event) - {Event.RESPONDED, Event.TOO_LARGE, Event.CREDENTIAL_ECHOED}
+"""Events after which a read is worth retrying."""
 
 _BY_EXCEPTION: tuple[tuple[type[Exception], Event], ...] = (
     (httpx.ConnectTimeout, Event.CONNECT_TIMEOUT),
@@ -41,25 +41,25 @@ _BY_EXCEPTION: tuple[tuple[type[Exception], Event], ...] = (
     (httpx.DecodingError, Event.UNDECODABLE),
     (httpx.RequestError, Event.OTHER_FAULT),
 )
-"""First match wins: httpx derives the three that were never sent from the general ones."""
+"""The first match wins, so specific exceptions come before their base classes."""
 
 
-def event_of(error: httpx.RequestError) -> Event:
-    """The event that an httpx error stands for."""
+def classify_http_error(error: httpx.RequestError) -> Event:
+    """Return the event that corresponds to an httpx error."""
     return next(event for kind, event in _BY_EXCEPTION if isinstance(error, kind))
 
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """One request and what came of it.
+    """The outcome of one request.
 
     Attributes:
-        event: how it ended.
-        status: the HTTP status, None without an answer.
-        headers: of the answer, lower-case names.
-        body: of the answer, decoded from its content encoding.
-        detail: the client's own words where there is no answer; not yet redacted.
-        earlier_sent: whether an earlier try of the same call left, which the server then shed.
+        event: How the request ended.
+        status: The HTTP status, or None without a response.
+        headers: The response headers, with lower-case names.
+        body: The decoded response body.
+        detail: The HTTP client's error message if there is no response. Not yet redacted.
+        earlier_sent: Whether an earlier attempt of the same call reached the server.
     """
 
     event: Event
@@ -71,32 +71,36 @@ class Exchange:
 
     @property
     def sent(self) -> bool:
-        """False only where it is proven that no try of the request left."""
+        """Whether any attempt may have been sent."""
         return self.earlier_sent or self.event not in NEVER_SENT
 
     @property
     def shed(self) -> bool:
-        """Whether the server marked the answer as given before running anything (429 of its admission control)."""
+        """Whether the server's admission control rejected the request without running it."""
         return self.status == 429 and self.headers.get("x-infrahub-admission", "").strip().lower() == "shed"
 
     @property
     def never_ran(self) -> bool:
-        """Whether the request may be sent again within one attempt (design 7.5): no connection, or marked as shed."""
+        """Whether the server provably did not run the request, which makes it safe to retry a write."""
         return self.event is Event.REFUSED or self.shed
 
     @property
-    def may_pass(self) -> bool:
-        """Whether the same *read* may go better later: no answer, a fault of the server, or a limit on requests."""
+    def is_transient(self) -> bool:
+        """Whether a read is worth retrying: no response, a server error or a rate limit."""
         status = self.status or 0
-        return self.event in WORTH_ASKING_AGAIN or status >= 500 or status == 429
+        return self.event in TRANSIENT_EVENTS or status >= 500 or status == 429
 
 
-CLEAN = Exchange(Event.ANSWERED, status=200)
-"""What is left to say of an exchange whose answer went through infrahub-sdk: the transport lets none but these pass."""
+CLEAN = Exchange(Event.RESPONDED, status=200)
+"""Stands in for an exchange that reached the SDK, since the transport passes on only successful responses."""
 
 
 class FailedExchange(Exception):
-    """A request that did not end in a clean answer. Internal: the gateway's callers turn it into a named error."""
+    """A request did not get a successful response.
+
+    Callers of the gateway convert this to an ``ApplyLedgerError``. They raise it ``from None``, because the chained
+    exceptions contain unredacted text (G12).
+    """
 
     def __init__(self, exchange: Exchange) -> None:
         super().__init__(str(exchange.event))

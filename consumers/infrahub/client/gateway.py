@@ -1,8 +1,7 @@
-"""One client of one Infrahub, opened for one run and closed with it.
+"""GraphQL requests to one Infrahub branch, with retries and redaction.
 
-infrahub-sdk supplies configuration, authentication, URL quoting and the schema; :class:`PooledTransport` sits under it.
-All GraphQL goes through :meth:`InfrahubGateway.read` and :meth:`InfrahubGateway.write`: constant text, values in
-variables, one operation a request.
+infrahub-sdk provides configuration, authentication, URL quoting and the schema, on top of :class:`PooledTransport`.
+Each request holds one operation, with a constant document and all values in variables.
 """
 
 from __future__ import annotations
@@ -19,37 +18,34 @@ import tenacity
 from infrahub_sdk import InfrahubClient
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.classification import advice_while_planning, classify
-from consumers.infrahub.client.errors import DestinationNotAnsweringError, DestinationReadError
+from consumers.infrahub.client.classification import classify, get_planning_advice
+from consumers.infrahub.client.errors import DestinationReadError, TransientReadError
 from consumers.infrahub.client.exchange import CLEAN, Exchange, FailedExchange
 from consumers.infrahub.client.observation import observe
 from consumers.infrahub.client.redaction import Redactor
-from consumers.infrahub.client.responses import Answer, Reply, Shape, read_answer
+from consumers.infrahub.client.responses import ResponseBody, Shape, WriteResult, parse_body
 from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.client.transport import PooledTransport, only_reads
+from consumers.infrahub.client.transport import PooledTransport, is_query
 
 _MAX_ERRORS_SHOWN = 20
-_BODY_SHOWN = 300
-"""Characters of a body that is no GraphQL: enough to recognise a proxy's page."""
+_MAX_EXCERPT = 300
+"""Length of an excerpt of server text, in characters. Enough to recognize a proxy's error page."""
 
 T = TypeVar("T")
 
 
-def _never_ran(exchange: Exchange) -> bool:
-    return exchange.never_ran
-
-
-def _may_pass(exchange: Exchange) -> bool:
-    """Whether a *read* is worth another try: a lost answer or a server fault as well, it changed nothing."""
-    return exchange.may_pass
-
-
 class InfrahubGateway:
-    """Sends GraphQL to one branch, and sends again what may be (design 7.5).
+    """Sends GraphQL requests to one branch.
 
-    Within the bounds of the settings: of a write what provably never ran and nothing else, of a read also what may go
-    better the next time. The dispatch guard is asked before each try (G2). ``planning`` says that there is no run yet:
-    then nobody is told to resume one.
+    A write is retried only if it provably never ran. A read is also retried after a transient failure. The dispatch
+    guard is checked before every attempt (G2).
+
+    Args:
+        client: The SDK client.
+        settings: The destination's settings.
+        requester: The transport of ``client``. Required for :meth:`get` and :meth:`reset_connections`.
+        planning: True if there is no run yet, so that errors do not suggest resuming one.
+        retry_timeout: Seconds after which a read is no longer retried, so that a hung server cannot stall a run.
     """
 
     def __init__(
@@ -59,84 +55,80 @@ class InfrahubGateway:
         *,
         requester: PooledTransport | None = None,
         planning: bool = False,
-        patience: float = math.inf,
+        retry_timeout: float = math.inf,
     ) -> None:
-        """``requester`` is what lies below ``client``; :meth:`get` and :meth:`leave_connections` ask it directly.
-
-        A read is not begun again when ``patience`` seconds have passed since its first try: a server that is silent
-        must not hold up the end of a run once for every attempt.
-        """
         self.client = client
-        self._patience = patience
+        self._retry_timeout = retry_timeout
         self.settings = settings
         self._requester = requester
         self._planning = planning
         self._redactor = Redactor(settings.secrets)
 
-    async def write(self, mutation: str, variables: Mapping[str, Any]) -> Reply:
-        """Send one document that may write; what came of it, a clean answer or not, of the last try.
-
-        Again is sent what provably never ran: a refused connection, an unknown host, an answer marked as shed.
-        """
+    async def write(self, mutation: str, variables: Mapping[str, Any]) -> WriteResult:
+        """Send a mutation and return the result of the last attempt, whether or not it succeeded."""
         try:
-            data = await self._retrying(_never_ran, math.inf, self._execute, mutation, variables)
-        except FailedExchange as failed:
-            return Reply(failed.exchange, read_answer(failed.exchange))
-        return Reply(CLEAN, Answer(Shape.DATA, data=data))
+            data = await self._retry(lambda exchange: exchange.never_ran, math.inf, self._execute, mutation, variables)
+        except FailedExchange as exc:
+            return WriteResult(exc.exchange, parse_body(exc.exchange))
+        return WriteResult(CLEAN, ResponseBody(Shape.DATA, data=data))
 
-    async def leave_connections(self) -> None:
-        """Send the next request over a new connection: the server may be about to close the present one."""
+    async def reset_connections(self) -> None:
+        """Make the next request use a new connection, because the server may be about to close this one."""
         if self._requester is not None:
-            await self._requester.leave_connections()
+            await self._requester.reset_connections()
 
     async def read(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Send one document that only reads; ``data`` of a clean answer.
+        """Send a query and return its ``data``.
 
         Raises:
-            FailedExchange: of the last try, for everything that is no clean answer.
+            FailedExchange: The last attempt failed.
         """
-        if not only_reads(query):
-            raise ValueError("a document that may write is not asked again like a query")
-        return await self.reading(self._execute, query, variables)
+        if not is_query(query):
+            raise ValueError("read() cannot send a document that may write")
+        return await self.retry_read(self._execute, query, variables)
 
     async def get(self, path: str) -> httpx.Response:
-        """One GET of the server's own, with the token.
+        """Send an authenticated GET request.
 
         Raises:
-            FailedExchange: of the last try, for everything that is no JSON object with HTTP 200.
+            FailedExchange: The last attempt did not return HTTP 200 with a JSON object.
         """
         if self._requester is None:
-            raise RuntimeError("this gateway was made without what lies below its client")
+            raise RuntimeError("get() needs a gateway that was created with a requester")
         token = self.settings.token
         headers = {} if token is None else {"X-INFRAHUB-KEY": token.get_secret_value()}
         url = f"{self.settings.url}{path}"
-        allowed = math.ceil(self.settings.request_timeout)
-        return await self.reading(self._requester, url, HTTPMethod.GET, headers, allowed)
+        timeout = math.ceil(self.settings.request_timeout)
+        return await self.retry_read(self._requester, url, HTTPMethod.GET, headers, timeout)
 
-    async def reading(self, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
-        """Run a call of the client that only reads.
+    async def retry_read(self, call: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+        """Call a read-only client function, retrying transient failures.
 
         Raises:
-            FailedExchange: of the last try.
+            FailedExchange: The last attempt failed.
         """
-        return await self._retrying(_may_pass, self._patience, call, *arguments)
+        return await self._retry(lambda exchange: exchange.is_transient, self._retry_timeout, call, *arguments)
 
-    async def _retrying(
-        self, again: Callable[[Exchange], bool], patience: float, call: Callable[..., Awaitable[T]], *arguments: Any
+    async def _retry(
+        self,
+        should_retry: Callable[[Exchange], bool],
+        retry_timeout: float,
+        call: Callable[..., Awaitable[T]],
+        *arguments: Any,
     ) -> T:
-        """Run ``call`` until it ends in something that is not worth another try; bounded by the settings."""
-        began, number, sent = time.monotonic(), 0, False
+        """Repeat ``call`` until it succeeds, fails permanently or runs out of attempts or time."""
+        started, attempt, sent = time.monotonic(), 0, False
         while True:
-            number += 1
+            attempt += 1
             try:
                 return await call(*arguments)
-            except FailedExchange as failed:
-                exchange = replace(failed.exchange, earlier_sent=sent)
-                is_late = time.monotonic() - began >= patience
-                if is_late or number >= self.settings.attempts or not again(exchange):
-                    raise FailedExchange(exchange) from failed
+            except FailedExchange as exc:
+                exchange = replace(exc.exchange, earlier_sent=sent)
+                timed_out = time.monotonic() - started >= retry_timeout
+                if timed_out or attempt >= self.settings.attempts or not should_retry(exchange):
+                    raise FailedExchange(exchange) from exc
             sent = exchange.sent
-            await asyncio.sleep(self._wait(number, exchange))
+            await asyncio.sleep(self._compute_delay(attempt, exchange))
 
     async def _execute(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         data: Mapping[str, Any] = await self.client.execute_graphql(
@@ -144,62 +136,58 @@ class InfrahubGateway:
         )
         return data
 
-    def _wait(self, number: int, exchange: Exchange) -> float:
-        """Seconds between that try and the next: what the server asked for, or by chance up to a bound that doubles."""
+    def _compute_delay(self, attempt: int, exchange: Exchange) -> float:
+        """Return the seconds before the next attempt: Retry-After or jittered backoff, up to the maximum."""
         state = tenacity.RetryCallState(tenacity.AsyncRetrying(), None, (), {})
-        state.attempt_number = number
-        bound = self.settings.retry_wait_max
-        backoff = tenacity.wait_random_exponential(multiplier=self.settings.retry_wait, max=bound)
-        return min(max(_retry_after(exchange), backoff(state)), bound)
+        state.attempt_number = attempt
+        max_delay = self.settings.retry_wait_max
+        backoff = tenacity.wait_random_exponential(multiplier=self.settings.retry_wait, max=max_delay)
+        return min(max(_parse_retry_after(exchange), backoff(state)), max_delay)
 
-    def shown(self, text: str) -> str:
-        """A short piece of foreign text, fit to be stored."""
-        return self._redactor.text(text, limit=_BODY_SHOWN)
+    def redact(self, text: str) -> str:
+        """Return a short excerpt of server text that is safe to store."""
+        return self._redactor.text(text, limit=_MAX_EXCERPT)
 
-    def code_of(self, answer: Answer) -> str | None:
-        """The code of the first error, unless a secret is written where a code should be (G12)."""
-        code = answer.errors[0].code if answer.errors else None
-        return None if code is None or self._redactor.holds_secret(code) else code
+    def get_server_code(self, body: ResponseBody) -> str | None:
+        """Return the code of the first error, unless it contains a secret (G12)."""
+        code = body.errors[0].code if body.errors else None
+        return None if code is None or self._redactor.contains_secret(code) else code
 
-    def not_read(self, exchange: Exchange, *, checked: str, expected: str) -> DestinationReadError:
-        """The error for a read that failed: away, where it may go better later; else a verdict, with what to do."""
-        answer = read_answer(exchange)
-        row = classify(observe(exchange, answer, None))
-        advice = advice_while_planning(row) if self._planning else row.next_action
-        found = self.describe(exchange, answer)
-        if not exchange.may_pass:
-            return DestinationReadError(checked=checked, expected=expected, found=found, next_action=advice)
-        waiting = "" if self._planning else "; an order that was given stays open until then"
-        return DestinationNotAnsweringError(
-            checked=checked,
-            expected=expected,
-            found=found,
-            next_action=f"check that the server is up and reachable, and try again when it answers{waiting}",
-        )
+    def build_read_error(self, exchange: Exchange, subject: str) -> DestinationReadError:
+        """Build the error for a failed read of ``subject``, for example "the schema"."""
+        body = parse_body(exchange)
+        reason = self.describe(exchange, body)
+        if exchange.is_transient:
+            advice = "check that the server is up and reachable, then try again"
+            if not self._planning:
+                advice += "; the command stays open until then"
+            return TransientReadError.from_reason(self.settings.binding, subject, reason, advice)
+        row = classify(observe(exchange, body, None))
+        advice = get_planning_advice(row) if self._planning else row.next_action
+        return DestinationReadError.from_reason(self.settings.binding, subject, reason, advice)
 
-    def describe(self, exchange: Exchange, answer: Answer | None = None) -> str:
-        """What came back, in words fit to be stored: all error messages, masked, escaped, then cut (G12)."""
-        answer = answer or read_answer(exchange)
+    def describe(self, exchange: Exchange, body: ResponseBody | None = None) -> str:
+        """Return the reason for a failed request, redacted and safe to store (G12)."""
+        body = body or parse_body(exchange)
         status = "" if exchange.status in (None, 200) else f"HTTP {exchange.status}"
         if exchange.status is None:
-            words = f"{exchange.event} ({exchange.detail})" if exchange.detail else str(exchange.event)
-        elif answer.errors:
-            words = _listed(answer)
-        elif answer.shape in (Shape.NOT_JSON, Shape.NOT_AN_OBJECT, Shape.NEITHER):
-            body = exchange.body.decode("utf-8", "backslashreplace")
-            words = f"{answer.shape}: {self.shown(body)}"
+            reason = f"{exchange.event} ({exchange.detail})" if exchange.detail else str(exchange.event)
+        elif body.errors:
+            reason = _format_errors(body)
+        elif body.shape in (Shape.NOT_JSON, Shape.NOT_AN_OBJECT, Shape.NEITHER):
+            reason = f"{body.shape}: {self.redact(exchange.body.decode('utf-8', 'backslashreplace'))}"
         else:
-            words = str(answer.shape)
-        return self._redactor.text(": ".join(part for part in (status, words) if part))
+            reason = str(body.shape)
+        return self._redactor.text(": ".join(part for part in (status, reason) if part))
 
 
-def _listed(answer: Answer) -> str:
-    shown = "; ".join(str(error) for error in answer.errors[:_MAX_ERRORS_SHOWN])
-    more = len(answer.errors) - _MAX_ERRORS_SHOWN
-    return f"{shown}; and {more} more" if more > 0 else shown
+def _format_errors(body: ResponseBody) -> str:
+    messages = "; ".join(str(error) for error in body.errors[:_MAX_ERRORS_SHOWN])
+    omitted = len(body.errors) - _MAX_ERRORS_SHOWN
+    return f"{messages}; and {omitted} more" if omitted > 0 else messages
 
 
-def _retry_after(exchange: Exchange) -> float:
-    """Seconds that the server asked for; 0 where it named none that can be read."""
+def _parse_retry_after(exchange: Exchange) -> float:
+    """Return the Retry-After header in seconds, or 0 if it is missing or not a number."""
     text = exchange.headers.get("retry-after", "").strip()
     return float(text) if text.isdecimal() and len(text) <= 6 else 0.0

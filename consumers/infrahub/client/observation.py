@@ -1,4 +1,4 @@
-"""Reduces one exchange of a mutation to the few facts on which its classification rests."""
+"""The facts about a response that its classification depends on."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from enum import StrEnum
 from typing import Any, Literal
 
 from consumers.infrahub.client.exchange import Event, Exchange
-from consumers.infrahub.client.responses import Answer, ServerError, Shape, is_node_id
+from consumers.infrahub.client.responses import ResponseBody, ServerError, Shape, is_node_id
 
 
 class Status(StrEnum):
-    """HTTP statuses, as far as they differ in meaning."""
+    """HTTP statuses, grouped by meaning."""
 
     NONE = "none"
     OK = "200"
@@ -25,45 +25,45 @@ class Status(StrEnum):
     LIMITED = "429"
     CLIENT = "other 4xx"
     SERVER = "5xx"
-    ODD = "any other"
+    OTHER = "any other"
 
 
-class Finding(StrEnum):
-    """What a list of errors says about the one mutation that was sent."""
+class Diagnosis(StrEnum):
+    """What the errors in a response reveal about the mutation."""
 
-    NONE = "nothing of use"
+    NONE = "nothing specific"
     STALE_ID = "the recorded id is unknown"
     STALE_ID_OTHER_KIND = "the recorded id belongs to another kind"
-    OWN_ID_IN_USE = "our id for this create is in use"
-    KEY_ELSEWHERE = "the key belongs to an object that cannot be reached here"
-    RESULT_BESIDE_ERRORS = "a result beside the errors"
-    UNIQUENESS = "a uniqueness constraint is named"
-    DATABASE_AWAY = "the server's database cannot be reached"
-    NOT_STARTED = "the request was refused before it ran (no path)"
-    INNER_FAULT = "a fault inside the server"
+    CLIENT_ID_IN_USE = "the client id is already in use"
+    KEY_ELSEWHERE = "the key belongs to an object that is not visible here"
+    RESULT_WITH_ERRORS = "both a result and errors"
+    UNIQUENESS = "a uniqueness constraint is violated"
+    DATABASE_UNAVAILABLE = "the server's database is unavailable"
+    NOT_STARTED = "the request was rejected before it ran (no path)"
+    INTERNAL_ERROR = "an internal server error"
 
 
 class Result(StrEnum):
-    """What an answer without errors holds for the one mutation that was sent."""
+    """The result of the mutation in a response without errors."""
 
-    NONE = "not looked at"
+    NONE = "not checked"
     MISSING = "no result for the mutation"
     NOT_OK = "ok is not true"
     NO_OBJECT = "no object"
     NO_ID = "no node id"
-    OTHER_ID = "another node id than the one sent"
+    OTHER_ID = "a different node id from the one sent"
     DONE = "ok and the node id"
 
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """What was asked of the destination.
+    """The mutation that a response is checked against.
 
     Attributes:
-        field: the mutation's name in the answer.
-        action: what the write does.
-        node_id: the id that was sent; None for a create that the server keys.
-        data: the whole input that was sent, peers' ids in it.
+        field: The mutation's field name in the response.
+        action: The planned action.
+        node_id: The id that was sent, or None if the server assigns one.
+        data: The mutation's input, including peer ids.
     """
 
     field: str
@@ -74,82 +74,82 @@ class Expectation:
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """The facts of one exchange; :data:`consumers.infrahub.client.classification.TABLE` matches on them."""
+    """The facts about an exchange that the classification table matches on."""
 
     event: Event
     status: Status = Status.NONE
     shape: Shape | None = None
-    finding: Finding = Finding.NONE
+    diagnosis: Diagnosis = Diagnosis.NONE
     code: str | None = None
     result: Result = Result.NONE
 
 
-def observe(exchange: Exchange, answer: Answer, expected: Expectation | None) -> Observation:
-    """The facts of ``exchange``, whose body is ``answer``; for a read (no expectation) data counts as it is."""
-    if exchange.event is not Event.ANSWERED:
+def observe(exchange: Exchange, body: ResponseBody, expected: Expectation | None) -> Observation:
+    """Extract the facts from an exchange and its parsed body. ``expected`` is None for a read."""
+    if exchange.event is not Event.RESPONDED:
         return Observation(event=exchange.event)
-    status = _status(exchange)
-    seen = answer.shape if status is Status.OK else None
+    status = _group_status(exchange)
+    shape = body.shape if status is Status.OK else None
     return Observation(
         event=exchange.event,
         status=status,
-        shape=seen,
-        finding=_finding(answer, expected) if seen is Shape.ERRORS else Finding.NONE,
-        code=answer.errors[0].code if answer.errors else None,
-        result=_result(answer, expected) if seen is Shape.DATA and expected is not None else Result.NONE,
+        shape=shape,
+        diagnosis=_diagnose(body, expected) if shape is Shape.ERRORS else Diagnosis.NONE,
+        code=body.errors[0].code if body.errors else None,
+        result=_check_result(body, expected) if shape is Shape.DATA and expected is not None else Result.NONE,
     )
 
 
-_EXACT = {
+_STATUS_BY_CODE = {
     200: Status.OK,
     401: Status.UNAUTHORISED,
     403: Status.FORBIDDEN,
     404: Status.NOT_FOUND,
 }
-_BY_HUNDRED = {3: Status.REDIRECT, 4: Status.CLIENT, 5: Status.SERVER}
+_STATUS_BY_CLASS = {3: Status.REDIRECT, 4: Status.CLIENT, 5: Status.SERVER}
 
 
-def _status(exchange: Exchange) -> Status:
+def _group_status(exchange: Exchange) -> Status:
     if exchange.status is None:
         return Status.NONE
     if exchange.status == 429:
         return Status.SHED if exchange.shed else Status.LIMITED
-    return _EXACT.get(exchange.status) or _BY_HUNDRED.get(exchange.status // 100, Status.ODD)
+    return _STATUS_BY_CODE.get(exchange.status) or _STATUS_BY_CLASS.get(exchange.status // 100, Status.OTHER)
 
 
-def _finding(answer: Answer, expected: Expectation | None) -> Finding:
+def _diagnose(body: ResponseBody, expected: Expectation | None) -> Diagnosis:
     if expected is not None:
-        if answer.odd_data or any(value is not None for value in answer.data.values()):
-            return Finding.RESULT_BESIDE_ERRORS
-        found = _finding_of_one(answer.errors[0], expected) if len(answer.errors) == 1 else None
-        if found is not None:
-            return found
-    if any(error.http_status == 503 for error in answer.errors):
-        return Finding.DATABASE_AWAY
-    if any((error.http_status or 0) >= 500 for error in answer.errors):
-        # The server labels unknown fields and bad variables like its own faults; what tells them apart is the path.
-        return Finding.INNER_FAULT if any(error.path for error in answer.errors) else Finding.NOT_STARTED
-    if any("uniqueness constraint" in error.message for error in answer.errors):
-        return Finding.UNIQUENESS
-    return Finding.NONE
+        if body.malformed_data or any(value is not None for value in body.data.values()):
+            return Diagnosis.RESULT_WITH_ERRORS
+        specific = _diagnose_single_error(body.errors[0], expected) if len(body.errors) == 1 else None
+        if specific is not None:
+            return specific
+    if any(error.http_status == 503 for error in body.errors):
+        return Diagnosis.DATABASE_UNAVAILABLE
+    if any((error.http_status or 0) >= 500 for error in body.errors):
+        # Unknown fields and invalid variables are also reported as 500, but without a path.
+        return Diagnosis.INTERNAL_ERROR if any(error.path for error in body.errors) else Diagnosis.NOT_STARTED
+    if any("uniqueness constraint" in error.message for error in body.errors):
+        return Diagnosis.UNIQUENESS
+    return Diagnosis.NONE
 
 
-def _finding_of_one(error: ServerError, expected: Expectation) -> Finding | None:
-    """What one error says when it is alone: a second one beside it would be about something that is not understood."""
+def _diagnose_single_error(error: ServerError, expected: Expectation) -> Diagnosis | None:
+    """Diagnose the only error of a response. With further errors present, it would prove nothing."""
     if _is_not_found(error, expected):
-        if _names_recorded_id(error, expected):
-            return Finding.STALE_ID_OTHER_KIND if "exists, but it is a" in error.message else Finding.STALE_ID
-        return Finding.KEY_ELSEWHERE if _names_unsent_object(error, expected) else None
-    return Finding.OWN_ID_IN_USE if _names_own_id(error, expected) else None
+        if _is_about_recorded_id(error, expected):
+            return Diagnosis.STALE_ID_OTHER_KIND if "exists, but it is a" in error.message else Diagnosis.STALE_ID
+        return Diagnosis.KEY_ELSEWHERE if _is_about_hidden_object(error, expected) else None
+    return Diagnosis.CLIENT_ID_IN_USE if _is_client_id_conflict(error, expected) else None
 
 
 def _is_not_found(error: ServerError, expected: Expectation) -> bool:
-    """Both halves in one error (P39), of our mutation."""
+    """Return whether the error belongs to the mutation and has both the not-found code and status (P39)."""
     return error.code == "NODE_NOT_FOUND" and error.http_status == 404 and error.path[:1] == (expected.field,)
 
 
-def _names_recorded_id(error: ServerError, expected: Expectation) -> bool:
-    """About the recorded id: a missing peer gives the same pair."""
+def _is_about_recorded_id(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about the updated object. A missing peer has the same code and status."""
     return (
         expected.action == "update"
         and expected.node_id is not None
@@ -157,28 +157,28 @@ def _names_recorded_id(error: ServerError, expected: Expectation) -> bool:
     )
 
 
-def _names_unsent_object(error: ServerError, expected: Expectation) -> bool:
-    """About an object of our kind that a keyed create did not name: the one that holds its key, out of reach.
+def _is_about_hidden_object(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error is about an invisible object that holds the key of a create.
 
-    It was made on the default branch after the fork, or is of another kind of the same generic; to rebase, as the
-    server itself advises, helps with the first alone. A missing peer of the same kind is named by an id that was sent.
+    That object was created on the default branch after the fork, or belongs to a sibling kind. A missing peer of the
+    same kind causes the same error, but with an id that was part of the request.
     """
     identifier = error.data.get("identifier")
     return (
         expected.action == "create"
         and expected.field == f"{error.data.get('node_kind')}Upsert"
         and is_node_id(identifier)
-        and identifier not in _sent_ids(expected.data)
+        and identifier not in _collect_peer_ids(expected.data)
     )
 
 
-def _sent_ids(data: Mapping[str, Any]) -> set[Any]:
-    peers = (peer for sent in data.values() for peer in (sent if isinstance(sent, list) else [sent]))
+def _collect_peer_ids(data: Mapping[str, Any]) -> set[Any]:
+    peers = (peer for value in data.values() for peer in (value if isinstance(value, list) else [value]))
     return {peer.get("id") for peer in peers if isinstance(peer, dict)}
 
 
-def _names_own_id(error: ServerError, expected: Expectation) -> bool:
-    """ "Already in use at id", about the id that we chose for this create."""
+def _is_client_id_conflict(error: ServerError, expected: Expectation) -> bool:
+    """Return whether the error reports that the client id of this create is already in use."""
     constraint = error.data.get("constraint")
     return (
         expected.action == "create"
@@ -191,9 +191,9 @@ def _names_own_id(error: ServerError, expected: Expectation) -> bool:
     )
 
 
-def _result(answer: Answer, expected: Expectation) -> Result:
-    result = answer.data.get(expected.field)
-    if not isinstance(result, dict) or len(answer.data) > 1:
+def _check_result(body: ResponseBody, expected: Expectation) -> Result:
+    result = body.data.get(expected.field)
+    if not isinstance(result, dict) or len(body.data) > 1:
         return Result.MISSING
     if result.get("ok") is not True:
         return Result.NOT_OK

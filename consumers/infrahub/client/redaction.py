@@ -1,7 +1,8 @@
-"""Makes foreign text fit to be stored: secrets masked, characters escaped that PostgreSQL or UTF-8 cannot hold, cut.
+"""Redaction of server text before it is stored or displayed.
 
-The order matters: masking comes before cutting, or a cut could leave half a secret that no longer matches (FF37).
-Escaping is for recorded messages only; data with such characters is refused elsewhere (FF19).
+Secrets are masked first. Then characters that PostgreSQL or UTF-8 cannot represent are escaped, and the text is
+truncated. Truncating first could leave part of a secret that no longer matches (FF37). Only messages are escaped: plan
+data with such characters is rejected (FF19).
 """
 
 from __future__ import annotations
@@ -15,60 +16,60 @@ from urllib.parse import quote
 
 from consumers.writer.state.recorder import cut, storable
 
-_LEAST_ENCODED = 8
-"""Characters of an encoded piece below which it could be anything."""
+_MIN_BASE64_LENGTH = 8
+"""Base64 fragments shorter than this would match unrelated text."""
 
 
-def spellings(secret: str) -> frozenset[str]:
-    """The spellings that are looked for in any amount of text: plain, as JSON, percent-encoded, and in Base64.
+def list_encodings(secret: str) -> frozenset[str]:
+    """Return the secret in plain, JSON-escaped, percent-encoded and Base64 form.
 
-    Base64 groups three bytes, so that a secret behind a user's name has three faces; the characters that it shares with
-    its neighbours are left out.
+    Base64 encodes groups of three bytes, so an embedded secret has three forms, depending on its offset. Characters
+    that also depend on the surrounding text are omitted.
     """
-    return frozenset({secret, json.dumps(secret)[1:-1], quote(secret, safe="")} | _encoded(secret.encode()))
+    return frozenset({secret, json.dumps(secret)[1:-1], quote(secret, safe="")} | _encode_base64(secret.encode()))
 
 
-def letter_by_letter(secret: str) -> str:
-    """A pattern for the secret, each of its letters written in any way, such as ``/``, ``%2F`` or ``&#47;``.
+def _build_secret_pattern(secret: str) -> str:
+    """Return a regex that matches the secret however each character is escaped (``/``, ``%2F``, ``&#47;``).
 
-    Escapes of escapes are counted to a few, or a text of nothing but backslashes would be searched for minutes. Even so
-    it takes its time: it is for the part of a text that is shown.
+    Nested escapes are limited to avoid catastrophic backtracking. The pattern is still slow, so use it only on text of
+    limited length.
     """
-    return "".join(map(_letter, secret))
+    return "".join(map(_build_char_pattern, secret))
 
 
-def _letter(letter: str) -> str:
-    code = ord(letter)
+def _build_char_pattern(char: str) -> str:
+    code = ord(char)
     digits = "".join(f"[{digit}{digit.upper()}]" if digit.isalpha() else digit for digit in f"{code:02x}")
-    ways = [
-        rf"\\{{0,8}}{re.escape(letter)}",
+    alternatives = [
+        rf"\\{{0,8}}{re.escape(char)}",
         rf"%(?:25){{0,3}}{digits}",
         rf"\\{{1,8}}(?:u00|x){digits}",
         rf"&#(?:0{{0,6}}{code}|[xX]0{{0,6}}{digits});",
-        re.escape(html.escape(letter)),
+        re.escape(html.escape(char)),
     ]
-    return f"(?:{'|'.join(ways)})"
+    return f"(?:{'|'.join(alternatives)})"
 
 
-def _encoded(secret: bytes) -> set[str]:
-    found = set()
+def _encode_base64(secret: bytes) -> set[str]:
+    fragments = set()
     for shift in range(3):
-        whole = base64.b64encode(b"\0" * shift + secret).decode()
-        piece = whole[-(-8 * shift // 6) : 8 * (shift + len(secret)) // 6]
-        if len(piece) >= _LEAST_ENCODED:
-            found |= {piece, piece.replace("+", "-").replace("/", "_")}
-    return found
+        encoded = base64.b64encode(b"\0" * shift + secret).decode()
+        fragment = encoded[-(-8 * shift // 6) : 8 * (shift + len(secret)) // 6]
+        if len(fragment) >= _MIN_BASE64_LENGTH:
+            fragments |= {fragment, fragment.replace("+", "-").replace("/", "_")}
+    return fragments
 
 
 MASK = "[redacted]"
 MAX_TEXT = 2000
-"""Characters of one recorded message; a server that answers with a page of HTML must not fill the ledger."""
+"""Maximum length of a recorded message, so that an HTML error page cannot bloat the ledger."""
 
-_LEAST_ECHO = 12
-"""Characters of a secret from which on it is looked for in data: a shorter one may be an ordinary word."""
+_MIN_ECHO_LENGTH = 12
+"""Shorter secrets are not searched for in response data, because they may be ordinary words."""
 
 _WINDOW = 64 * 1024
-"""Characters in which a credential is looked for by its place; far more than is kept, and still quick to search."""
+"""Number of characters searched with regexes: far more than is kept, but still fast."""
 
 _USER_INFO = re.compile(r"(?<=://)[^/\s@\"'<>]+@")
 _HEADER = re.compile(
@@ -81,40 +82,40 @@ _PARAMETER = re.compile(
 
 
 class Redactor:
-    """Masks the given secrets, in every spelling of theirs, and what is a credential by its place."""
+    """Masks known secrets in any encoding, and anything that looks like a credential."""
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
         known = [secret for secret in secrets if secret]
-        self._spellings = _longest_first(spelling for secret in known for spelling in spellings(secret))
-        self._disguises = re.compile("|".join(map(letter_by_letter, known))) if known else None
-        self._echoes = _longest_first(
-            spelling for secret in known if len(secret) >= _LEAST_ECHO for spelling in spellings(secret)
+        self._variants = _sort_longest_first(variant for secret in known for variant in list_encodings(secret))
+        self._secret_pattern = re.compile("|".join(map(_build_secret_pattern, known))) if known else None
+        self._echo_variants = _sort_longest_first(
+            variant for secret in known if len(secret) >= _MIN_ECHO_LENGTH for variant in list_encodings(secret)
         )
 
     def text(self, text: str, *, limit: int = MAX_TEXT) -> str:
-        """``text`` masked, escaped and cut to ``limit`` characters; what is masked is not in a cut's digest either."""
-        for spelling in self._spellings:
-            text = text.replace(spelling, MASK)
-        shown = text[:_WINDOW]
-        if self._disguises is not None:
-            shown = self._disguises.sub(MASK, shown)
-        shown = _USER_INFO.sub(f"{MASK}@", shown)
-        shown = _HEADER.sub(rf"\1\2{MASK}", shown)
-        shown = _BEARER.sub(rf"\1\2{MASK}", shown)
-        shown = _PARAMETER.sub(rf"\1={MASK}", shown)
-        return cut(storable(shown), limit, whole=text if len(text) > _WINDOW else None)
+        """Mask, escape and truncate ``text``. The digest that marks a truncation covers the masked text."""
+        for variant in self._variants:
+            text = text.replace(variant, MASK)
+        masked = text[:_WINDOW]
+        if self._secret_pattern is not None:
+            masked = self._secret_pattern.sub(MASK, masked)
+        masked = _USER_INFO.sub(f"{MASK}@", masked)
+        masked = _HEADER.sub(rf"\1\2{MASK}", masked)
+        masked = _BEARER.sub(rf"\1\2{MASK}", masked)
+        masked = _PARAMETER.sub(rf"\1={MASK}", masked)
+        return cut(storable(masked), limit, whole=text if len(text) > _WINDOW else None)
 
-    def holds_secret(self, text: str) -> bool:
-        """Whether a known secret is in the text, in any spelling."""
-        return self._disguises is not None and self._disguises.search(text) is not None
+    def contains_secret(self, text: str) -> bool:
+        """Return whether ``text`` contains a known secret, even if escaped."""
+        return self._secret_pattern is not None and self._secret_pattern.search(text) is not None
 
     def is_echoed_in(self, document: bytes) -> bool:
-        """Whether a known secret is in a JSON document that is about to be used as data."""
+        """Return whether a JSON document contains a known secret."""
         text = document.decode()
-        if "\\u" in text:  # any letter may be written as its number; encoding again leaves one spelling
+        if "\\u" in text:  # Any character may be escaped. Encoding again normalizes that.
             text = json.dumps(json.loads(text), ensure_ascii=False)
-        return any(spelling in text for spelling in self._echoes)
+        return any(variant in text for variant in self._echo_variants)
 
 
-def _longest_first(found: Iterable[str]) -> tuple[str, ...]:
-    return tuple(sorted(set(found), key=lambda spelling: (-len(spelling), spelling)))
+def _sort_longest_first(variants: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(set(variants), key=lambda variant: (-len(variant), variant)))

@@ -1,8 +1,7 @@
-"""Reads the body of an answer without believing it: every shape that was seen, and those that were not, has a name.
+"""Strict parsing of untrusted response bodies.
 
-Strictly, because a reading that repairs its text makes one answer out of two: JSON is UTF-8 without a byte order mark,
-each key stands once in its object, numbers are finite, and nesting is bounded, so that nothing that later goes through
-a document can run out of stack.
+A lenient parser could read an ambiguous body as a success. The JSON must therefore be UTF-8 without a byte order mark,
+with unique keys and finite numbers. Nesting is limited so that later processing cannot overflow the stack.
 """
 
 from __future__ import annotations
@@ -18,31 +17,31 @@ from typing import Any, NoReturn
 from consumers.infrahub.client.exchange import Exchange
 
 _CODE = re.compile(r"[A-Z][A-Z0-9_]{0,63}")
-"""Codes are stored as they are, so anything that does not look like one is none."""
+"""Error codes are stored verbatim, so anything else is discarded."""
 
 _NODE_ID = re.compile(r"[!-~]{1,128}")
-"""A node's id is printable ASCII without blanks: whatever else is served cannot be sent, stored or compared again."""
+"""Printable ASCII without spaces. Other ids could not be stored and sent back reliably."""
 
 MAX_NESTING = 100
-"""Levels of lists and objects in one answer; a page's own take ten, a value in a plan may have 64."""
+"""Maximum depth of a response. A page needs ten levels, and an attribute value up to 64 more."""
 
 
 class Shape(StrEnum):
-    """What the body of an answer is."""
+    """The overall structure of a response body."""
 
-    NOT_JSON = "no JSON"
-    NOT_AN_OBJECT = "JSON, but no object"
+    NOT_JSON = "invalid JSON"
+    NOT_AN_OBJECT = "not a JSON object"
     NEITHER = "neither data nor errors"
     DATA = "data and no errors"
-    DATA_UNUSABLE = "data that is no object, and no errors"
+    DATA_UNUSABLE = "data that is not an object"
     EMPTY_ERRORS = "an empty list of errors"
-    FOREIGN_ERRORS = "errors in a shape of their own"
+    MALFORMED_ERRORS = "malformed errors"
     ERRORS = "errors"
 
 
 @dataclass(frozen=True, slots=True)
 class ServerError:
-    """One item of ``errors``. Missing or oddly typed parts are empty, never an exception."""
+    """An item of ``errors``. Missing or malformed parts are left empty."""
 
     message: str
     code: str | None = None
@@ -51,88 +50,94 @@ class ServerError:
     data: Mapping[str, Any] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        marks = [str(mark) for mark in (self.code, self.http_status) if mark is not None]
-        return f"{self.message} ({', '.join(marks)})" if marks else self.message
+        details = [str(detail) for detail in (self.code, self.http_status) if detail is not None]
+        return f"{self.message} ({', '.join(details)})" if details else self.message
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """The body of an answer, taken apart.
+class ResponseBody:
+    """A parsed response body.
 
-    ``odd_data``: there was ``data`` that is neither an object nor null. ``document`` is the whole of a clean answer.
+    ``malformed_data`` is True if ``data`` is neither an object nor null. ``document`` is the complete JSON object, and
+    is set only if there are no errors.
     """
 
     shape: Shape
     data: Mapping[str, Any] = field(default_factory=dict)
     errors: tuple[ServerError, ...] = ()
-    odd_data: bool = False
+    malformed_data: bool = False
     document: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
-    """What came of one request, and the body of the answer taken apart."""
+class WriteResult:
+    """The exchange of a mutation and its parsed response body."""
 
     exchange: Exchange
-    answer: Answer
+    body: ResponseBody
 
 
-def read_answer(exchange: Exchange) -> Answer:
-    """Take the body apart; never raises."""
+def parse_body(exchange: Exchange) -> ResponseBody:
+    """Parse the body of an exchange. Invalid input is reported through the shape, never by raising."""
     try:
-        document = _document(exchange.body)
+        document = _parse_json(exchange.body)
     except (ValueError, RecursionError):
-        return Answer(Shape.NOT_JSON)
+        return ResponseBody(Shape.NOT_JSON)
     if not isinstance(document, dict):
-        return Answer(Shape.NOT_AN_OBJECT)
+        return ResponseBody(Shape.NOT_AN_OBJECT)
     data = document.get("data")
-    usable = data if isinstance(data, dict) else {}
-    odd = data is not None and not isinstance(data, dict)
+    fields = data if isinstance(data, dict) else {}
+    malformed = data is not None and not isinstance(data, dict)
     if "errors" in document:
         shape, errors = _read_errors(document["errors"])
-        return Answer(shape, data=usable, errors=errors, odd_data=odd)
+        return ResponseBody(shape, data=fields, errors=errors, malformed_data=malformed)
     if "data" not in document:
-        return Answer(Shape.NEITHER, document=document)
+        return ResponseBody(Shape.NEITHER, document=document)
     shape = Shape.DATA if isinstance(data, dict) else Shape.DATA_UNUSABLE
-    return Answer(shape, data=usable, odd_data=odd, document=document)
+    return ResponseBody(shape, data=fields, malformed_data=malformed, document=document)
 
 
 def is_node_id(value: object) -> bool:
-    """Whether an answered value can be the id of a node."""
+    """Return whether ``value`` is a valid node id."""
     return isinstance(value, str) and _NODE_ID.fullmatch(value) is not None
 
 
-def _document(body: bytes) -> Any:
+def _parse_json(body: bytes) -> Any:
     document = json.loads(
-        body.decode("utf-8"), object_pairs_hook=_each_key_once, parse_float=_finite, parse_constant=_no_number
+        body.decode("utf-8"),
+        object_pairs_hook=_reject_duplicate_keys,
+        parse_float=_parse_finite,
+        parse_constant=_reject_constant,
     )
-    if body.count(b"[") + body.count(b"{") > MAX_NESTING and _is_deep(document):
+    if body.count(b"[") + body.count(b"{") > MAX_NESTING and _is_too_deep(document):
         raise ValueError("nested too deeply")
     return document
 
 
-def _each_key_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     mapping = dict(pairs)
     if len(mapping) != len(pairs):
-        raise ValueError("a key stands twice in one object")
+        raise ValueError("duplicate key")
     return mapping
 
 
-def _finite(text: str) -> float:
+def _parse_finite(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise ValueError("a number beyond all numbers")
+        raise ValueError("number out of range")
     return number
 
 
-def _no_number(text: str) -> NoReturn:
-    raise ValueError(f"{text} is no JSON")
+def _reject_constant(text: str) -> NoReturn:
+    raise ValueError(f"{text} is not valid JSON")
 
 
-def _is_deep(document: Any) -> bool:
+def _is_too_deep(document: Any) -> bool:
     level = [document]
     for _ in range(MAX_NESTING):
-        items = (item for holder in level for item in (holder.values() if isinstance(holder, dict) else holder))
+        items = (
+            item for container in level for item in (container.values() if isinstance(container, dict) else container)
+        )
         level = [item for item in items if isinstance(item, (dict, list))]
         if not level:
             return False
@@ -145,15 +150,15 @@ def _read_errors(errors: object) -> tuple[Shape, tuple[ServerError, ...]]:
     if isinstance(errors, list) and all(isinstance(item, dict) for item in errors):
         return Shape.ERRORS, tuple(_read_error(item) for item in errors)
     items = errors if isinstance(errors, list) else [errors]
-    return Shape.FOREIGN_ERRORS, tuple(ServerError(message=_words(item)) for item in items)
+    return Shape.MALFORMED_ERRORS, tuple(ServerError(message=_extract_message(item)) for item in items)
 
 
 def _read_error(item: dict[str, Any]) -> ServerError:
     extensions = item.get("extensions")
-    marks = extensions if isinstance(extensions, dict) else {}
-    code, status, path, data = marks.get("code"), marks.get("http_status"), item.get("path"), marks.get("data")
+    details = extensions if isinstance(extensions, dict) else {}
+    code, status, path, data = details.get("code"), details.get("http_status"), item.get("path"), details.get("data")
     return ServerError(
-        message=_words(item.get("message")),
+        message=_extract_message(item.get("message")),
         code=code if isinstance(code, str) and _CODE.fullmatch(code) else None,
         http_status=status if isinstance(status, int) and not isinstance(status, bool) else None,
         path=tuple(path) if isinstance(path, list) else (),
@@ -161,7 +166,7 @@ def _read_error(item: dict[str, Any]) -> ServerError:
     )
 
 
-def _words(value: object) -> str:
+def _extract_message(value: object) -> str:
     if isinstance(value, dict) and isinstance(value.get("message"), str):
         return str(value["message"])
     return value if isinstance(value, str) else json.dumps(value, default=str)

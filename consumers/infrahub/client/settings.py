@@ -12,11 +12,11 @@ from ledger.core.errors import ConfigurationError
 
 
 class InfrahubSettings(BaseModel):
-    """One declared Infrahub destination. Nothing in it is read from the environment.
+    """The settings of a declared Infrahub destination. None of them is read from the environment.
 
-    Times are seconds. ``request_timeout`` is the deadline of a whole request of an apply, from hand-over to the last
-    byte of the answer; ``read_timeout`` is that of one page of a reader. Never-run requests are sent at most
-    ``attempts`` times, with waits between ``retry_wait`` and ``retry_wait_max``.
+    Times are in seconds. ``request_timeout`` limits a whole request during an apply, and ``read_timeout`` the request
+    for one page during planning. A retryable request is sent at most ``attempts`` times, with a backoff that grows from
+    ``retry_wait`` to ``retry_wait_max``.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
@@ -36,11 +36,11 @@ class InfrahubSettings(BaseModel):
 
     @field_validator("url")
     @classmethod
-    def _plain_address(cls, url: str) -> str:
-        """Refuse an address that carries a credential: it would travel into logs and proxies (G12, C24)."""
+    def _validate_url(cls, url: str) -> str:
+        """Reject an address that could carry a credential into logs and proxies (G12, C24)."""
         normalise_url(url)
         parts = urlsplit(url.strip())
-        carried = [
+        forbidden = [
             name
             for name, present in (
                 ("user info", parts.username is not None or parts.password is not None),
@@ -49,36 +49,38 @@ class InfrahubSettings(BaseModel):
             )
             if present
         ]
-        if carried:
+        if forbidden:
             raise ConfigurationError(
+                f"The Infrahub address must not contain {' or '.join(forbidden)}.",
                 checked="the address of the Infrahub destination",
                 expected="scheme, host, port and path only",
-                found=f"an address with {' and '.join(carried)}",
-                next_action="take it out of the address; a token goes into INFRAHUB_API_TOKEN or a token file",
+                found=f"an address with {' and '.join(forbidden)}",
+                next_action="remove it from the address, and put the token in INFRAHUB_API_TOKEN or a token file",
             )
         return url.strip().rstrip("/")
 
     @field_validator("token")
     @classmethod
-    def _sendable_token(cls, token: SecretStr | None) -> SecretStr | None:
-        """Refuse what HTTP cannot carry before a library prints it in an error of its own (G12)."""
+    def _validate_token(cls, token: SecretStr | None) -> SecretStr | None:
+        """Reject a token that is not a valid header value, before an HTTP library prints it in an error (G12)."""
         if token is None or token.get_secret_value() == "":
             return None
         if not all("\x21" <= character <= "\x7e" for character in token.get_secret_value()):
             raise ConfigurationError(
+                "The Infrahub token contains whitespace or a character that is not printable ASCII.",
                 checked="the token of the Infrahub destination",
-                expected="printable ASCII without blanks",
-                found="a character that no HTTP header can carry",
-                next_action="check the token's file or variable, often it is a line break at the end",
+                expected="printable ASCII without spaces",
+                found="an invalid character",
+                next_action="check the token file or variable, for example for a trailing line break",
             )
         return token
 
     @property
     def binding(self) -> DestinationBinding:
-        """The binding under which this destination is written, normalised."""
+        """The normalized address and branch."""
         return DestinationBinding(url=self.url, branch=self.branch).normalised()
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """What must never appear in a text: for the redactor alone."""
+        """The values that must be redacted."""
         return () if self.token is None else (self.token.get_secret_value(),)

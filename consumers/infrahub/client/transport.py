@@ -1,12 +1,13 @@
-"""The HTTP client under infrahub-sdk: pooled, without surprises, and honest about what was sent.
+"""The pooled HTTP transport under infrahub-sdk.
 
-infrahub-sdk opens a connection per request and reports "never sent" and "maybe applied" with one class. This requester
-takes its place. It keeps connections for less time than the server does, and uses none again that is in doubt: after an
-answer of 5xx and after a large write the server closes its side without saying so, and the next request would be lost;
-after an answer that was not read to a clean end, or one with bytes behind it, what is left would be taken for the next
-answer. Nothing but clean answers of a bounded size reaches the SDK. Requests go straight to httpx's transport: the
-client above it would add redirects, cookies, proxies and credentials of the environment, each of which would have to be
-switched off again.
+The SDK's own transport opens a connection per request, and raises the same error whether or not the request was sent.
+This replacement tells the two cases apart, and passes only successful responses of limited size to the SDK.
+
+A connection is reused only when that is safe. Infrahub silently closes it after a 5xx response or a large write, which
+would lose the next request. Unread or trailing bytes would be mistaken for the next response.
+
+Requests go directly to the httpx transport. ``httpx.AsyncClient`` would add redirects, cookies, and proxies and
+credentials from the environment.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from typing import Any
 import httpx
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.bodies import AnswerTooLarge, AnswerUndecodable, has_leftovers, read_body
-from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, event_of
+from consumers.infrahub.client.bodies import BodyTooLarge, BodyUndecodable, has_trailing_data, read_body
+from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, classify_http_error
 from consumers.infrahub.client.redaction import Redactor
-from consumers.infrahub.client.responses import Shape, read_answer
+from consumers.infrahub.client.responses import Shape, parse_body
 from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.errors import ConfigurationError
 from ledger.destination import DispatchGuard
@@ -33,29 +34,29 @@ from ledger.runtime import spans
 from ledger.runtime.tls import create_tls_context
 
 KEEPALIVE_SECONDS = 1.5
-"""Below the two seconds after which the server's own HTTP layer drops an idle connection."""
+"""Shorter than the two seconds after which Infrahub closes an idle connection."""
 
 LARGE_REQUEST = 256 * 1024
-"""Bytes of a request after whose answer its connection is not used again.
+"""Request size in bytes above which the connection is not reused.
 
-The server closes the connection behind the answer to a write whose event is above a million and a half; the event holds
-each value twice and the old ones beside the new, so the bound lies well below that. Where a small value takes the place
-of a very large one nothing in the request tells of it; see :meth:`PooledTransport.leave_connections`.
+Infrahub closes the connection after a write whose change event exceeds 1.5 MB. The event contains the old and new
+values twice, so this limit is much lower. A small request can also replace a large value. The write surface handles
+that case with :meth:`PooledTransport.reset_connections`.
 """
 
 _MAX_CONNECTIONS = 4
-_CLEAN = {HTTPMethod.POST: frozenset({Shape.DATA}), HTTPMethod.GET: frozenset({Shape.NEITHER, Shape.DATA})}
+_SUCCESS_SHAPES = {HTTPMethod.POST: frozenset({Shape.DATA}), HTTPMethod.GET: frozenset({Shape.NEITHER, Shape.DATA})}
 
 _HEADERS = {"accept": "*/*", "accept-encoding": "gzip", "user-agent": "apply-ledger"}
 _FRAMING = frozenset({b"content-encoding", b"content-length", b"transfer-encoding"})
-"""Headers that speak of the body as it was on the wire, not as it was read."""
-_parsed_url = lru_cache(maxsize=64)(httpx.URL)
+"""Headers that no longer apply once the body is decoded."""
+_parse_url = lru_cache(maxsize=64)(httpx.URL)
 
 TransportFactory = Callable[[], httpx.AsyncBaseTransport]
 
 
 class _Pool:
-    """One pool of connections and the number of requests that are on it."""
+    """A connection pool and its number of active requests."""
 
     def __init__(self, transport: httpx.AsyncBaseTransport) -> None:
         self.transport = transport
@@ -64,13 +65,13 @@ class _Pool:
 
 
 class PooledTransport:
-    """The requester handed to infrahub-sdk; lives in one event loop and for one run.
+    """The requester passed to infrahub-sdk. An instance belongs to one run and one event loop.
 
     Args:
-        settings: of the destination.
-        guard: asked as the last step before a request is handed to httpx (G2); what it raises passes unchanged.
-        deadline: seconds for a whole request.
-        factory: makes the layer below httpx; tests put a scripted server there.
+        settings: The destination's settings.
+        guard: Checked immediately before each request is sent (G2). Its errors propagate unchanged.
+        deadline: The time limit of a whole request, in seconds.
+        factory: Creates the httpx transport. Tests use it to inject a fake server.
     """
 
     def __init__(
@@ -85,7 +86,7 @@ class PooledTransport:
         self._deadline = deadline
         self._redactor = Redactor(settings.secrets)
         self._timeout = httpx.Timeout(deadline, connect=min(settings.connect_timeout, deadline)).as_dict()
-        tls = tls_context(settings)
+        tls = create_destination_tls_context(settings)
         limits = httpx.Limits(max_connections=_MAX_CONNECTIONS, keepalive_expiry=KEEPALIVE_SECONDS)
         self._factory = factory or (lambda: httpx.AsyncHTTPTransport(verify=tls, limits=limits, trust_env=False))
         self._pool = _Pool(self._factory())
@@ -98,47 +99,47 @@ class PooledTransport:
         timeout: int,  # noqa: ARG002 - part of the SDK's contract for requesters
         payload: dict[str, Any] | None = None,
     ) -> httpx.Response:
-        """Send one request for infrahub-sdk; ``timeout`` is the SDK's and is not used, the deadline here is total.
+        """Send a request for the SDK. ``timeout`` is ignored in favor of the transport's total deadline.
 
         Raises:
-            FailedExchange: anything but HTTP 200 with a clean JSON object.
+            FailedExchange: The result is not HTTP 200 with a JSON object that is free of errors.
         """
         if not spans.is_enabled():
             return await self._request(url, method, headers, payload)
-        told = {"http.request.method": method.value.upper(), "server.address": _parsed_url(url).host}
-        with spans.span("request", kind="client", attributes=told) as span:
+        attributes = {"http.request.method": method.value.upper(), "server.address": _parse_url(url).host}
+        with spans.span("request", kind="client", attributes=attributes) as span:
             return await self._request(url, method, headers | span.headers(), payload)
 
     async def _request(
         self, url: str, method: HTTPMethod, headers: dict[str, Any], payload: dict[str, Any] | None
     ) -> httpx.Response:
-        sent = _SendWatch()
+        tracker = _SendTracker()
         request = httpx.Request(
             method.value.upper(),
-            _parsed_url(url),
+            _parse_url(url),
             headers=_HEADERS | headers,
             content=None if payload is None else _encode(payload),
-            extensions={"trace": sent.trace, "timeout": self._timeout},
+            extensions={"trace": tracker.trace, "timeout": self._timeout},
         )
         await self._guard.ready()
-        async with self._leased() as transport:
+        async with self._acquire() as transport:
             self._guard.before_send(write=_may_write(method, payload))
-            response = await self._send(transport, request, sent)
-            if _is_in_doubt(transport, request, response):
-                await self.leave_connections()
-        exchange = Exchange(Event.ANSWERED, response.status_code, response.headers, response.content)
+            response = await self._send(transport, request, tracker)
+            if _is_unsafe_to_reuse(transport, request, response):
+                await self.reset_connections()
+        exchange = Exchange(Event.RESPONDED, response.status_code, response.headers, response.content)
         if exchange.status != 200:
             raise FailedExchange(exchange)
-        answer = read_answer(exchange)
-        if answer.shape not in _CLEAN[method]:
+        body = parse_body(exchange)
+        if body.shape not in _SUCCESS_SHAPES[method]:
             raise FailedExchange(exchange)
         if self._redactor.is_echoed_in(exchange.body):
             raise FailedExchange(Exchange(Event.CREDENTIAL_ECHOED))
-        response.document = answer.document
+        response.document = body.document
         return response
 
-    async def leave_connections(self) -> None:
-        """Send nothing more over the present connections; they close when the last request on them has ended."""
+    async def reset_connections(self) -> None:
+        """Stop using the current connections, and close them when their last request ends."""
         await self._retire()
 
     async def aclose(self) -> None:
@@ -146,34 +147,36 @@ class PooledTransport:
         await self._retire(replace=False)
 
     async def _send(
-        self, transport: httpx.AsyncBaseTransport, request: httpx.Request, sent: _SendWatch
-    ) -> _ReadResponse:
-        """The whole answer, its body read; without one, no connection of a request that left is used again."""
+        self, transport: httpx.AsyncBaseTransport, request: httpx.Request, tracker: _SendTracker
+    ) -> _ParsedResponse:
+        """Send a request and read the response. If that fails after sending, discard the connections."""
         try:
-            return await self._answer(transport, request, sent)
-        except FailedExchange as failed:
-            if failed.exchange.sent:
-                await self.leave_connections()
+            return await self._send_with_deadline(transport, request, tracker)
+        except FailedExchange as exc:
+            if exc.exchange.sent:
+                await self.reset_connections()
             raise
 
-    async def _answer(
-        self, transport: httpx.AsyncBaseTransport, request: httpx.Request, sent: _SendWatch
-    ) -> _ReadResponse:
+    async def _send_with_deadline(
+        self, transport: httpx.AsyncBaseTransport, request: httpx.Request, tracker: _SendTracker
+    ) -> _ParsedResponse:
         try:
             async with asyncio.timeout(self._deadline):
                 return await _exchange(transport, request)
         except TimeoutError as exc:
-            event = Event.DEADLINE_UNSENT if sent.provably_not else Event.TIMED_OUT
+            event = Event.DEADLINE_UNSENT if tracker.provably_unsent else Event.TIMED_OUT
             raise FailedExchange(Exchange(event=event, detail=f"after {self._deadline:g} s")) from exc
-        except AnswerTooLarge as exc:
+        except BodyTooLarge as exc:
             raise FailedExchange(Exchange(Event.TOO_LARGE, detail=str(exc))) from None
-        except AnswerUndecodable as exc:
+        except BodyUndecodable as exc:
             raise FailedExchange(Exchange(Event.UNDECODABLE, detail=str(exc))) from None
         except httpx.RequestError as exc:
-            raise FailedExchange(Exchange(event=event_of(exc), detail=f"{type(exc).__name__}: {exc}")) from exc
+            raise FailedExchange(
+                Exchange(event=classify_http_error(exc), detail=f"{type(exc).__name__}: {exc}")
+            ) from exc
 
     @asynccontextmanager
-    async def _leased(self) -> AsyncIterator[httpx.AsyncBaseTransport]:
+    async def _acquire(self) -> AsyncIterator[httpx.AsyncBaseTransport]:
         pool = self._pool
         pool.in_use += 1
         try:
@@ -192,38 +195,38 @@ class PooledTransport:
             await old.transport.aclose()
 
 
-class _ReadResponse(httpx.Response):
-    """An answer whose body was taken apart already, strictly; infrahub-sdk would have it read a second time."""
+class _ParsedResponse(httpx.Response):
+    """A response that is already parsed, so that the SDK does not parse it again."""
 
     document: Mapping[str, Any]
 
     def json(self, **_options: Any) -> Any:
-        """The body of a clean answer."""
+        """Return the parsed body."""
         return self.document
 
 
-def _is_in_doubt(transport: httpx.AsyncBaseTransport, request: httpx.Request, response: httpx.Response) -> bool:
-    """Whether the connection of an answered request may end, or answer, before it is asked again."""
-    return response.status_code >= 500 or len(request.content) > LARGE_REQUEST or has_leftovers(transport)
+def _is_unsafe_to_reuse(transport: httpx.AsyncBaseTransport, request: httpx.Request, response: httpx.Response) -> bool:
+    """Return whether the connection may be closed by the server or holds trailing data."""
+    return response.status_code >= 500 or len(request.content) > LARGE_REQUEST or has_trailing_data(transport)
 
 
-async def _exchange(transport: httpx.AsyncBaseTransport, request: httpx.Request) -> _ReadResponse:
-    """The answer with its body read and decoded; a connection with half an answer on it is closed with it."""
+async def _exchange(transport: httpx.AsyncBaseTransport, request: httpx.Request) -> _ParsedResponse:
+    """Send a request and return the decoded response. A partly read connection is closed."""
     response = await transport.handle_async_request(request)
     try:
         body = await read_body(response)
-    except (AnswerTooLarge, AnswerUndecodable):
+    except (BodyTooLarge, BodyUndecodable):
         if response.status_code == 200:
             raise
-        body = b""  # the status alone decides
+        body = b""  # The status is enough to classify the response.
     finally:
         await response.aclose()
     headers = [(name, value) for name, value in response.headers.raw if name.lower() not in _FRAMING]
-    return _ReadResponse(response.status_code, headers=headers, content=body, request=request)
+    return _ParsedResponse(response.status_code, headers=headers, content=body, request=request)
 
 
-class _SendWatch:
-    """Knows from httpcore's trace whether a byte of the request can have left."""
+class _SendTracker:
+    """Uses httpcore's trace events to detect whether sending has started."""
 
     def __init__(self) -> None:
         self._traced = False
@@ -235,18 +238,18 @@ class _SendWatch:
             self._started = True
 
     @property
-    def provably_not(self) -> bool:
-        """True only where the layer below was seen at work and had not begun to send."""
+    def provably_unsent(self) -> bool:
+        """Whether tracing was active and sending had not started."""
         return self._traced and not self._started
 
 
 def _may_write(method: HTTPMethod, payload: dict[str, Any] | None) -> bool:
-    """Whether a request can change anything: every one but a GET and a document that is one query by its first word."""
-    return method is not HTTPMethod.GET and not (payload is not None and only_reads(payload.get("query")))
+    """Return True unless the request is a GET or a GraphQL query."""
+    return method is not HTTPMethod.GET and not (payload is not None and is_query(payload.get("query")))
 
 
-def only_reads(document: object) -> bool:
-    """Whether a GraphQL document says by its first word that it changes nothing."""
+def is_query(document: object) -> bool:
+    """Return whether a GraphQL document starts with the ``query`` keyword."""
     return isinstance(document, str) and document.startswith("query ")
 
 
@@ -254,19 +257,20 @@ def _encode(payload: dict[str, Any]) -> bytes:
     return json.dumps(payload, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode()
 
 
-def tls_context(settings: InfrahubSettings) -> ssl.SSLContext:
-    """Whom this destination's connections trust.
+def create_destination_tls_context(settings: InfrahubSettings) -> ssl.SSLContext:
+    """Create the TLS context for a destination.
 
     Raises:
-        ConfigurationError: the file of authorities cannot be read, or holds none.
+        ConfigurationError: The CA file is unreadable or contains no certificate.
     """
     if not settings.url.lower().startswith("https:"):
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # never used, and cheap; httpx would load all authorities
+        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Unused, but stops httpx from loading the system CAs.
     try:
         context = create_tls_context(settings.ca_file)
-    except OSError as exc:  # ssl.SSLError is one
+    except OSError as exc:  # Includes ssl.SSLError.
         raise ConfigurationError(
-            checked=f"the file of authorities for {settings.binding}",
+            f"Could not load the CA file {settings.ca_file}: {exc.strerror or exc}.",
+            checked=f"the CA file for {settings.binding}",
             expected="a readable file of PEM certificates",
             found=f"{settings.ca_file}: {exc.strerror or exc}",
             next_action="correct ca_file in the destination's settings",

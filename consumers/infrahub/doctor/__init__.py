@@ -1,6 +1,6 @@
-"""Checks of one declared destination: only reads, over the same connection layer as a run, and nothing is guessed.
+"""Read-only health checks of a destination, using the same client as a run.
 
-:func:`destination_checks` lists them. Later ones need earlier ones, so that one fault is reported once.
+Later checks depend on earlier ones, so that each problem is reported once.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ from consumers.infrahub.doctor.reachability import ReachabilityChecks
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Check
 
-__all__ = ["Identities", "destination_checks"]
+__all__ = ["Identities", "open_destination_checks"]
 
 
 @asynccontextmanager
-async def destination_checks(
+async def open_destination_checks(
     settings: InfrahubSettings, identities: Identities | None, *, keepalive: float = KEEPALIVE_SECONDS
 ) -> AsyncIterator[Sequence[Check]]:
-    """The checks of one destination; its connections close with the block.
+    """Yield the checks of a destination, and close their connections when the context exits.
 
     Args:
-        settings: of the destination. Its request time-out is that of each look.
-        identities: of a configuration, whose kinds are looked at; None looks at none.
-        keepalive: seconds for which we use an idle connection again; it is watched for a little longer.
+        settings: The destination's settings.
+        identities: Provides the kinds of a sync configuration. If None, the checks of kinds are skipped.
+        keepalive: Seconds for which the client reuses an idle connection.
 
     Raises:
-        ConfigurationError: settings that no client can be made of.
+        ConfigurationError: The settings are invalid.
     """
     reachability = ReachabilityChecks(settings, keepalive)
     async with open_gateway(settings) as gateway:
@@ -40,17 +40,17 @@ async def destination_checks(
         account = AccountChecks(gateway, server)
         kinds = KindChecks(gateway, server, account, identities)
         yield (
-            Check("host name", reachability.resolved),
-            Check("port", reachability.connected, needs=("host name",)),
-            *((Check("TLS", reachability.trusted, needs=("port",)),) if reachability.is_tls else ()),
-            Check("HTTP", server.answering, needs=("port", "TLS")),
-            Check("version", server.supported, needs=("HTTP",)),
-            Check("clock", server.clock, needs=("HTTP",)),
-            Check("keep-alive", reachability.kept_alive, needs=("HTTP",)),
-            Check("token", account.accepted, needs=("HTTP",)),
-            Check("branch", server.branch, needs=("HTTP", "token")),
-            Check("role", account.may_write, needs=("token", "branch")),
-            Check("schema", kinds.readable, needs=("token", "branch")),
-            Check("kinds", kinds.keyed, needs=("schema",)),
-            Check("permissions", kinds.permitted, needs=("schema", "token")),
+            Check("host name", reachability.check_host),
+            Check("port", reachability.check_port, needs=("host name",)),
+            *((Check("TLS", reachability.check_tls, needs=("port",)),) if reachability.is_tls else ()),
+            Check("HTTP", server.check_http, needs=("port", "TLS")),
+            Check("version", server.check_version, needs=("HTTP",)),
+            Check("clock", server.check_clock, needs=("HTTP",)),
+            Check("keep-alive", reachability.check_keepalive, needs=("HTTP",)),
+            Check("token", account.check_token, needs=("HTTP",)),
+            Check("branch", server.check_branch, needs=("HTTP", "token")),
+            Check("role", account.check_role, needs=("token", "branch")),
+            Check("schema", kinds.check_schema, needs=("token", "branch")),
+            Check("kinds", kinds.check_keys, needs=("schema",)),
+            Check("permissions", kinds.check_permissions, needs=("schema", "token")),
         )

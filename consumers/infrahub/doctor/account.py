@@ -1,4 +1,4 @@
-"""Checks the token's account and its rights; both are read from the server, nothing is written."""
+"""Health checks of the token and its account's global permissions."""
 
 from __future__ import annotations
 
@@ -7,100 +7,98 @@ from typing import Any
 
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
-from consumers.infrahub.client.responses import read_answer
+from consumers.infrahub.client.responses import parse_body
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 
-_ACCOUNT = "query Account { AccountProfile { display_label status { value } } }"
-_GLOBAL = "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"
-_ANY_QUERY = "query Known { __typename }"
+_ACCOUNT_QUERY = "query Account { AccountProfile { display_label status { value } } }"
+_PERMISSIONS_QUERY = (
+    "query Rights { InfrahubPermissions { global_permissions { edges { node { action decision } } } } }"
+)
+_PROBE_QUERY = "query Known { __typename }"
 
 _WRITES_DEFAULT_BRANCH = frozenset({"super_admin", "edit_default_branch"})
 _ALLOW_DEFAULT = 2
-"""The bit of a decision that speaks of the default branch."""
+"""The bit of a permission decision that allows an action on the default branch."""
 
 _UNKNOWN_FIELD = "Cannot query field"
 
 
 class AccountChecks:
-    """Asks over the gateway of a run, with its token."""
+    """Checks the account that the token belongs to."""
 
     def __init__(self, gateway: InfrahubGateway, server: ServerChecks) -> None:
         self._gateway = gateway
         self._server = server
-        self.tells = True
-        """Whether this server tells accounts and permissions at all."""
+        self.reports_permissions = True
+        """Whether the server can be queried for accounts and permissions."""
 
-    async def accepted(self) -> Diagnosis:
-        """The token is one of the server's, of an account that is active."""
+    async def check_token(self) -> Diagnosis:
+        """Check that the token is valid and its account is active."""
         if self._gateway.settings.token is None:
-            return failure("there is none", "set the variable or the file that its declaration names")
+            return failure("no token is set", "set the token variable or token file of the destination")
         try:
-            data = await self._gateway.read(_ACCOUNT, {})
-        except FailedExchange as failed:
-            return await self._not_told(failed)
+            data = await self._gateway.read(_ACCOUNT_QUERY, {})
+        except FailedExchange as exc:
+            return await self._diagnose_failure(exc)
         profile = data.get("AccountProfile")
         if not isinstance(profile, dict):
-            return failure("the server knows no account for it", "give a token of an account that is there")
-        name = self._gateway.shown(str(profile.get("display_label")))
+            return failure("the token has no account", "use the token of an existing account")
+        name = self._gateway.redact(str(profile.get("display_label")))
         status = profile.get("status")
         state = status.get("value") if isinstance(status, dict) else None
         if state not in (None, "active"):
             return failure(
-                f"its account {name} is {self._gateway.shown(str(state))}", "activate the account", account=name
+                f"account {name} is {self._gateway.redact(str(state))}", "activate the account", account=name
             )
-        return good(f"accepted, of the account {name}", account=name)
+        return good(f"accepted for account {name}", account=name)
 
-    async def _not_told(self, failed: FailedExchange) -> Diagnosis:
-        if failed.exchange.status == 401:
+    async def _diagnose_failure(self, exc: FailedExchange) -> Diagnosis:
+        if exc.exchange.status == 401:
             return failure(
-                f"not accepted: {self._gateway.describe(failed.exchange)}",
-                "make a new token for the account, and put it where the old one stands",
+                f"not accepted: {self._gateway.describe(exc.exchange)}",
+                "create a new token for the account and replace the old one",
             )
-        if failed.exchange.status == 404:
-            # no such branch, which the next check says; a token that is not accepted is refused before that
-            return good("accepted; of which account cannot be asked without the branch")
-        if not _has_no_such_field(failed):
-            raise self._gateway.not_read(
-                failed.exchange, checked="whose token it is", expected="an account"
-            ) from None  # foreign text is not masked
-        # a server that refuses wrong tokens, which ours all do, has accepted it when it answers anything
-        self.tells = False
+        if exc.exchange.status == 404:
+            # The server checks the token before the branch. The next check reports the missing branch.
+            return good("accepted; the account is unknown because the branch does not exist")
+        if not _is_unknown_field_error(exc):
+            raise self._gateway.build_read_error(exc.exchange, "the account profile") from None
+        # The server has no account query, but any successful query proves that the token is valid.
+        self.reports_permissions = False
         try:
-            await self._gateway.read(_ANY_QUERY, {})
-        except FailedExchange as again:
-            raise self._gateway.not_read(
-                again.exchange, checked="the token", expected="an answer"
-            ) from None  # foreign text is not masked
-        return good("accepted; this server does not say of which account")
+            await self._gateway.read(_PROBE_QUERY, {})
+        except FailedExchange as probe_error:
+            raise self._gateway.build_read_error(probe_error.exchange, "the GraphQL API") from None
+        return good("accepted; the server does not report the account")
 
-    async def may_write(self) -> Diagnosis:
-        """On the default branch an account needs a right of its own, whatever it may do with the kinds."""
+    async def check_role(self) -> Diagnosis:
+        """Check the global permission that is required to write to the default branch."""
         if self._server.is_default_branch is False:
-            return good("no right beside those on the kinds is needed on a branch")
-        if not self.tells:
-            return skipped("this server does not tell rights")
+            return good("no global permission is needed outside the default branch")
+        if not self.reports_permissions:
+            return skipped("the server does not report permissions")
         try:
-            data = await self._gateway.read(_GLOBAL, {})
-        except FailedExchange as failed:
-            raise self._gateway.not_read(
-                failed.exchange, checked="the rights of the token's account", expected="a list"
-            ) from None  # foreign text is not masked
-        rights = _global_rights(data)
-        if rights is None:
-            return warning("an answer that is no list of rights", "look at the roles of the account at the destination")
-        held = sorted(rights & _WRITES_DEFAULT_BRANCH)
-        if held:
-            return good(f"the account may change the default branch ({', '.join(held)})", rights=sorted(rights))
+            data = await self._gateway.read(_PERMISSIONS_QUERY, {})
+        except FailedExchange as exc:
+            raise self._gateway.build_read_error(exc.exchange, "the global permissions") from None
+        permissions = _parse_global_permissions(data)
+        if permissions is None:
+            return warning(
+                "the server returned an invalid list of permissions", "check the account's roles in Infrahub"
+            )
+        granted = sorted(permissions & _WRITES_DEFAULT_BRANCH)
+        if granted:
+            return good(f"the account may change the default branch ({', '.join(granted)})", rights=sorted(permissions))
         return failure(
             "the account may not change the default branch",
             "give its role the global permission edit_default_branch, or write to a branch",
-            rights=sorted(rights),
+            rights=sorted(permissions),
         )
 
 
-def _global_rights(data: Mapping[str, Any]) -> set[str] | None:
-    """The actions that are allowed on the default branch."""
+def _parse_global_permissions(data: Mapping[str, Any]) -> set[str] | None:
+    """Return the actions allowed on the default branch, or None if the response is malformed."""
     try:
         edges = data["InfrahubPermissions"]["global_permissions"]["edges"]
         nodes = [edge["node"] for edge in edges]
@@ -109,6 +107,6 @@ def _global_rights(data: Mapping[str, Any]) -> set[str] | None:
         return None
 
 
-def _has_no_such_field(failed: FailedExchange) -> bool:
-    errors = read_answer(failed.exchange).errors
+def _is_unknown_field_error(exc: FailedExchange) -> bool:
+    errors = parse_body(exc.exchange).errors
     return bool(errors) and all(error.message.startswith(_UNKNOWN_FIELD) for error in errors)

@@ -1,4 +1,4 @@
-"""The schema of the branch, how each kind of a configuration converges (P43), and what the account may do with it."""
+"""Health checks of the schema, and of the keys (P43) and permissions of the configured kinds."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_
 from ledger.plan.validation.values import find_reserved_names
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
-"""The kinds that a configuration writes, each with the fields that identify its objects, for a schema."""
+"""Given a schema, returns the identity fields of each kind that a configuration writes."""
 
 Convergence = Literal["human-friendly id", "constraint", "nothing"]
 
-_KEYLESS = "it has neither a human-friendly id nor a uniqueness constraint: every create would be one more object"
-_GIVE_KEY = "name these fields among the identifiers of its entry, or declare a key in the schema"
-_RENAME = "change that name in the schema, or leave the kind out of the configuration"
-_NEEDED = ("view", "create", "update")
-_MAX_NAMED = 10
-_NO_CONFIGURATION = "no configuration was named: --config-file or --name looks at the kinds that it writes"
+_KEYLESS = "it has no human-friendly id or uniqueness constraint, so a repeated create would add a duplicate"
+_ADD_KEY = "add the key fields to the identifiers of its mapping, or declare a key in the schema"
+_RENAME = "change the name in the schema, or remove the kind from the configuration"
+_REQUIRED_ACTIONS = ("view", "create", "update")
+_MAX_LISTED = 10
+_NO_CONFIGURATION = "pass --config-file or --name to check the kinds of a configuration"
 
 
 @dataclass(frozen=True, slots=True)
 class KindKey:
-    """How the objects of one kind are told apart at the destination, and whether a plan can name them so.
+    """The key of a kind at the destination, compared with its configured identity.
 
     Attributes:
-        kind: its name.
-        converges_on: what makes a repeated create the same object.
-        key: the schema's paths of that.
-        identity: the fields by which the configuration identifies objects.
-        problem: why a create would be refused; empty where none would.
+        kind: The name of the kind.
+        converges_on: What makes a repeated create match the existing object.
+        key: The schema paths of the key.
+        identity: The fields by which the configuration identifies objects.
+        problem: Why creates would be rejected, or an empty string.
     """
 
     kind: str
@@ -47,8 +47,8 @@ class KindKey:
     identity: tuple[str, ...]
     problem: str = ""
 
-    def record(self) -> dict[str, Any]:
-        """As it stands in a document."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return the fields as a JSON object."""
         return {
             "kind": self.kind,
             "converges_on": self.converges_on,
@@ -59,7 +59,7 @@ class KindKey:
 
 
 class KindChecks:
-    """Asks over the gateway of a run."""
+    """Checks the schema and the kinds that a configuration writes."""
 
     def __init__(
         self, gateway: InfrahubGateway, server: ServerChecks, account: AccountChecks, identities: Identities | None
@@ -71,87 +71,91 @@ class KindChecks:
         self._schema: DestinationSchema | None = None
         self._kinds: tuple[str, ...] = ()
 
-    async def readable(self) -> Diagnosis:
-        """The schema of the branch can be read."""
+    async def check_schema(self) -> Diagnosis:
+        """Check that the schema of the branch can be read."""
         self._schema = await fetch_schema(self._gateway)
         nodes = sum(kind.is_node for kind in self._schema.kinds.values())
         return good(f"{nodes:,} kinds, hash {self._schema.hash}", kinds=nodes, hash=self._schema.hash)
 
-    async def keyed(self) -> Diagnosis | Sequence[Diagnosis]:
-        """Every kind of the configuration is there and has a key that the configuration's identity covers."""
+    async def check_keys(self) -> Diagnosis | Sequence[Diagnosis]:
+        """Check that the identity of each configured kind covers one of its keys."""
         if self._identities is None or self._schema is None:
             return skipped(_NO_CONFIGURATION)
         identities = self._identities(self._schema)
         self._kinds = tuple(kind for kind in sorted(identities) if self._schema.node(kind) is not None)
-        keys = [key_of(self._schema.kinds[kind], tuple(identities[kind])) for kind in self._kinds]
-        table = [key.record() for key in keys]
-        problems = [failure(f"{key.kind}: {key.problem}", _GIVE_KEY) for key in keys if key.problem]
+        keys = [analyze_key(self._schema.kinds[kind], tuple(identities[kind])) for kind in self._kinds]
+        table = [key.to_dict() for key in keys]
+        problems = [failure(f"{key.kind}: {key.problem}", _ADD_KEY) for key in keys if key.problem]
         problems += [
-            failure(words, _RENAME) for kind in self._kinds for words in _unfit_names(self._schema.kinds[kind])
+            failure(problem, _RENAME)
+            for kind in self._kinds
+            for problem in _describe_reserved_names(self._schema.kinds[kind])
         ]
         by_constraint = [key.kind for key in keys if key.converges_on == "constraint"]
-        counted = f"{len(keys):,} kinds, {len(keys) - len(by_constraint):,} converge on their human-friendly id"
+        summary = f"{len(keys):,} kinds, {len(keys) - len(by_constraint):,} matched by human-friendly id"
         if by_constraint:
-            counted += f", {len(by_constraint):,} on a constraint alone"
+            summary += f", {len(by_constraint):,} by uniqueness constraint"
         if problems:
-            return [warning(counted, "see the failures below", table=table), *problems]
-        return good(counted, table=table)
+            return [warning(summary, "see the failures below", table=table), *problems]
+        return good(summary, table=table)
 
-    async def permitted(self) -> Diagnosis | Sequence[Diagnosis]:
-        """The account may read, make and change objects of every kind of the configuration, on this branch."""
+    async def check_permissions(self) -> Diagnosis | Sequence[Diagnosis]:
+        """Check that the account may view, create and update each configured kind on this branch."""
         if not self._kinds:
-            return skipped(_NO_CONFIGURATION if self._identities is None else "no kind to ask about")
-        if not self._account.tells:
-            return skipped("this server does not tell rights")
+            return skipped(_NO_CONFIGURATION if self._identities is None else "no kinds to check")
+        if not self._account.reports_permissions:
+            return skipped("the server does not report permissions")
         try:
-            data = await self._gateway.read(_permissions_text(self._kinds), {})
-        except FailedExchange as failed:
-            raise self._gateway.not_read(
-                failed.exchange, checked="the account's rights on the kinds", expected="a decision for each"
-            ) from None  # foreign text is not masked
+            data = await self._gateway.read(_build_permissions_query(self._kinds), {})
+        except FailedExchange as exc:
+            raise self._gateway.build_read_error(exc.exchange, "the object permissions") from None
         allowed = {"ALLOW", "ALLOW_DEFAULT" if self._server.is_default_branch else "ALLOW_OTHER"}
         denied: dict[str, list[str]] = {}
         unknown: list[str] = []
-        for number, kind in enumerate(self._kinds):
-            rights = _rights(data, f"k{number}", kind)
-            if rights is None:
+        for index, kind in enumerate(self._kinds):
+            permissions = _parse_permissions(data, f"k{index}", kind)
+            if permissions is None:
                 unknown.append(kind)
-            elif missing := [action for action in _NEEDED if rights.get(action) not in allowed]:
+            elif missing := [action for action in _REQUIRED_ACTIONS if permissions.get(action) not in allowed]:
                 denied[kind] = missing
-        return _permitted_said(self._kinds, denied, unknown)
+        return _report_permissions(self._kinds, denied, unknown)
 
 
-def _unfit_names(kind: Kind) -> list[str]:
-    """Names that keep the server from taking writes of the kind, and from which."""
-    refused: dict[str, list[str]] = {}
+def _describe_reserved_names(kind: Kind) -> list[str]:
+    """Describe the names in a kind that make the server reject its creates or updates."""
+    rejected: dict[str, list[str]] = {}
     for action in ("create", "update"):
-        for why in find_reserved_names(kind, action):
-            refused.setdefault(why, []).append(f"{action}s")
-    return [f"{kind.kind}: {why}; the server takes no {' and no '.join(of)} of it" for why, of in refused.items()]
+        for reason in find_reserved_names(kind, action):
+            rejected.setdefault(reason, []).append(f"{action}s")
+    return [
+        f"{kind.kind}: {reason} makes the server reject {' and '.join(actions)}" for reason, actions in rejected.items()
+    ]
 
 
-def key_of(kind: Kind, identity: tuple[str, ...]) -> KindKey:
-    """What a create of that kind converges on, where its objects are identified by these fields (P43 to P45)."""
+def analyze_key(kind: Kind, identity: tuple[str, ...]) -> KindKey:
+    """Return the key on which creates of ``kind`` converge, given its identity fields (P43 to P45)."""
     keys = get_candidate_keys(kind)
-    by: Convergence = "human-friendly id" if kind.human_friendly_id else "constraint" if keys else "nothing"
+    convergence: Convergence = "human-friendly id" if kind.human_friendly_id else "constraint" if keys else "nothing"
     if not keys:
-        return KindKey(kind.kind, by, (), identity, _KEYLESS)
-    lacking = [[f"{path.raw} {why}" for path in key if (why := _uncovered(kind, path, identity))] for key in keys]
-    covered = next((key for key, lacks in zip(keys, lacking, strict=True) if not lacks), keys[0])
-    problem = "" if not all(lacking) else "; or ".join(", ".join(lacks) for lacks in lacking)
-    return KindKey(kind.kind, by, tuple(path.raw for path in covered), identity, problem)
+        return KindKey(kind.kind, convergence, (), identity, _KEYLESS)
+    gaps_by_key = [
+        [f"{path.raw} {reason}" for path in key if (reason := _explain_gap(kind, path, identity))] for key in keys
+    ]
+    covered = next((key for key, gaps in zip(keys, gaps_by_key, strict=True) if not gaps), keys[0])
+    problem = "" if not all(gaps_by_key) else "; or ".join(", ".join(gaps) for gaps in gaps_by_key)
+    return KindKey(kind.kind, convergence, tuple(path.raw for path in covered), identity, problem)
 
 
-def _uncovered(kind: Kind, path: KeyPath, identity: tuple[str, ...]) -> str | None:
+def _explain_gap(kind: Kind, path: KeyPath, identity: tuple[str, ...]) -> str | None:
     return explain_unwritable_key(kind, path) or (None if path.field in identity else "is not in the identity")
 
 
-def _permissions_text(kinds: Sequence[str]) -> str:
-    shown = "permissions { edges { node { kind view create update } } }"
-    return f"query Rights {{ {' '.join(f'k{number}: {kind} {{ {shown} }}' for number, kind in enumerate(kinds))} }}"
+def _build_permissions_query(kinds: Sequence[str]) -> str:
+    selection = "permissions { edges { node { kind view create update } } }"
+    return f"query Rights {{ {' '.join(f'k{index}: {kind} {{ {selection} }}' for index, kind in enumerate(kinds))} }}"
 
 
-def _rights(data: Mapping[str, Any], key: str, kind: str) -> Mapping[str, Any] | None:
+def _parse_permissions(data: Mapping[str, Any], key: str, kind: str) -> Mapping[str, Any] | None:
     try:
         nodes = [edge["node"] for edge in data[key]["permissions"]["edges"]]
     except (KeyError, TypeError):
@@ -159,44 +163,46 @@ def _rights(data: Mapping[str, Any], key: str, kind: str) -> Mapping[str, Any] |
     return next((node for node in nodes if isinstance(node, dict) and node.get("kind") == kind), None)
 
 
-def _permitted_said(
+def _report_permissions(
     kinds: Sequence[str], denied: Mapping[str, list[str]], unknown: Sequence[str]
 ) -> Sequence[Diagnosis]:
-    said = [
+    results = [
         failure(
-            f"{_named(names, len(kinds))}: the account may not {' or '.join(actions)}{_meaning(actions)}",
-            "give its role these permissions on these kinds and this branch",
+            f"{_format_kinds(names, len(kinds))}: "
+            f"the account may not {' or '.join(actions)}{_format_view_hint(actions)}",
+            "grant these permissions to the account's role for this branch",
             kinds=names,
             actions=list(actions),
         )
-        for actions, names in _grouped(denied).items()
+        for actions, names in _group_by_actions(denied).items()
     ]
     if unknown:
-        said.append(
+        results.append(
             warning(
-                f"{', '.join(unknown)}: not told",
-                "look at the roles of the account at the destination",
+                f"{', '.join(unknown)}: the server did not report permissions",
+                "check the account's roles in Infrahub",
                 kinds=list(unknown),
             )
         )
-    fine = len(kinds) - len(denied) - len(unknown)
-    return said or [good(f"the account may {', '.join(_NEEDED)} all {fine:,} kinds", kinds=fine)]
+    permitted_count = len(kinds) - len(denied) - len(unknown)
+    return results or [
+        good(f"the account may view, create and update all {permitted_count:,} kinds", kinds=permitted_count)
+    ]
 
 
-def _meaning(actions: Sequence[str]) -> str:
-    """Without the right to view, a server counts objects truly and refuses to show them: nothing is read as absent."""
-    return "; nothing of these can be planned, because the server refuses to show them" if "view" in actions else ""
+def _format_view_hint(actions: Sequence[str]) -> str:
+    return "; planning needs the view permission" if "view" in actions else ""
 
 
-def _named(names: Sequence[str], total: int) -> str:
+def _format_kinds(names: Sequence[str], total: int) -> str:
     if len(names) == total > 1:
         return f"all {total:,} kinds"
-    more = f" and {len(names) - _MAX_NAMED:,} more" if len(names) > _MAX_NAMED else ""
-    return ", ".join(names[:_MAX_NAMED]) + more
+    more = f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
+    return ", ".join(names[:_MAX_LISTED]) + more
 
 
-def _grouped(denied: Mapping[str, list[str]]) -> dict[tuple[str, ...], list[str]]:
-    """The kinds by what they lack, so that a role without any right is one line and not forty."""
+def _group_by_actions(denied: Mapping[str, list[str]]) -> dict[tuple[str, ...], list[str]]:
+    """Group kinds by their missing permissions, so that each combination is reported once."""
     groups: dict[tuple[str, ...], list[str]] = {}
     for kind, actions in denied.items():
         groups.setdefault(tuple(actions), []).append(kind)

@@ -1,4 +1,4 @@
-"""Checks that the destination is reachable: name, port, certificate, and how long it keeps an idle connection."""
+"""Health checks of the network path: DNS, port, certificate and keep-alive."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from urllib.parse import urlsplit
 import httpx
 
 from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.client.transport import tls_context
+from consumers.infrahub.client.transport import create_destination_tls_context
 from ledger.core.diagnostics import Diagnosis, failure, good, warning
 
-_WATCHED = 5 / 3
-"""For how much longer an idle connection is watched than we would use it again."""
+_WATCH_FACTOR = 5 / 3
+"""How long an idle connection is watched, as a multiple of the client's keep-alive time."""
 
-_LOOK_EVERY = 0.02
+_POLL_SECONDS = 0.02
 _EXPIRY_DAYS = 21
 _MAX_ADDRESSES = 4
 
 
 class ReachabilityChecks:
-    """Looks below HTTP, with connections of its own."""
+    """Checks the network path, using separate connections."""
 
     def __init__(self, settings: InfrahubSettings, keepalive: float) -> None:
         parts = urlsplit(settings.url)
@@ -37,38 +37,38 @@ class ReachabilityChecks:
         self.is_tls = parts.scheme.lower() == "https"
         self._port = parts.port or (443 if self.is_tls else 80)
 
-    async def resolved(self) -> Diagnosis:
-        """The name has addresses."""
+    async def check_host(self) -> Diagnosis:
+        """Check that the host name resolves."""
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
-        except OSError as exc:  # socket.gaierror is one
-            return failure(f"{self._host}: {exc.strerror or exc}", "correct the address, or this machine's resolver")
-        addresses = list(dict.fromkeys(str(item[4][0]) for item in found))
-        shown = ", ".join(addresses[:_MAX_ADDRESSES])
+            records = await asyncio.get_running_loop().getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
+        except OSError as exc:  # Includes socket.gaierror.
+            return failure(f"{self._host}: {exc.strerror or exc}", "check the address and the DNS configuration")
+        addresses = list(dict.fromkeys(str(item[4][0]) for item in records))
+        listed = ", ".join(addresses[:_MAX_ADDRESSES])
         more = f" and {len(addresses) - _MAX_ADDRESSES} more" if len(addresses) > _MAX_ADDRESSES else ""
-        return good(f"{self._host} is {shown}{more}", addresses=addresses)
+        return good(f"{self._host} resolves to {listed}{more}", addresses=addresses)
 
-    async def connected(self) -> Diagnosis:
+    async def check_port(self) -> Diagnosis:
         """Check that the port is open."""
-        began = time.monotonic()
-        where = f"{self._host} port {self._port}"
+        started = time.monotonic()
+        endpoint = f"{self._host} port {self._port}"
         try:
             async with asyncio.timeout(self._settings.connect_timeout):
                 _, writer = await asyncio.open_connection(self._host, self._port)
         except TimeoutError:
-            advice = "check port and firewall: packets are dropped on the way, or the machine is down"
-            return failure(f"{where}: no connection within {self._settings.connect_timeout:g} s", advice)
+            advice = "check that the host is up and that no firewall blocks the port"
+            return failure(f"{endpoint}: no connection within {self._settings.connect_timeout:g} s", advice)
         except OSError as exc:
-            advice = "check that the server runs, and its port"
+            advice = "check that the server is running on this port"
             reason = os.strerror(exc.errno) if exc.errno is not None else str(exc)
-            return failure(f"{where}: {reason}", advice)
-        took = (time.monotonic() - began) * 1000
-        await _closed(writer)
-        return good(f"{where} accepts connections, in {took:.0f} ms", milliseconds=round(took, 1))
+            return failure(f"{endpoint}: {reason}", advice)
+        elapsed_ms = (time.monotonic() - started) * 1000
+        await _close(writer)
+        return good(f"{endpoint} accepted a connection in {elapsed_ms:.0f} ms", milliseconds=round(elapsed_ms, 1))
 
-    async def trusted(self) -> Diagnosis | Sequence[Diagnosis]:
-        """The certificate is that of the host, by an authority that we trust, for some time yet."""
-        context = tls_context(self._settings)
+    async def check_tls(self) -> Diagnosis | Sequence[Diagnosis]:
+        """Check that the certificate is trusted, matches the host and does not expire soon."""
+        context = create_destination_tls_context(self._settings)
         try:
             async with asyncio.timeout(self._settings.connect_timeout):
                 _, writer = await asyncio.open_connection(
@@ -77,88 +77,94 @@ class ReachabilityChecks:
         except ssl.SSLCertVerificationError as exc:
             return failure(
                 f"the certificate is not trusted: {exc.verify_message}",
-                "name the file of its authority as ca_file, or the host as the certificate does",
+                "set ca_file to the issuer's certificate, or use the host name in the certificate",
             )
         except (OSError, TimeoutError) as exc:
             return failure(
                 f"no TLS on port {self._port}: {getattr(exc, 'reason', None) or type(exc).__name__}",
-                "check that the port serves https; a server without it has an address that begins with http://",
+                "check that the port serves HTTPS, or use an http:// address",
             )
         session = writer.get_extra_info("ssl_object")
         protocol, certificate = session.version(), session.getpeercert()
-        await _closed(writer)
+        await _close(writer)
         if not self._settings.verify_tls:
             return warning(
-                f"{protocol}, and nobody checks who answers: verify_tls is off",
-                "set verify_tls, with ca_file for an authority of your own",
+                f"{protocol}, but the certificate is not verified because verify_tls is off",
+                "enable verify_tls, and set ca_file if you use a private CA",
                 protocol=protocol,
             )
-        return _expiry(protocol, certificate)
+        return _check_expiry(protocol, certificate)
 
-    async def kept_alive(self) -> Diagnosis:
-        """An idle connection stays open for longer than we use it; else a request may meet its end and be lost."""
-        transport = httpx.AsyncHTTPTransport(verify=tls_context(self._settings), trust_env=False)
-        request = httpx.Request("GET", f"{self._settings.url}/api/config", extensions={"timeout": self._timeouts()})
+    async def check_keepalive(self) -> Diagnosis:
+        """Check that the server keeps idle connections longer than the client. Otherwise a request can be lost."""
+        transport = httpx.AsyncHTTPTransport(verify=create_destination_tls_context(self._settings), trust_env=False)
+        request = httpx.Request("GET", f"{self._settings.url}/api/config", extensions={"timeout": self._get_timeouts()})
         try:
             response = await transport.handle_async_request(request)
             await response.aread()
             await response.aclose()
-            idle = await _idle_until_closed(response, self._keepalive * _WATCHED)
+            idle = await _wait_for_close(response, self._keepalive * _WATCH_FACTOR)
         except httpx.HTTPError as exc:
-            return failure(f"{type(exc).__name__} while an idle connection was watched", "look at the server's log")
+            return failure(f"the keep-alive test failed with {type(exc).__name__}", "check the server's log")
         finally:
             await transport.aclose()
-        return _keep_alive_said(
-            idle, self._keepalive, says_close="close" in response.headers.get("connection", "").lower()
+        return _report_keepalive(
+            idle, self._keepalive, has_close_header="close" in response.headers.get("connection", "").lower()
         )
 
-    def _timeouts(self) -> dict[str, float | None]:
+    def _get_timeouts(self) -> dict[str, float | None]:
         limit = self._settings.request_timeout
         return httpx.Timeout(limit, connect=min(self._settings.connect_timeout, limit)).as_dict()
 
 
-async def _idle_until_closed(response: httpx.Response, watched: float) -> float | None:
-    """Seconds after which the server closed the connection of an answer; None where it still was open at the end."""
+async def _wait_for_close(response: httpx.Response, watch_seconds: float) -> float | None:
+    """Return the seconds until the server closed the idle connection, or None if it stayed open."""
     stream = response.extensions.get("network_stream")
-    began = time.monotonic()
-    while stream is not None and time.monotonic() - began < watched:
-        if stream.get_extra_info("is_readable"):  # nobody asked anything: what can be read is the end
-            return time.monotonic() - began
-        await asyncio.sleep(_LOOK_EVERY)
+    started = time.monotonic()
+    while stream is not None and time.monotonic() - started < watch_seconds:
+        if stream.get_extra_info("is_readable"):  # An idle socket becomes readable when it is closed.
+            return time.monotonic() - started
+        await asyncio.sleep(_POLL_SECONDS)
     return None
 
 
-def _keep_alive_said(idle: float | None, keepalive: float, *, says_close: bool) -> Diagnosis:
-    ours, watched = f"ours are given up after {keepalive:g} s", keepalive * _WATCHED
-    if says_close:
+def _report_keepalive(idle: float | None, keepalive: float, *, has_close_header: bool) -> Diagnosis:
+    client_note, watch_seconds = f"the client reuses connections for {keepalive:g} s", keepalive * _WATCH_FACTOR
+    if has_close_header:
         return warning(
-            "the server closes the connection after each answer",
-            "look for a proxy in between that switches keep-alive off: each operation pays for a connection",
+            "the server closes the connection after each response",
+            "check whether a proxy disables keep-alive, which slows down every operation",
             kept=False,
         )
     if idle is None:
-        return good(f"an idle connection was open after {watched:.2g} s; {ours}", kept=True, watched_seconds=watched)
+        return good(
+            f"an idle connection was open after {watch_seconds:.2g} s; {client_note}",
+            kept=True,
+            watched_seconds=watch_seconds,
+        )
     if idle >= keepalive:
-        return good(f"idle connections are closed after {idle:.1f} s; {ours}", kept=True, closed_after=round(idle, 2))
+        return good(
+            f"idle connections are closed after {idle:.1f} s; {client_note}", kept=True, closed_after=round(idle, 2)
+        )
     return warning(
-        f"idle connections are closed after {idle:.1f} s; {ours}",
-        "set the keep-alive of the server, or of the proxy before it, to two seconds or more: a request that meets the "
-        "closing is lost, and its operation is recorded as unknown",
+        f"idle connections are closed after {idle:.1f} s; {client_note}",
+        "raise the keep-alive timeout of the server or its proxy to at least two seconds, or requests may be lost "
+        "and their outcome recorded as unknown",
         kept=False,
         closed_after=round(idle, 2),
     )
 
 
-def _expiry(protocol: str | None, certificate: dict[str, str]) -> Diagnosis:
-    ends = datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), UTC)
-    days = (ends - datetime.now(UTC)).days
-    said = f"{protocol}, certificate trusted until {ends:%Y-%m-%d}"
+def _check_expiry(protocol: str | None, certificate: dict[str, str]) -> Diagnosis:
+    expires = datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), UTC)
+    days = (expires - datetime.now(UTC)).days
+    summary = f"{protocol}, certificate trusted until {expires:%Y-%m-%d}"
     if days < _EXPIRY_DAYS:
-        return warning(f"{said}: {days} days", "renew the certificate of the server", days=days, protocol=protocol)
-    return good(said, days=days, protocol=protocol)
+        return warning(f"{summary} ({days} days left)", "renew the server's certificate", days=days, protocol=protocol)
+    return good(summary, days=days, protocol=protocol)
 
 
-async def _closed(writer: asyncio.StreamWriter) -> None:
+async def _close(writer: asyncio.StreamWriter) -> None:
     writer.close()
     with suppress(OSError):
         await writer.wait_closed()

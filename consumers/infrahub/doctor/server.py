@@ -1,4 +1,4 @@
-"""Checks the server: that it is an Infrahub, its version, its clock, and the state of the branch."""
+"""Health checks of the server's API, version, clock and branch."""
 
 from __future__ import annotations
 
@@ -12,117 +12,111 @@ from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from ledger.core.diagnostics import Diagnosis, check_clock, failure, good, skipped, warning
 
-MEASURED_VERSION = "1.11.9"
-"""The version whose every answer was compared with what is expected of it."""
+TESTED_VERSION = "1.11.9"
+"""The Infrahub version that the contract tests were recorded against."""
 
-_MEASURED_SERIES = (1, 11)
+_TESTED_SERIES = (1, 11)
 _OLDEST_SERIES = (1, 1)
 _VERSION = re.compile(r"(\d+)\.(\d+)(?:\.(\d+))?")
 
-_BRANCH = "query Branches($name: String!) { Branch(name: $name) { name status is_default } }"
-_NO_WRITES = {
-    "MERGED": ("it is merged and takes no writes", "make a new branch, and a plan for that"),
-    "DELETING": ("it is being deleted", "make a new branch, and a plan for that"),
-    "MERGING": ("it is being merged and takes no writes meanwhile", "wait until the merge is over"),
-    "MERGE_FAILED": ("its merge failed half-way", "have an administrator recover the merge"),
-    "NEED_REBASE": ("it takes no writes before a rebase", "rebase the branch, then make a fresh plan"),
-    "NEED_UPGRADE_REBASE": (
-        "it was made by an older server, and wants a rebase",
-        "rebase the branch, then plan afresh",
-    ),
+_BRANCH_QUERY = "query Branches($name: String!) { Branch(name: $name) { name status is_default } }"
+_READ_ONLY_STATUSES = {
+    "MERGED": ("the branch is merged and read-only", "create a new branch and make a plan for it"),
+    "DELETING": ("the branch is being deleted", "create a new branch and make a plan for it"),
+    "MERGING": ("the branch is read-only while it is being merged", "wait for the merge to finish"),
+    "MERGE_FAILED": ("a merge of the branch failed partway", "ask an administrator to recover the merge"),
+    "NEED_REBASE": ("the branch needs a rebase", "rebase the branch, then make a fresh plan"),
+    "NEED_UPGRADE_REBASE": ("the branch needs a rebase after an upgrade", "rebase the branch, then make a fresh plan"),
 }
 
 
 class ServerChecks:
-    """Asks the server over the gateway of a run."""
+    """Checks the server and the branch."""
 
     def __init__(self, gateway: InfrahubGateway) -> None:
         self._gateway = gateway
         self._info: dict[str, Any] = {}
-        self._told: tuple[datetime | None, datetime | None, datetime | None] = (None, None, None)
+        self._clock_sample: tuple[datetime | None, datetime | None, datetime | None] = (None, None, None)
         self.is_default_branch: bool | None = None
 
-    async def answering(self) -> Diagnosis:
-        """An Infrahub answers under that address."""
-        before, began = datetime.now(UTC), time.monotonic()
+    async def check_http(self) -> Diagnosis:
+        """Check that the address belongs to an Infrahub server."""
+        before, started = datetime.now(UTC), time.monotonic()
         try:
-            answer = await self._gateway.get("/api/info")
-        except FailedExchange as failed:
-            if failed.exchange.status == 401:
-                # that is the token's affair, and the next check's to say
-                self._told = (_date(failed.exchange.headers.get("date")), before, datetime.now(UTC))
-                return good("an Infrahub answers, and wants another token")
-            raise self._gateway.not_read(
-                failed.exchange, checked="GET /api/info", expected="version and deployment of an Infrahub"
-            ) from None  # foreign text is not masked
-        took = (time.monotonic() - began) * 1000
-        self._told = (_date(answer.headers.get("date")), before, datetime.now(UTC))
-        found = answer.json()
-        version, deployment = found.get("version"), found.get("deployment_id")
+            response = await self._gateway.get("/api/info")
+        except FailedExchange as exc:
+            if exc.exchange.status == 401:
+                # The token check reports this.
+                self._clock_sample = (_parse_date(exc.exchange.headers.get("date")), before, datetime.now(UTC))
+                return good("Infrahub responded, but requires a valid token")
+            raise self._gateway.build_read_error(exc.exchange, "the /api/info endpoint") from None
+        elapsed_ms = (time.monotonic() - started) * 1000
+        self._clock_sample = (_parse_date(response.headers.get("date")), before, datetime.now(UTC))
+        info = response.json()
+        version, deployment = info.get("version"), info.get("deployment_id")
         if not isinstance(version, str) or not isinstance(deployment, str):
-            return failure("an answer without version and deployment", "check that the address is an Infrahub server")
-        self._info = {"version": self._gateway.shown(version), "deployment_id": self._gateway.shown(deployment)}
-        said = f"an Infrahub answers in {took:.0f} ms, deployment {self._info['deployment_id']}"
-        return good(said, milliseconds=round(took, 1), deployment_id=self._info["deployment_id"])
+            return failure(
+                "the response has no version or deployment id", "check that the address is an Infrahub server"
+            )
+        self._info = {"version": self._gateway.redact(version), "deployment_id": self._gateway.redact(deployment)}
+        summary = f"Infrahub responded in {elapsed_ms:.0f} ms, deployment {self._info['deployment_id']}"
+        return good(summary, milliseconds=round(elapsed_ms, 1), deployment_id=self._info["deployment_id"])
 
-    async def supported(self) -> Diagnosis:
-        """The version is one that is known."""
+    async def check_version(self) -> Diagnosis:
+        """Check that the server's version is supported."""
         text = self._info.get("version")
         if text is None:
-            return skipped("not told to this token")
-        found = _VERSION.match(text)
-        series = (int(found[1]), int(found[2])) if found is not None else None
-        if series == _MEASURED_SERIES:
-            return good(f"{text}; every answer was measured on {MEASURED_VERSION}", version=text)
+            return skipped("the version is not available with this token")
+        match = _VERSION.match(text)
+        series = (int(match[1]), int(match[2])) if match is not None else None
+        if series == _TESTED_SERIES:
+            return good(f"{text} is supported (tested with {TESTED_VERSION})", version=text)
         if series is None or series[0] != 1 or series < _OLDEST_SERIES:
+            # Infrahub 1.0 creates an object when an upsert has an unknown id.
             return failure(
-                f"{text}, of which nothing is known or what is known is bad: 1.0 made objects of unknown ids",
-                f"use a server of version 1.11 ({MEASURED_VERSION} is measured)",
-                version=text,
+                f"{text} is not supported", f"use Infrahub 1.11 (tested with {TESTED_VERSION})", version=text
             )
-        advice = f"rehearse before you apply; if it misbehaves, use 1.11 ({MEASURED_VERSION} is measured)"
-        return warning(f"{text}, which is not measured", advice, version=text)
+        advice = f"try your plans on a branch first, or use Infrahub 1.11 (tested with {TESTED_VERSION})"
+        return warning(f"{text} has not been tested", advice, version=text)
 
-    async def clock(self) -> Diagnosis:
-        """The server's clock and ours, by the date of an answer."""
-        told, before, after = self._told
-        if told is None or before is None or after is None:
-            return skipped("the server does not tell its time")
-        return check_clock(told, before, after, label="the server's clock", resolution=1.0)
+    async def check_clock(self) -> Diagnosis:
+        """Compare the Date header of a response with the local clock."""
+        server_time, before, after = self._clock_sample
+        if server_time is None or before is None or after is None:
+            return skipped("the server sent no Date header")
+        return check_clock(server_time, before, after, label="the server's clock", resolution=1.0)
 
-    async def branch(self) -> Diagnosis:
-        """The branch is there and takes writes."""
+    async def check_branch(self) -> Diagnosis:
+        """Check that the branch exists and is writable."""
         name = self._gateway.settings.branch
         try:
-            data = await self._gateway.read(_BRANCH, {"name": name})
-        except FailedExchange as failed:
-            if failed.exchange.status == 404:
-                return failure(f"there is no branch {name!r}", "create it, or name another one", branch=name)
-            raise self._gateway.not_read(
-                failed.exchange, checked=f"the branch {name}", expected="how it stands"
-            ) from None  # foreign text is not masked
-        found = data.get("Branch")
-        row = found[0] if isinstance(found, list) and len(found) == 1 and isinstance(found[0], dict) else {}
+            data = await self._gateway.read(_BRANCH_QUERY, {"name": name})
+        except FailedExchange as exc:
+            if exc.exchange.status == 404:
+                return failure(f"there is no branch {name!r}", "create it, or choose another branch", branch=name)
+            raise self._gateway.build_read_error(exc.exchange, "the branch status") from None
+        rows = data.get("Branch")
+        row = rows[0] if isinstance(rows, list) and len(rows) == 1 and isinstance(rows[0], dict) else {}
         if row.get("name") != name:
-            return failure(f"there is no branch {name!r}", "create it, or name another one", branch=name)
-        return self._branch_said(name, str(row.get("status")), bool(row.get("is_default")))
+            return failure(f"there is no branch {name!r}", "create it, or choose another branch", branch=name)
+        return self._report_branch(name, str(row.get("status")), bool(row.get("is_default")))
 
-    def _branch_said(self, name: str, status: str, is_default: bool) -> Diagnosis:
+    def _report_branch(self, name: str, status: str, is_default: bool) -> Diagnosis:
         self.is_default_branch = is_default
-        facts = {"branch": name, "status": self._gateway.shown(status), "is_default": is_default}
-        if status in _NO_WRITES:
-            found, advice = _NO_WRITES[status]
-            return failure(f"{name}: {found}", advice, **facts)
+        facts = {"branch": name, "status": self._gateway.redact(status), "is_default": is_default}
+        if status in _READ_ONLY_STATUSES:
+            problem, advice = _READ_ONLY_STATUSES[status]
+            return failure(f"{name}: {problem}", advice, **facts)
         if status != "OPEN":
-            return warning(f"{name} is {facts['status']}, a state that is not known here", "look at it there", **facts)
-        which = "the default branch" if is_default else "a branch of its own, open"
-        return good(f"{name} is {which}", **facts)
+            return warning(f"{name} has the unknown status {facts['status']}", "check the branch in Infrahub", **facts)
+        state = "the default branch" if is_default else "open"
+        return good(f"{name} is {state}", **facts)
 
 
-def _date(text: str | None) -> datetime | None:
-    """The moment that a Date header names: a whole second, cut down."""
+def _parse_date(text: str | None) -> datetime | None:
+    """Parse a Date header. Return None if it is missing or invalid."""
     try:
-        found = None if text is None else parsedate_to_datetime(text)
+        parsed = None if text is None else parsedate_to_datetime(text)
     except (TypeError, ValueError):
         return None
-    return None if found is None or found.tzinfo is None else found.astimezone(UTC)
+    return None if parsed is None or parsed.tzinfo is None else parsed.astimezone(UTC)

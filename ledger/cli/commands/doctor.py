@@ -152,7 +152,7 @@ def _destinations(
 async def _of_destination(
     settings: Settings, destination: DestinationSettings, loaded: LoadedConfiguration | None
 ) -> AsyncGenerator[CheckResult, None]:
-    from consumers.infrahub.doctor import destination_checks
+    from consumers.infrahub.doctor import open_destination_checks
     from producers.config.binding import TOKEN_VARIABLE, resolve_token
 
     subject = str(destination.binding)
@@ -164,7 +164,7 @@ async def _of_destination(
         yield CheckResult(subject, "settings", failure(f"{exc.checked}: {exc.found}", exc.next_action))
         return
     async with (
-        destination_checks(reach, None if loaded is None else _identities(loaded)) as checks,
+        open_destination_checks(reach, None if loaded is None else _identities(loaded)) as checks,
         aclosing(run_checks(subject, checks)) as found,
     ):
         async for result in found:

@@ -181,7 +181,7 @@ async def _plan(
     others = {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
     in_file = resolve_token(loaded.config, environ=others)
     infrahub = infrahub_settings(settings, destination, fallback=in_file)
-    async with open_reader(infrahub, known=known_schemas()) as reader:
+    async with open_reader(infrahub, schema_cache=known_schemas()) as reader:
         # Before anything is read there: what is written while we read must count as written since.
         position, baseline = await _position_and_baseline(settings, reader.binding, loaded.config.name)
         plan_options = PlanOptions(**options, baseline=baseline, ledger_position=position)

@@ -56,7 +56,7 @@ def drill(
 async def _drill(
     settings: Settings, onto: str, branch: str, url: str | None, record_branch: str | None, at: Bound | None
 ) -> dict[str, Any]:
-    from consumers.infrahub.adapter.connection import InfrahubOpener, declared, open_reader
+    from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup, open_reader
     from consumers.simulation.drill_comparison import DrillComparison
     from consumers.simulation.restore_test import Drill, DrillGuard, require_empty
     from ledger.audit.history.spill import ObjectSpill
@@ -78,7 +78,7 @@ async def _drill(
             )
         async with (
             open_reader(target) as reader,
-            InfrahubOpener(declared(target))(target.binding, run_id=_RUN, guard=DrillGuard()) as opened,
+            InfrahubOpener(build_settings_lookup(target))(target.binding, run_id=_RUN, guard=DrillGuard()) as opened,
         ):
             known = {kind for kind in kinds if kind is not None and opened.schema.node(kind) is not None}
             await require_empty(reader, known)

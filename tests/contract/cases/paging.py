@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from consumers.infrahub.adapter.pages import count_text, page_text, peers_page_text
+from consumers.infrahub.adapter.pages import build_count_query, build_page_query, build_peers_query
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import a_site, a_tag
 from tests.contract.harness.session import Reply, Talk, peer, peers, values
@@ -41,7 +41,7 @@ def objects_by_id(t: Talk) -> None:
     """Pages are in the order of ids; behind the end is nothing, and the count is that of all."""
     branch = t.new_branch("pages")  # where nobody else has any
     _leaves(t, branch)
-    text = page_text("ProbeLeaf", ("name",), (), ("tags",))
+    text = build_page_query("ProbeLeaf", ("name",), (), ("tags",))
     for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (4, 2), (5, 2), (9, 2)):
         reply = t.post(text, {"offset": offset, "limit": limit}, branch=branch, call="a page")
         _order(t, f"{limit} behind {offset}", "ProbeLeaf", reply)
@@ -62,7 +62,7 @@ def objects_as_the_kind_orders_them(t: Talk) -> None:
 def objects_that_change_between_pages(t: Talk) -> None:
     """A change of values moves nothing, a deletion moves all behind it."""
     ids = _leaves(t)
-    text = page_text("ProbeLeaf", ("name",), (), ())
+    text = build_page_query("ProbeLeaf", ("name",), (), ())
 
     def pages(call: str) -> None:
         t.write("ProbeLeafUpsert", {"id": ids[0], **values(name=t.name(call))})
@@ -91,7 +91,7 @@ def peers_of_one_object(t: Talk) -> None:
         "ProbeDeviceUpsert",
         {**values(name=t.name("device")), "site": peer(site), "tags": peers(*(ids[position] for position in _MADE))},
     ).id
-    text = peers_page_text("ProbeDevice", "tags")
+    text = build_peers_query("ProbeDevice", "tags")
     for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (5, 2)):
         reply = t.post(text, {"ids": [device], "offset": offset, "limit": limit}, call="peers")
         _order(t, f"{limit} peers behind {offset}", "tags", Reply(reply.status, {"data": reply.node}, ""))
@@ -111,7 +111,7 @@ def many_peers_within_a_page(t: Talk) -> None:
 @case("paging")
 def counts(t: Talk) -> None:
     """Kinds counted together, by the document that asks for one object of each too."""
-    text = count_text(("ProbeSite", "ProbePlace"))
+    text = build_count_query(("ProbeSite", "ProbePlace"))
     path, found = f"/graphql/{t.place.branch}", list[dict[str, Any]]()
     for _ in range(2):
         reply = t.send("POST", path, {"query": text}, call="counts", shown=False)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
-from consumers.infrahub.adapter.mutations import own_node_id
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
+from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.harness.session import Talk, peer, values
@@ -24,7 +24,7 @@ class Surface:
 
     async def apply(self, *operations: PlannedOperation, known: Mapping[str, str] | None = None) -> str:
         """Write operations one behind the other; the id of the last. ``known`` are ids of ProbeSites by their name."""
-        opener = InfrahubOpener(declared(self._settings))
+        opener = InfrahubOpener(build_settings_lookup(self._settings))
         async with opener(self._settings.binding, run_id=self._run_id, guard=Guard()) as destination:
             assert isinstance(destination.writes, InfrahubWriteSurface)
             peers = destination.writes.new_peer_resolver()
@@ -38,7 +38,7 @@ class Surface:
 
     def own_id(self, operation: PlannedOperation) -> str:
         """The id under which this run creates the object of an operation."""
-        return own_node_id(self._settings.binding, run_id=self._run_id, operation_id=operation.operation_id)
+        return derive_client_id(self._settings.binding, run_id=self._run_id, operation_id=operation.operation_id)
 
 
 def a_start(talk: Talk) -> None:

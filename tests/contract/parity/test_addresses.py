@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.infrahub.client.errors import StaleDestinationIdError
 from ledger.plan.format.model import PlannedOperation
@@ -25,7 +25,9 @@ async def apply(talk: Talk, operation: PlannedOperation) -> str:
     settings = InfrahubSettings(
         url=talk.place.url, branch=talk.place.branch, token=SecretStr(talk.place.token), request_timeout=60
     )
-    async with InfrahubOpener(declared(settings))(settings.binding, run_id=RUN_ID, guard=Guard()) as destination:
+    async with InfrahubOpener(build_settings_lookup(settings))(
+        settings.binding, run_id=RUN_ID, guard=Guard()
+    ) as destination:
         assert isinstance(destination.writes, InfrahubWriteSurface)
         peers = destination.writes.new_peer_resolver()
         return await destination.writes.apply_planned_operation(operation=operation, peers=peers)

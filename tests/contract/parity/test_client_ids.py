@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.client.errors import OwnIdElsewhereError, UniquenessConflictError
+from consumers.infrahub.client.errors import ClientIdConflictError, UniquenessConflictError
 from tests.contract.harness.session import Talk, values
 from tests.contract.harness.write_surface import Surface, a_start, found, port, stall
 
@@ -43,7 +43,7 @@ async def test_g06_our_id_of_a_deleted_object_is_no_proof(talk: Talk) -> None:
     a_start(talk)
     operation, surface = port(talk), Surface(talk)
     talk.write("ProbePortDelete", {"id": await surface.apply(operation)})
-    with pytest.raises(OwnIdElsewhereError):
+    with pytest.raises(ClientIdConflictError):
         await surface.apply(operation)
     assert found(talk, "ProbePort") == []
 
@@ -56,6 +56,6 @@ async def test_g06_our_id_in_use_elsewhere_is_no_proof(talk: Talk, elsewhere: st
     branch = talk.new_branch("other") if elsewhere == "another branch" else None
     data = {"id": surface.own_id(operation), **values(entry="x")}
     assert talk.write("ProbeLogCreate", data, branch=branch).ok
-    with pytest.raises(OwnIdElsewhereError):
+    with pytest.raises(ClientIdConflictError):
         await surface.apply(operation)
     assert found(talk, "ProbePort") == []

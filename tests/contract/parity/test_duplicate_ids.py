@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from consumers.infrahub.adapter.connection import InfrahubSettings, open_gateway
-from consumers.infrahub.adapter.mutations import count_of, own_id_text
+from consumers.infrahub.adapter.mutations import build_client_id_query, count_objects_with_id
 from tests.contract.harness.default_branch import require_leave
 from tests.contract.harness.recording import place_on
 from tests.contract.harness.schema import ensure_probe_kinds
@@ -53,7 +53,7 @@ async def counted(talk: Talk, kind: str, node_id: str) -> int | None:
     """The count on which the write surface decides whether a create under our id is there."""
     settings = InfrahubSettings(url=talk.place.url, branch=talk.place.branch, token=talk.place.token)
     async with open_gateway(settings) as gateway:
-        return count_of(node_id, await gateway.read(own_id_text(kind), {"ids": [node_id]}), kind)
+        return count_objects_with_id(node_id, await gateway.read(build_client_id_query(kind), {"ids": [node_id]}), kind)
 
 
 @pytest.mark.rules("G5", "G6")

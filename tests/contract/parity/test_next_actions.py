@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 
 from consumers.infrahub.client.errors import (
+    ClientIdConflictError,
     DestinationRejectedError,
-    KeyElsewhereError,
-    OwnIdElsewhereError,
     UniquenessConflictError,
 )
 from ledger.plan.format.model import PlannedOperation
@@ -40,7 +39,7 @@ async def test_g11_the_object_of_our_create_was_deleted_and_a_fresh_plan_makes_i
     operation, first = port(talk), Surface(talk, "run-1")
     talk.write("ProbePortDelete", {"id": await first.apply(operation)})
     for _ in range(2):
-        with pytest.raises(OwnIdElsewhereError, match="fresh plan") as caught:
+        with pytest.raises(ClientIdConflictError, match="fresh plan") as caught:
             await first.apply(operation)
         assert caught.value.final, "no repeat under this run can end otherwise, so none is made"
     fresh = Surface(talk, "run-2")
@@ -53,7 +52,7 @@ async def test_g11_a_key_made_on_main_since_the_fork_is_there_after_the_rebase(t
     """A fresh plan alone would not see it either, and be refused again."""
     held = talk.write("ProbeTagUpsert", values(name=talk.name("a")), branch="main").id
     for run_id in ("run-1", "run-2"):
-        with pytest.raises(KeyElsewhereError, match="rebase the branch") as caught:
+        with pytest.raises(UniquenessConflictError, match="rebase the branch") as caught:
             await Surface(talk, run_id).apply(tag(talk))
         assert (caught.value.final, caught.value.server_code) == (True, "NODE_NOT_FOUND")
         assert held in caught.value.found
@@ -84,7 +83,7 @@ async def test_g11_a_key_of_a_sibling_kind_is_named_as_one_and_another_key_is_ta
     a_start(talk)
     site = talk.find("ProbeSite", {"name__value": talk.name("site")}, "id").node["id"]
     rack = talk.write("ProbeRackUpsert", {**values(name="r1"), "site": peer(site)}).id
-    with pytest.raises(KeyElsewhereError, match="sibling kind") as caught:
+    with pytest.raises(UniquenessConflictError, match="sibling kind") as caught:
         await Surface(talk).apply(cabinet(talk, "r1"))
     assert rack in caught.value.found
     assert await Surface(talk).apply(cabinet(talk, "c1"))
@@ -98,7 +97,7 @@ async def test_g05_a_missing_peer_of_the_same_kind_is_not_taken_for_a_key_elsewh
     with pytest.raises(DestinationRejectedError) as caught:
         await Surface(talk).apply(operation, known={"gone": talk.new_id("gone")})
     assert caught.value.server_code == "NODE_NOT_FOUND"
-    assert not isinstance(caught.value, KeyElsewhereError)
+    assert not isinstance(caught.value, UniquenessConflictError)
 
 
 @pytest.mark.rules("G5", "P17")

@@ -13,7 +13,7 @@ from consumers.infrahub.adapter.connection import (
     InfrahubOpener,
     InfrahubReader,
     InfrahubSettings,
-    declared,
+    build_settings_lookup,
     open_reader,
 )
 from consumers.sandbox import RunningSandbox
@@ -34,7 +34,7 @@ class Lab:
 
     def opened(self, *, run_id: str = RUN_ID, **changes: Any) -> AbstractAsyncContextManager[OpenDestination]:
         settings = self.settings(**changes)
-        return InfrahubOpener(declared(settings))(settings.binding, run_id=run_id, guard=Guard())
+        return InfrahubOpener(build_settings_lookup(settings))(settings.binding, run_id=run_id, guard=Guard())
 
     def reader(self, **changes: Any) -> AbstractAsyncContextManager[InfrahubReader]:
         return open_reader(self.settings(**changes))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.mutations import own_node_id
+from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.client import errors
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
@@ -19,18 +19,18 @@ from tests.support.plans.sandbox_schema import sandbox_schema
 pytestmark = pytest.mark.contract
 
 LYING = {
-    FaultAnswer.DROP: errors.AnswerLostError,
-    FaultAnswer.TRUNCATED: errors.AnswerLostError,
+    FaultAnswer.DROP: errors.ResponseLostError,
+    FaultAnswer.TRUNCATED: errors.ResponseLostError,
     FaultAnswer.TEXT_500: errors.DestinationFaultError,
-    FaultAnswer.NOT_JSON: errors.UnreadableAnswerError,
-    FaultAnswer.EMPTY_ERRORS: errors.ContradictoryAnswerError,
+    FaultAnswer.NOT_JSON: errors.InvalidResponseError,
+    FaultAnswer.EMPTY_ERRORS: errors.UnconfirmedWriteError,
     FaultAnswer.NOT_OK: errors.UnconfirmedWriteError,
     FaultAnswer.OBJECT_NULL: errors.UnconfirmedWriteError,
     FaultAnswer.EMPTY_ID: errors.UnconfirmedWriteError,
-    FaultAnswer.OTHER_ID: errors.OtherNodeError,
+    FaultAnswer.OTHER_ID: errors.UnconfirmedWriteError,
     FaultAnswer.DEFUNCT_CONNECTION: errors.DestinationFaultError,
     FaultAnswer.DATABASE_AWAY: errors.DestinationFaultError,
-    FaultAnswer.SHED_429: errors.AdmissionShedError,
+    FaultAnswer.SHED_429: errors.DestinationBusyError,
     FaultAnswer.UNAVAILABLE_503: errors.DestinationFaultError,
     FaultAnswer.UNAUTHORISED_401: errors.CredentialRejectedError,
     FaultAnswer.MERGE_IN_PROGRESS: errors.DestinationBusyError,
@@ -112,10 +112,10 @@ async def test_g06_a_repeat_after_a_lost_answer_finds_its_own_create(lab: Lab) -
     with_device(lab)
     operation = port()
     lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, kind="LabPort"))
-    with pytest.raises(errors.AnswerLostError):
+    with pytest.raises(errors.ResponseLostError):
         await apply(lab, operation)
     (node_id,) = await apply(lab, operation)
-    expected = own_node_id(lab.settings().binding, run_id=RUN_ID, operation_id=operation.operation_id)
+    expected = derive_client_id(lab.settings().binding, run_id=RUN_ID, operation_id=operation.operation_id)
     assert node_id == expected
     assert lab.sandbox.store.count("LabPort") == 1
 
@@ -137,7 +137,7 @@ async def test_g05_an_own_create_that_was_deleted_since_is_not_called_applied(la
     operation = port()
     (node_id,) = await apply(lab, operation)
     lab.sandbox.store.delete(node_id)
-    with pytest.raises(errors.OwnIdElsewhereError):
+    with pytest.raises(errors.ClientIdConflictError):
         await apply(lab, operation)
 
 
@@ -171,7 +171,7 @@ async def test_g05_a_merged_branch_is_named_and_takes_nothing(lab: Lab) -> None:
 @pytest.mark.rules("P128")
 async def test_a_server_that_works_on_behind_a_time_out_is_unknown(lab: Lab) -> None:
     fault = lab.sandbox.faults.add(FaultRule(hold="before-answer"))
-    with pytest.raises(errors.AnswerLostError) as caught:
+    with pytest.raises(errors.ResponseLostError) as caught:
         await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), request_timeout=0.5)
     fault.release()
     assert caught.value.sent is True

@@ -38,7 +38,7 @@ async def a_start(lab: Lab) -> str:
 async def test_g04_a_repeat_before_the_first_attempt_is_through_doubles_what_it_writes(lab: Lab) -> None:
     operation = retagged(await a_start(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
-    with pytest.raises(errors.AnswerLostError):
+    with pytest.raises(errors.ResponseLostError):
         await apply(lab, operation, request_timeout=3.0)
     await apply(lab, operation)
     fault.release()
@@ -51,7 +51,7 @@ async def test_g04_a_repeat_before_the_first_attempt_is_through_doubles_what_it_
 async def test_g04_a_repeat_behind_the_first_attempt_leaves_what_is_planned(lab: Lab) -> None:
     operation = retagged(await a_start(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
-    with pytest.raises(errors.AnswerLostError):
+    with pytest.raises(errors.ResponseLostError):
         await apply(lab, operation, request_timeout=3.0)
     fault.release()
     await until(lambda: _is_through(lab))

@@ -7,9 +7,9 @@ import json
 import pytest
 from graphql import GraphQLSchema, parse, validate
 
-from consumers.infrahub.adapter.mutations import mutation_text
-from consumers.infrahub.adapter.pages import count_text, page_text, peers_page_text
-from consumers.infrahub.adapter.peer_query import Component, lookup_text
+from consumers.infrahub.adapter.mutations import build_mutation_document
+from consumers.infrahub.adapter.pages import build_count_query, build_page_query, build_peers_query
+from consumers.infrahub.adapter.peer_query import Component, build_lookup_query
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.graphql.schema import build_schema
 from consumers.sandbox.model.model import read_model
@@ -77,19 +77,21 @@ def test_every_document_is_valid_at_the_server() -> None:
 
 def _documents(name: str, schema: DestinationSchema) -> list[str]:
     kind = schema.kinds[name]
-    conditions = [Component.value(attribute) for attribute in kind.attributes.values()]
-    conditions += [Component.peer_id(item.name) for item in kind.relationships.values() if item.cardinality == "one"]
+    conditions = [Component.for_attribute(attribute) for attribute in kind.attributes.values()]
+    conditions += [
+        Component.for_peer_id(item.name) for item in kind.relationships.values() if item.cardinality == "one"
+    ]
     for path in kind.human_friendly_id:
         if path.relationship is not None and path.attribute is not None:
             peer = schema.kinds[kind.relationships[path.relationship].peer]
-            conditions.append(Component.value(peer.attributes[path.attribute], across=path.relationship))
+            conditions.append(Component.for_attribute(peer.attributes[path.attribute], across=path.relationship))
     return [
-        mutation_text(name, "Upsert"),
-        mutation_text(name, "Create"),
-        count_text((name,)),
-        page_text(name, tuple(kind.attributes), (), ()),
-        *(peers_page_text(name, item.name) for item in kind.relationships.values() if item.cardinality == "many"),
-        lookup_text(name, tuple(conditions)),
+        build_mutation_document(name, "Upsert"),
+        build_mutation_document(name, "Create"),
+        build_count_query((name,)),
+        build_page_query(name, tuple(kind.attributes), (), ()),
+        *(build_peers_query(name, item.name) for item in kind.relationships.values() if item.cardinality == "many"),
+        build_lookup_query(name, tuple(conditions)),
     ]
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.schema import DestinationSchema
@@ -62,7 +62,7 @@ class LiveSurface:
 async def live_surface(branch: LiveBranch, relay: HttpRelay, *, run_id: str = RUN_ID) -> AsyncIterator[LiveSurface]:
     """The surface as the writer opens it, with a resolver that knows nothing yet."""
     settings = InfrahubSettings(url=relay.url, branch=branch.name, token=SecretStr(branch.token))
-    opener = InfrahubOpener(declared(settings))
+    opener = InfrahubOpener(build_settings_lookup(settings))
     async with opener(settings.binding, run_id=run_id, guard=Guard()) as destination:
         surface = destination.writes
         assert isinstance(surface, InfrahubWriteSurface)

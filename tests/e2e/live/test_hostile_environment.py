@@ -18,7 +18,7 @@ import pytest
 from infrahub_sdk import Config
 from pydantic_settings import BaseSettings
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.writer.writer import BindingWriter
 from ledger.destination import DestinationUnavailableError
 from ledger.events.catalog import OUTCOME_KINDS
@@ -220,7 +220,7 @@ async def test_ff24_no_variable_changes_whom_an_encrypted_connection_trusts_or_w
 def trusting(writer: LiveWriter) -> BindingWriter:
     """The writer of a destination whose settings name the relay's authority."""
     settings = writer.destination.model_copy(update={"ca_file": CERTIFICATE})
-    return writer.writer(InfrahubOpener(declared(settings)))
+    return writer.writer(InfrahubOpener(build_settings_lookup(settings)))
 
 
 @pytest.mark.rules("P99", "G5", "G12")

@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.cli import CommandLine
@@ -126,7 +126,7 @@ async def test_ff22_whatever_type_the_exception_has(real: RealWriter, lost: Exce
     def factory() -> httpx.AsyncBaseTransport:
         return Torn(httpx.AsyncHTTPTransport(), lose)
 
-    opener = InfrahubOpener(declared(real.destination), factory=factory)
+    opener = InfrahubOpener(build_settings_lookup(real.destination), factory=factory)
     caught: BaseException | None = None
     try:
         outcome = await real.writer(opener=opener).drain("run-1", by="ada")

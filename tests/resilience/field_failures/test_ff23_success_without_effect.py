@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultAnswer, FaultRule
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
@@ -65,7 +65,7 @@ async def require_nothing_counted(real: RealWriter, first: PlannedOperation, out
 @pytest.mark.rules("P113", "P147", "G6")
 async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) -> None:
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    opener = InfrahubOpener(declared(real.destination), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     real.changes["settle_seconds"] = 0.0
     [first, _] = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     answers = list(EMPTY_SUCCESSES.values())
@@ -89,14 +89,15 @@ async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) 
 @pytest.mark.parametrize("answered", ["another-id", RECORDED.upper(), f" {RECORDED}", RECORDED[:-1]])
 async def test_ff23_an_update_that_answers_with_another_id_is_in_doubt(real: RealWriter, answered: str) -> None:
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    opener = InfrahubOpener(declared(real.destination), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     server.will_answer(graphql({"data": {FIELD: {"ok": True, "object": {"id": answered}}}}))
     [first, _] = await real.commit(
         "run-1", [changed_manufacturer("Juniper", RECORDED, description="x"), manufacturer("Cisco")]
     )
     await require_nothing_counted(real, first, await real.writer(opener).drain("run-1", by="ada"))
-    error = "OtherNodeError" if answered == answered.strip() else "UnconfirmedWriteError"
-    assert (await real.body("run-1", "operation.unknown"))["error"] == error
+    body = await real.body("run-1", "operation.unknown")
+    assert body["error"] == "UnconfirmedWriteError"
+    assert ("(different id)" if answered == answered.strip() else "(no id)") in body["message"]
 
 
 class Polite(PlannedWriteDestination):

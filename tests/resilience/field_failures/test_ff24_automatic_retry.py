@@ -7,7 +7,7 @@ import json
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
 from consumers.writer.state.failpoints import PausePoint
 from ledger.core.exit_codes import ExitCode
@@ -77,7 +77,7 @@ NEVER_RAN: dict[str, Answer] = {
 async def test_ff24_one_request_for_one_attempt_whatever_failed(real: RealWriter) -> None:
     real.changes["settle_seconds"] = 0.0
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    opener = InfrahubOpener(declared(real.destination), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     expected = 0
     for name, answer in ONE_REQUEST.items():
@@ -102,7 +102,7 @@ async def test_ff24_what_never_ran_is_sent_again_so_often_and_no_more(real: Real
     allowed = 3
     settings = real.destination.model_copy(update={"attempts": allowed, "retry_wait": 0.0, "retry_wait_max": 0.0})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    opener = InfrahubOpener(declared(settings), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     for number, (name, answer) in enumerate(NEVER_RAN.items(), start=1):
         server.will_answer(*failing_again(answer))

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultRule
 from consumers.writer.state.errors import LeaseLostError
 from consumers.writer.state.failpoints import PausePoint
@@ -38,7 +38,7 @@ class CountedOpener:
     """The real opener, counting how often the destination was opened: its schema is read then."""
 
     def __init__(self, real: RealWriter) -> None:
-        self._opener = InfrahubOpener(declared(real.destination))
+        self._opener = InfrahubOpener(build_settings_lookup(real.destination))
         self.opened = 0
 
     @asynccontextmanager

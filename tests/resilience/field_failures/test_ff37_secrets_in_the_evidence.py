@@ -15,7 +15,7 @@ import httpx
 import pytest
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup, open_reader
 from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -116,7 +116,7 @@ async def test_ff37_whatever_the_destination_echoes(
     real.changes["settle_seconds"] = 0.0
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "retry_wait": 0.0})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    opener = InfrahubOpener(declared(settings), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     for number, (what, answer) in enumerate(echoes(SECRET).items()):
         server.will_answer(answer)
@@ -148,7 +148,7 @@ async def test_ff37_the_whole_chain_of_exceptions(
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "attempts": 1})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     server.will_answer(fault)
-    opener = InfrahubOpener(declared(settings), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [device_type("Juniper", "EX")])
     if isinstance(fault, httpx.HTTPError):
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted"
@@ -239,7 +239,7 @@ async def test_ff37_a_password_in_a_payload_is_refused_before_its_line_is_kept(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     server = ScriptedInfrahub(schema_document=lab_document())
-    opener = InfrahubOpener(declared(real.destination), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     device = create(
         "LabDevice", {"name": "sw1"}, {"name": "sw1", "secret": PASSWORD}, one("site", "LabSite", name="here")
     )

@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.infrahub.client.errors import DestinationNotAnsweringError
+from consumers.infrahub.client.errors import TransientReadError
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
@@ -168,7 +168,7 @@ async def test_g05_a_destination_that_goes_away_in_the_middle_leaves_one_operati
     assert first.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     async with _nobody_listens() as url:
         await real.resume("run-1")
-        with pytest.raises(DestinationNotAnsweringError):
+        with pytest.raises(TransientReadError):
             await real.writer(Elsewhere(real, url)).drain("run-1", by="ada")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [outcome for _, outcome, _ in await real.outcomes("run-1")]

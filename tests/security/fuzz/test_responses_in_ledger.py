@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import RunningSandbox
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
@@ -93,7 +93,9 @@ async def test_ff22_the_nastiest_answers_are_recorded_as_unknown_and_can_be_read
     for number, (name, answer) in enumerate(NASTY.items()):
         run = f"run-{number}"
         await real.commit(run, [manufacturer(f"A{number}"), manufacturer(f"B{number}")])
-        opener = InfrahubOpener(declared(real.destination), factory=lambda answer=answer: _NastyWrites(answer))  # type: ignore[misc]
+        opener = InfrahubOpener(
+            build_settings_lookup(real.destination), factory=lambda answer=answer: _NastyWrites(answer)
+        )  # type: ignore[misc]
         outcome = await real.writer(opener).drain(run, by="ada")
         assert (outcome.ending, outcome.exit_code) == ("run.interrupted", ExitCode.STOPPED_MAYBE_WRITTEN), name
         assert await real.outcomes(run) == [(0, "unknown", 1)], name
@@ -109,7 +111,9 @@ async def test_ff22_the_nastiest_answers_are_recorded_as_unknown_and_can_be_read
 @pytest.mark.rules("G11", "G12")
 async def test_g11_a_message_of_ten_megabytes_is_cut_with_its_length_and_its_digest(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer("A")])
-    opener = InfrahubOpener(declared(real.destination), factory=lambda: _NastyWrites(NASTY["ten megabytes"]))
+    opener = InfrahubOpener(
+        build_settings_lookup(real.destination), factory=lambda: _NastyWrites(NASTY["ten megabytes"])
+    )
     await real.writer(opener).drain("run-1", by="ada")
     message = (await real.body("run-1", "operation.unknown"))["message"]
     whole_text = f"{TEN_MEGABYTES} (UNDEFINED_ERROR, 422)"

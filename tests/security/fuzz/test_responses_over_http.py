@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from tests.security.fuzz.responses.results import leak_in
@@ -78,7 +78,7 @@ async def destination(deadline: float = 5) -> AsyncIterator[tuple[RawServer, App
         server.behaviours.append(SCHEMA)
         settings = lab_settings(url=server.url, token=TOKEN, attempts=1, request_timeout=deadline)
         binding = DestinationBinding(url=server.url, branch="lab1")
-        async with InfrahubOpener(declared(settings))(binding, run_id=RUN_ID, guard=Guard()) as opened:
+        async with InfrahubOpener(build_settings_lookup(settings))(binding, run_id=RUN_ID, guard=Guard()) as opened:
 
             async def apply() -> str:
                 surface: Any = opened.writes

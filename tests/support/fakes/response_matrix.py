@@ -119,7 +119,7 @@ class Cell:
 def cells() -> Iterator[Cell]:
     """All of them."""
     for form, event in itertools.product(FORMS, Event):
-        if event is not Event.ANSWERED:
+        if event is not Event.RESPONDED:
             yield Cell(form, Exchange(event))
     bodies = tuple(_plain_bodies())
     for form, status, body in itertools.product(FORMS, STATUSES, bodies):
@@ -131,7 +131,7 @@ def cells() -> Iterator[Cell]:
 
 
 def _answered(status: int | None, body: bytes, headers: dict[str, str] | None = None) -> Exchange:
-    return Exchange(Event.ANSWERED, status=status, headers=headers or {}, body=body)
+    return Exchange(Event.RESPONDED, status=status, headers=headers or {}, body=body)
 
 
 def _plain_bodies() -> Iterator[bytes]:

@@ -16,7 +16,7 @@ from consumers.infrahub.adapter.connection import (
     InfrahubOpener,
     InfrahubReader,
     InfrahubSettings,
-    declared,
+    build_settings_lookup,
     open_reader,
 )
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
@@ -169,7 +169,7 @@ async def open_surface(
 ) -> Any:
     """The write surface of the scripted server, as the writer opens it."""
     settings = lab_settings(**changes)
-    opener = InfrahubOpener(declared(settings), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     binding = DestinationBinding(url=URL, branch="lab1")
     async with opener(binding, run_id=run_id, guard=guard or Guard()) as destination:
         surface = destination.writes

@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup, open_reader
 from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.sandbox import JournalEntry, RunningSandbox
@@ -173,7 +173,7 @@ class WholePath:
             stop_poll_interval=0.0,
             open_attempts=1,
         )
-        opener = InfrahubOpener(declared(self.settings()), factory=self._wire)
+        opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
         return BindingWriter("memory", self.binding, opener, settings, connect=self.ledger, clock=self.ledger.clock)
 
     async def write_alone(self, operation: PlannedOperation) -> str:
@@ -189,7 +189,7 @@ class WholePath:
 
     @asynccontextmanager
     async def _surface(self) -> AsyncIterator[InfrahubWriteSurface]:
-        opener = InfrahubOpener(declared(self.settings()), factory=self._wire)
+        opener = InfrahubOpener(build_settings_lookup(self.settings()), factory=self._wire)
         async with opener(self.binding, run_id=RUN_ID, guard=Guard()) as opened:
             assert isinstance(opened.writes, InfrahubWriteSurface)
             yield opened.writes

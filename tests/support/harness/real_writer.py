@@ -11,7 +11,7 @@ from typing import Any
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.sandbox import JournalEntry, RunningSandbox
 from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
@@ -55,7 +55,7 @@ def settings_for(url: str, branch: str, token: str, request_timeout: float) -> I
 
 def opener_for(url: str, branch: str, token: str, request_timeout: float) -> InfrahubOpener:
     """The real client for one branch of a sandbox."""
-    return InfrahubOpener(declared(settings_for(url, branch, token, request_timeout)))
+    return InfrahubOpener(build_settings_lookup(settings_for(url, branch, token, request_timeout)))
 
 
 @dataclass(kw_only=True)
@@ -95,7 +95,7 @@ class WriterOnLedger:
         return BindingWriter(
             dsn or self.dsn,
             self.binding,
-            opener or InfrahubOpener(declared(self.destination)),
+            opener or InfrahubOpener(build_settings_lookup(self.destination)),
             settings,
             connect=postgres_connector(settings, allow_unsafe_fsync=True),
             **more,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.writer.state.errors import RequestOutlivesLeaseError, WriterNotSetUpError
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
 from tests.support.harness.memory_writer import Bench
@@ -27,6 +27,6 @@ async def test_g02_a_destination_whose_requests_may_outlast_the_lease_is_not_wri
 @pytest.mark.rules("G2")
 async def test_g02_a_destination_says_how_long_its_client_really_waits() -> None:
     settings = lab_settings(request_timeout=7.5)
-    opener = InfrahubOpener(declared(settings), factory=ScriptedInfrahub().new_transport)
+    opener = InfrahubOpener(build_settings_lookup(settings), factory=ScriptedInfrahub().new_transport)
     async with opener(settings.binding, run_id=RUN_ID, guard=Guard()) as opened:
         assert opened.longest_request == 7.5

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.client.settings import InfrahubSettings
-from consumers.infrahub.doctor import Identities, destination_checks
-from consumers.infrahub.doctor.kinds import key_of
+from consumers.infrahub.doctor import Identities, open_destination_checks
+from consumers.infrahub.doctor.kinds import analyze_key
 from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, run_checks
 from ledger.core.schema import DestinationSchema, parse_schema
 from scripts.paths import ROOT
@@ -48,7 +48,7 @@ async def _checkup(
     url = server if isinstance(server, str) else server.url
     values = {"url": url, "branch": "main", "token": TOKEN, "retry_wait": 0, "attempts": 1, "request_timeout": 5}
     said: dict[str, list[Diagnosis]] = {}
-    async with destination_checks(InfrahubSettings(**{**values, **changes}), identities, keepalive=0.15) as checks:
+    async with open_destination_checks(InfrahubSettings(**{**values, **changes}), identities, keepalive=0.15) as checks:
         async for result in run_checks(url, checks):
             assert isinstance(result, CheckResult)
             assert TOKEN not in json.dumps(result.to_dict())
@@ -263,16 +263,16 @@ async def test_kinds_that_lack_the_same_rights_are_one_line() -> None:
 @pytest.mark.rules("P40", "P43", "P45", "P60")
 def test_kinds_without_a_usable_key_are_named_with_what_is_missing() -> None:
     kinds = lab_schema().kinds
-    uncovered = key_of(kinds["LabRack"], ("name",))
+    uncovered = analyze_key(kinds["LabRack"], ("name",))
     assert (uncovered.converges_on, uncovered.problem) == (
         "human-friendly id",
         "site__name__value is not in the identity",
     )
-    keyless = key_of(kinds["LabNote"], ("text",))
+    keyless = analyze_key(kinds["LabNote"], ("text",))
     assert keyless.converges_on == "nothing"
     assert "one more object" in keyless.problem
     # the identifiers of a configuration are not what the destination converges on
-    assert key_of(kinds["LabSite"], ("description", "name")).key == ("name__value",)
+    assert analyze_key(kinds["LabSite"], ("description", "name")).key == ("name__value",)
 
 
 @pytest.mark.rules("P43", "P63")
@@ -291,7 +291,7 @@ async def test_names_that_stand_in_the_way_of_writes_are_told() -> None:
 @pytest.mark.rules("P43")
 def test_the_table_tells_crossing_keys_and_constraints_of_the_real_schema() -> None:
     identities = {"InterfacePhysical": ("device", "name"), "IpamVLAN": ("vlan_group", "vlan_id")}
-    told = {kind: key_of(REAL.kinds[kind], identity) for kind, identity in identities.items()}
+    told = {kind: analyze_key(REAL.kinds[kind], identity) for kind, identity in identities.items()}
     assert told["InterfacePhysical"].key == ("device__name__value", "name__value")
     assert told["IpamVLAN"].converges_on == "constraint"
     assert [key.problem for key in told.values()] == ["", ""]

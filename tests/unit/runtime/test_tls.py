@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.infrahub.client.transport import tls_context
+from consumers.infrahub.client.transport import create_destination_tls_context
 from ledger.kafka.broker import BrokerSecurity
 from ledger.runtime.tls import create_tls_context
 from scripts.paths import ROOT
@@ -17,8 +17,10 @@ from tests.support.fakes.scripted_infrahub import lab_settings
 CERTIFICATE = ROOT / "tests/data/localhost.pem"
 
 CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
-    "destination": lambda: tls_context(lab_settings(url="https://infrahub.test")),
-    "destination with a file": lambda: tls_context(lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)),
+    "destination": lambda: create_destination_tls_context(lab_settings(url="https://infrahub.test")),
+    "destination with a file": lambda: create_destination_tls_context(
+        lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)
+    ),
     "brokers": lambda: BrokerSecurity(protocol="SSL").client_options()["ssl_context"],
     "brokers with a file": lambda: BrokerSecurity(protocol="SSL", ca_file=CERTIFICATE).client_options()["ssl_context"],
 }

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
@@ -77,7 +77,7 @@ def _writer(dsn: str, url: str, stand: Stand, settings: WriterSettings) -> Bindi
     return BindingWriter(
         dsn,
         DestinationBinding(url=url, branch=stand.branch),
-        InfrahubOpener(declared(infrahub), factory=lambda: NamedTransport(stand)),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
         settings,
         connect=noting_connector(settings, stand),
         pause=stand,

@@ -22,7 +22,7 @@ import httpx
 import structlog
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.sandbox.journal import SENDER_HEADER
 from consumers.writer.state.failpoints import PausePoint
@@ -200,7 +200,7 @@ def _writer(task: WriterTask, stand: Stand) -> BindingWriter:
     return BindingWriter(
         task.dsn,
         DestinationBinding(url=task.url, branch=stand.branch),
-        InfrahubOpener(declared(infrahub), factory=lambda: NamedTransport(stand)),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
         settings,
         connect=noting_connector(settings, stand),
         pause=stand,

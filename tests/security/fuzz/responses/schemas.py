@@ -6,7 +6,7 @@ import copy
 from random import Random
 from typing import Any
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from ledger.core.errors import ApplyLedgerError
 from tests.security.fuzz.responses.documents import broken, changed, written
 from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
@@ -31,7 +31,7 @@ class Schemas:
         form, operation = random.choice(FORMS)
         answer = whole("confirmation", written(random, {"data": {form.field: {"ok": True, "object": _object(form)}}}))
         layer = HostileLayer(lambda request: answer if request.method == "POST" else schema)
-        opener = InfrahubOpener(declared(lab_settings(token=TOKEN, attempts=1)), factory=lambda: layer)
+        opener = InfrahubOpener(build_settings_lookup(lab_settings(token=TOKEN, attempts=1)), factory=lambda: layer)
         try:
             async with opener(BINDING, run_id=RUN_ID, guard=Guard()) as destination:
                 peers = destination.writes.new_peer_resolver()  # type: ignore[union-attr]  # Infrahub's own surface

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any, Self
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared, open_reader
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup, open_reader
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages
@@ -34,7 +34,7 @@ class Trials:
         """All that is needed for many cases: two tries of what never ran, no waits, small pages."""
         layer = HostileLayer(lambda _request: SCHEMA)
         settings = lab_settings(token=TOKEN, attempts=2, page_size=3)
-        opener = InfrahubOpener(declared(settings), factory=lambda: layer)
+        opener = InfrahubOpener(build_settings_lookup(settings), factory=lambda: layer)
         async with (
             opener(BINDING, run_id=RUN_ID, guard=Guard()) as destination,
             open_reader(settings, factory=lambda: layer) as reader,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from consumers.infrahub.adapter.mutations import own_node_id
+from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
@@ -25,7 +25,7 @@ BINDING = DestinationBinding(url=URL, branch="lab1")
 _SITE_ID = "18ec9baa-2624-4515-e315-189fdf3551df"
 _PLACE = {"peer_kind": "LabSite", "identity": {"name": "dc1"}}
 _VLAN = create("LabVlan", {"vid": 7, "place": _PLACE}, {"vid": 7}, one("place", "LabSite", name="dc1"))
-_OWN_ID = own_node_id(BINDING, run_id=RUN_ID, operation_id=_VLAN.operation_id)
+_OWN_ID = derive_client_id(BINDING, run_id=RUN_ID, operation_id=_VLAN.operation_id)
 
 FORMS: tuple[tuple[Form, PlannedOperation], ...] = (
     (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter.mutations import own_node_id
+from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.client import errors
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
@@ -30,7 +30,7 @@ from tests.support.plans.operations import create, one, update
 SITE = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
 PLACE = {"peer_kind": "LabSite", "identity": {"name": "dc1"}}
 VLAN = create("LabVlan", {"vid": 7, "place": PLACE}, {"vid": 7}, one("place", "LabSite", name="dc1"))
-OWN_ID = own_node_id(
+OWN_ID = derive_client_id(
     DestinationBinding(url="http://infrahub.test", branch="lab1"), run_id=RUN_ID, operation_id=VLAN.operation_id
 )
 
@@ -77,13 +77,13 @@ async def test_an_update_of_such_a_kind_is_an_upsert_by_its_recorded_id() -> Non
 def test_g07_the_id_is_the_same_for_every_attempt_and_for_nothing_else() -> None:
     places = [("http://a.test", "main"), ("http://a.test", "lab"), ("http://b.test", "main")]
     ids = {
-        own_node_id(DestinationBinding(url=url, branch=branch), run_id=run_id, operation_id=operation_id)
+        derive_client_id(DestinationBinding(url=url, branch=branch), run_id=run_id, operation_id=operation_id)
         for url, branch in places
         for run_id in ("run-1", "run-2")
         for operation_id in ("op_0000000000000001", "op_0000000000000002")
     }
     assert len(ids) == 12
-    again = own_node_id(
+    again = derive_client_id(
         DestinationBinding(url="HTTP://A.test:80/", branch="main"), run_id="run-1", operation_id="op_0000000000000001"
     )
     assert again in ids
@@ -119,7 +119,7 @@ async def test_an_object_read_back_is_remembered() -> None:
 @pytest.mark.rules("G5", "G6", "G11")
 async def test_g11_an_id_in_use_of_an_object_that_is_not_here_ends_in_a_fresh_plan() -> None:
     """The id follows from the run: every repeat under that run would be told the same, for ever."""
-    with pytest.raises(errors.OwnIdElsewhereError, match="already in use") as caught:
+    with pytest.raises(errors.ClientIdConflictError, match="already in use") as caught:
         await apply(ScriptedInfrahub(), SITE, in_use(), found("LabVlan"))
     assert (caught.value.sent, caught.value.final) == (True, True)
     assert "fresh plan" in caught.value.next_action
@@ -134,7 +134,7 @@ def rows_of(count: Any, *ids: str) -> Answer:
 @pytest.mark.parametrize("ids", [(OWN_ID,), (OWN_ID, OWN_ID)], ids=["one row", "two rows"])
 async def test_g06_two_objects_of_our_id_are_never_called_applied(ids: tuple[str, ...]) -> None:
     """Two overlapping attempts may both have made one; the server shows them as one row and counts two."""
-    with pytest.raises(errors.OwnIdDoubledError, match="2 objects of our id") as caught:
+    with pytest.raises(errors.ClientIdConflictError, match="2 objects of our id") as caught:
         await apply(ScriptedInfrahub(), SITE, in_use(), rows_of(2, *ids))
     assert (caught.value.sent, caught.value.final) == (True, True)
     assert all(word in caught.value.next_action for word in ("delete", "fresh plan"))
@@ -161,7 +161,7 @@ UNTOLD: dict[str, Answer] = {
 @pytest.mark.rules("G5", "G6", "G11")
 @pytest.mark.parametrize("read_back", UNTOLD.values(), ids=UNTOLD)
 async def test_g05_an_id_in_use_whose_object_is_not_told_is_asked_for_again(read_back: Answer) -> None:
-    with pytest.raises(errors.OwnIdUnreadError, match="our id is in use") as caught:
+    with pytest.raises(errors.UnconfirmedWriteError, match="our id is in use") as caught:
         await apply(ScriptedInfrahub(), SITE, in_use(), *[read_back] * 4)
     assert (caught.value.sent, caught.value.final) == (True, False)
     assert "resume the run" in caught.value.next_action
@@ -193,11 +193,11 @@ async def test_g05_any_other_refusal_of_the_create_is_unknown_and_nothing_is_rea
     server = ScriptedInfrahub()
     with pytest.raises(OutcomeUnknownError) as caught:
         await apply(server, SITE, answer)
-    assert not isinstance(caught.value, (errors.OwnIdElsewhereError, ProvenUnwrittenError))
+    assert not isinstance(caught.value, (errors.ClientIdConflictError, ProvenUnwrittenError))
     assert len(server.sent) == 2
 
 
 @pytest.mark.rules("G6")
 async def test_g06_another_id_in_the_answer_is_not_believed() -> None:
-    with pytest.raises(errors.OtherNodeError):
+    with pytest.raises(errors.UnconfirmedWriteError):
         await apply(ScriptedInfrahub(), SITE, applied("LabVlanCreate", "another"))

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.adapter import operation_checks as refusals
-from consumers.infrahub.adapter.operation_checks import OperationRefusedError, refusal, refuse_faults
+from consumers.infrahub.adapter.operation_checks import OperationRefusedError, combine_errors, validate_operation
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import ProvenUnwrittenError
@@ -71,8 +71,8 @@ REFUSED: list[tuple[PlannedOperation, type[ApplyLedgerError]]] = [
     (device(secret="pa55word"), planning.SecretValueRefusedError),
     (update("LabGone", {"name": "a"}, {"name": "a"}, destination_id="x"), planning.SchemaMismatchError),
     (create("LabPlace", {"name": "a"}, {"name": "a"}), planning.SchemaMismatchError),
-    (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), refusals.UnkeyedUpdateRefusedError),
-    (delete("LabSite", {"name": "a"}), refusals.ActionNeverDispatchedError),
+    (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), OperationRefusedError),
+    (delete("LabSite", {"name": "a"}), OperationRefusedError),
 ]
 
 
@@ -110,7 +110,7 @@ def test_planning_refuses_for_the_same_reason_in_the_same_words(operation: Plann
         check_key_coverage(operation, kind)
         check_key_values(operation, kind)
     with pytest.raises(OperationRefusedError) as written:
-        refuse_faults(operation, kind, schema)
+        validate_operation(operation, kind, schema)
     assert isinstance(written.value, type(planned.value))
     assert written.value.findings[0] == planned.value.findings[0]
 
@@ -141,7 +141,7 @@ def test_a_fault_without_a_form_of_its_own_keeps_its_name() -> None:
     class NewFault(ApplyLedgerError):
         """A refusal that planning may get later."""
 
-    raised = refusal([NewFault(checked="a", expected="b", found="c", next_action="d")], operation_id="a")
+    raised = combine_errors([NewFault(checked="a", expected="b", found="c", next_action="d")], operation_id="a")
     assert isinstance(raised, ProvenUnwrittenError)
     assert [finding.name for finding in raised.findings] == ["NewFault"]
 
@@ -159,5 +159,5 @@ def test_every_form_is_named_like_the_planning_error_it_is() -> None:
         assert issubclass(form, planned)
         assert issubclass(form, ProvenUnwrittenError)
         fault = planned(checked="a", expected="b", found="c", next_action="d")
-        raised: object = refusal([fault], operation_id="a")
+        raised: object = combine_errors([fault], operation_id="a")
         assert type(raised) is form

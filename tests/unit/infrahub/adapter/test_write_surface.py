@@ -311,11 +311,11 @@ async def test_g06_applied_needs_ok_and_the_recorded_id(result: Any) -> None:
 @pytest.mark.parametrize(
     ("answer", "error_class", "status", "code"),
     [
-        (httpx.ReadError("reset"), errors.AnswerLostError, None, None),
-        (httpx.ReadTimeout("late"), errors.AnswerLostError, None, None),
+        (httpx.ReadError("reset"), errors.ResponseLostError, None, None),
+        (httpx.ReadTimeout("late"), errors.ResponseLostError, None, None),
         (text("Internal Server Error", 500), errors.DestinationFaultError, 500, None),
-        (text("<html>", 200), errors.UnreadableAnswerError, 200, None),
-        (graphql({"data": None, "errors": []}), errors.ContradictoryAnswerError, 200, None),
+        (text("<html>", 200), errors.InvalidResponseError, 200, None),
+        (graphql({"data": None, "errors": []}), errors.UnconfirmedWriteError, 200, None),
         (
             refused("LabDeviceUpsert", error("defunct", field_name="x", code="UNDEFINED_ERROR", http_status=500)),
             errors.DestinationFaultError,
@@ -359,7 +359,7 @@ async def test_g11_a_key_that_is_held_out_of_reach_is_named_as_that() -> None:
         http_status=404,
         data={"node_kind": "LabDevice", "identifier": "main-1"},
     )
-    with pytest.raises(errors.KeyElsewhereError, match="main-1") as caught:
+    with pytest.raises(errors.UniquenessConflictError, match="main-1") as caught:
         await apply(ScriptedInfrahub(), device(), SITE, refused("LabDeviceUpsert", held))
     assert (caught.value.sent, caught.value.final) == (True, True)
     assert "rebase the branch" in caught.value.next_action

@@ -24,11 +24,11 @@ class Sample:
 
 
 def _json(document: Any, status: int = 200, **headers: str) -> Exchange:
-    return Exchange(Event.ANSWERED, status=status, headers=headers, body=json.dumps(document).encode())
+    return Exchange(Event.RESPONDED, status=status, headers=headers, body=json.dumps(document).encode())
 
 
 def _raw(body: bytes, status: int = 200) -> Exchange:
-    return Exchange(Event.ANSWERED, status=status, body=body)
+    return Exchange(Event.RESPONDED, status=status, body=body)
 
 
 def _error(message: str, code: str | None, status: int | None, **data: Any) -> dict[str, Any]:
@@ -77,15 +77,15 @@ _DEFUNCT = _error("Failed to read from defunct connection IPv4Address(...)", "UN
 
 SAMPLES: tuple[Sample, ...] = (
     Sample("refused", Exchange(Event.REFUSED)),
-    Sample("connect time-out", Exchange(Event.CONNECT_TIMEOUT)),
+    Sample("connect timeout", Exchange(Event.CONNECT_TIMEOUT)),
     Sample("no free connection", Exchange(Event.NO_FREE_CONNECTION)),
     Sample("deadline before sending", Exchange(Event.DEADLINE_UNSENT)),
-    Sample("time-out", Exchange(Event.TIMED_OUT)),
+    Sample("timeout", Exchange(Event.TIMED_OUT)),
     Sample("connection lost", Exchange(Event.CONNECTION_LOST)),
     Sample("broken encoding", Exchange(Event.UNDECODABLE)),
     Sample("too large", Exchange(Event.TOO_LARGE)),
     Sample("echoed credential", Exchange(Event.CREDENTIAL_ECHOED)),
-    Sample("unforeseen fault", Exchange(Event.OTHER_FAULT)),
+    Sample("client error", Exchange(Event.OTHER_FAULT)),
     Sample("shed", _json(_SHED, 429, **{"x-infrahub-admission": "shed", "retry-after": "1"})),
     Sample("rate limit", _raw(b"slow down", 429), CREATE),
     Sample("rate limit", _json(_SHED, 429)),
@@ -97,18 +97,18 @@ SAMPLES: tuple[Sample, ...] = (
     Sample("unauthorised", _raw(b"<html>", 401)),
     Sample("forbidden", _json({"errors": [{"message": "no", "extensions": {"code": 403}}]}, 403)),
     Sample("not found", _json({"errors": ["Branch: nope not found."]}, 404)),
-    Sample("other refusal", _json({"detail": [{"msg": "bad"}]}, 422)),
-    Sample("other refusal", _json({"data": None, "errors": [_STALE]}, 400)),
-    Sample("odd status", _json({"data": {"LabSiteUpsert": {"ok": True, "object": {"id": "id-1"}}}}, 201)),
-    Sample("odd status", _raw(b"", 999)),
-    Sample("no status", Exchange(Event.ANSWERED)),
-    Sample("no JSON", _raw(b"<html>Sign in</html>")),
-    Sample("no JSON", _raw(b"")),
-    Sample("no JSON", _raw(b"\xff\xfe\xfa")),
-    Sample("no JSON", _raw(b"[" * 200_000)),
-    Sample("no JSON", _raw(b"\xef\xbb\xbf{}")),
-    Sample("no JSON", _raw(b'{"data": {}, "data": {"LabSiteUpsert": {"ok": true, "object": {"id": "id-1"}}}}')),
-    Sample("no JSON", _raw(b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "id-1"}}}, "cost": NaN}')),
+    Sample("other 4xx", _json({"detail": [{"msg": "bad"}]}, 422)),
+    Sample("other 4xx", _json({"data": None, "errors": [_STALE]}, 400)),
+    Sample("other status", _json({"data": {"LabSiteUpsert": {"ok": True, "object": {"id": "id-1"}}}}, 201)),
+    Sample("other status", _raw(b"", 999)),
+    Sample("no status", Exchange(Event.RESPONDED)),
+    Sample("invalid JSON", _raw(b"<html>Sign in</html>")),
+    Sample("invalid JSON", _raw(b"")),
+    Sample("invalid JSON", _raw(b"\xff\xfe\xfa")),
+    Sample("invalid JSON", _raw(b"[" * 200_000)),
+    Sample("invalid JSON", _raw(b"\xef\xbb\xbf{}")),
+    Sample("invalid JSON", _raw(b'{"data": {}, "data": {"LabSiteUpsert": {"ok": true, "object": {"id": "id-1"}}}}')),
+    Sample("invalid JSON", _raw(b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "id-1"}}}, "cost": NaN}')),
     Sample("no object", _json([{"data": {}}])),
     Sample("no object", _json(None)),
     Sample("neither data nor errors", _json({})),
@@ -116,20 +116,22 @@ SAMPLES: tuple[Sample, ...] = (
     Sample("unusable data", _json({"data": []})),
     Sample("empty errors", _json({"data": {"LabSiteUpsert": {"ok": True, "object": {"id": "id-1"}}}, "errors": []})),
     Sample("empty errors", _json({"data": {"LabSiteUpsert": None}, "errors": None})),
-    Sample("foreign errors", _json({"errors": ["text"]})),
-    Sample("foreign errors", _json({"errors": {"message": "text"}})),
-    Sample("foreign errors", _json({"errors": "text"})),
+    Sample("malformed errors", _json({"errors": ["text"]})),
+    Sample("malformed errors", _json({"errors": {"message": "text"}})),
+    Sample("malformed errors", _json({"errors": "text"})),
     Sample("stale id", _errors(_STALE)),
     Sample("stale id", _json({"data": None, "errors": [_STALE]})),
     Sample("stale id of another kind", _errors(_OTHER_KIND)),
-    Sample("own id in use", _json({"data": {"LabVlanCreate": None}, "errors": [_IN_USE]}), OWN_ID),
-    Sample("result beside errors", _errors(_STALE, data={"LabSiteUpsert": {"ok": True, "object": {"id": "id-1"}}})),
-    Sample("result beside errors", _errors(_DEFUNCT, data={"Other": {"ok": True}})),
-    Sample("inner fault", _errors(_DEFUNCT), CREATE),
-    Sample("database away", _errors(_error("Unable to connect to the database", "UNDEFINED_ERROR", 503))),
-    Sample("database away", _errors(_DEFUNCT, _error("Unable to connect to the database", "UNDEFINED_ERROR", 503))),
+    Sample("client id in use", _json({"data": {"LabVlanCreate": None}, "errors": [_IN_USE]}), OWN_ID),
+    Sample("result with errors", _errors(_STALE, data={"LabSiteUpsert": {"ok": True, "object": {"id": "id-1"}}})),
+    Sample("result with errors", _errors(_DEFUNCT, data={"Other": {"ok": True}})),
+    Sample("internal error", _errors(_DEFUNCT), CREATE),
+    Sample("database unavailable", _errors(_error("Unable to connect to the database", "UNDEFINED_ERROR", 503))),
+    Sample(
+        "database unavailable", _errors(_DEFUNCT, _error("Unable to connect to the database", "UNDEFINED_ERROR", 503))
+    ),
     Sample("not started", _json({"data": None, "errors": [{**_DEFUNCT, "path": None}]})),
-    Sample("inner fault", _errors(_STALE, _DEFUNCT)),
+    Sample("internal error", _errors(_STALE, _DEFUNCT)),
     Sample("uniqueness", _errors(_error("Violates uniqueness constraint 'name'", "UNDEFINED_ERROR", 422)), CREATE),
     Sample("credential", _errors(_error("no", "TOKEN_EXPIRED", 401))),
     Sample("credential", _errors(_error("no", "AUTHENTICATION_REQUIRED", 401))),
@@ -167,9 +169,9 @@ SAMPLES: tuple[Sample, ...] = (
     Sample("no id", _result({"ok": True, "object": {"id": ""}}), CREATE),
     Sample("no id", _result({"ok": True, "object": {"id": " "}}), CREATE),
     Sample("no id", _result({"ok": True, "object": {"id": 7}}), CREATE),
-    Sample("other id", _result({"ok": True, "object": {"id": "id-2"}})),
-    Sample("other id", _result({"ok": True, "object": {"id": "ID-1"}})),
-    Sample("not looked at", _json({"data": {"LabSite": {"edges": []}}}), None),
+    Sample("different id", _result({"ok": True, "object": {"id": "id-2"}})),
+    Sample("different id", _result({"ok": True, "object": {"id": "ID-1"}})),
+    Sample("not checked", _json({"data": {"LabSite": {"edges": []}}}), None),
     Sample("done", _result({"ok": True, "object": {"id": "id-1"}})),
     Sample("done", _result({"ok": True, "object": {"id": "anything"}}), CREATE),
 )

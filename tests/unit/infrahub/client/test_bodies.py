@@ -16,9 +16,9 @@ from consumers.infrahub.client import bodies
 from consumers.infrahub.client.bodies import (
     MAX_BYTES,
     MAX_ITEMS,
-    AnswerTooLarge,
-    AnswerUndecodable,
-    has_leftovers,
+    BodyTooLarge,
+    BodyUndecodable,
+    has_trailing_data,
     read_body,
 )
 from consumers.infrahub.client.exchange import Event, FailedExchange
@@ -60,7 +60,7 @@ async def test_a_whole_body_is_read_in_whatever_pieces_it_comes(encoding: str | 
 @pytest.mark.rules("G5", "G6")
 @pytest.mark.parametrize("end", range(1, len(gzip.compress(WORDS))))
 async def test_g06_a_gzip_stream_that_was_cut_anywhere_is_no_answer(end: int) -> None:
-    with pytest.raises(AnswerUndecodable):
+    with pytest.raises(BodyUndecodable):
         await read_body(served(gzip.compress(WORDS)[:end], encoding="gzip"))
 
 
@@ -79,7 +79,7 @@ async def test_g06_a_gzip_stream_that_was_cut_anywhere_is_no_answer(end: int) ->
     ids=["no gzip", "trailing byte", "two members", "twice", "deflate", "brotli", "unknown"],
 )
 async def test_g05_an_encoding_that_was_not_asked_for_or_is_broken_is_no_answer(wire: bytes, encoding: str) -> None:
-    with pytest.raises(AnswerUndecodable):
+    with pytest.raises(BodyUndecodable):
         await read_body(served(wire, encoding=encoding))
 
 
@@ -97,7 +97,7 @@ async def test_a_body_beyond_all_measure_is_left_at_the_limit_in_bounded_memory(
     answer = httpx.Response(200, headers={"content-encoding": encoding or "identity"}, stream=stream)
     tracemalloc.start()
     try:
-        with pytest.raises(AnswerTooLarge):
+        with pytest.raises(BodyTooLarge):
             await read_body(answer)
         _, peak = tracemalloc.get_traced_memory()
     finally:
@@ -110,16 +110,16 @@ async def test_the_limits_are_exact(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bodies, "MAX_BYTES", 10)
     monkeypatch.setattr(bodies, "MAX_ITEMS", 3)
     assert await read_body(served(b"12345", b"67890")) == b"1234567890"
-    with pytest.raises(AnswerTooLarge, match="bytes"):
+    with pytest.raises(BodyTooLarge, match="bytes"):
         await read_body(served(b"12345", b"678901"))
     assert await read_body(served(b"[1,2,3]")) == b"[1,2,3]"
-    with pytest.raises(AnswerTooLarge, match="items"):
+    with pytest.raises(BodyTooLarge, match="items"):
         await read_body(served(b"[1,2,3,4]"))
 
 
 async def test_many_small_values_are_too_large_as_well() -> None:
     assert MAX_ITEMS * 100 < 2**28, "what a document becomes in memory is bounded too"
-    with pytest.raises(AnswerTooLarge, match="items"):
+    with pytest.raises(BodyTooLarge, match="items"):
         await read_body(served(b"[" + b"[]," * MAX_ITEMS + b"[]]"))
 
 
@@ -132,7 +132,7 @@ async def test_g05_the_status_stands_where_the_body_cannot_be_read(status: int) 
         server.will_answer(answer)
         transport = PooledTransport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
         exchange = await failure(transport, "http://infrahub.test")
-        assert (exchange.event, exchange.status, exchange.body) == (Event.ANSWERED, status, b"")
+        assert (exchange.event, exchange.status, exchange.body) == (Event.RESPONDED, status, b"")
         await transport.aclose()
 
 
@@ -167,10 +167,10 @@ async def test_g06_what_comes_behind_an_answer_is_never_the_answer_to_the_next_r
 
 async def test_a_layer_that_cannot_be_looked_into_is_taken_for_unclean(monkeypatch: pytest.MonkeyPatch) -> None:
     layer = httpx.AsyncHTTPTransport()
-    assert not has_leftovers(layer)
-    assert not has_leftovers(ScriptedInfrahub().new_transport())
+    assert not has_trailing_data(layer)
+    assert not has_trailing_data(ScriptedInfrahub().new_transport())
     monkeypatch.delattr(layer, "_pool")
-    assert has_leftovers(layer)
+    assert has_trailing_data(layer)
 
 
 @pytest.mark.rules("G12")

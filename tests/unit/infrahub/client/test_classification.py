@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from consumers.infrahub.client.classification import TABLE, Row, Verdict, advice_while_planning, classify
+from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify, get_planning_advice
 from consumers.infrahub.client.exchange import NEVER_SENT, Event, Exchange
-from consumers.infrahub.client.observation import Expectation, Finding, Observation, Result, Status, observe
-from consumers.infrahub.client.responses import Answer, Shape, read_answer
+from consumers.infrahub.client.observation import Diagnosis, Expectation, Observation, Result, Status, observe
+from consumers.infrahub.client.responses import ResponseBody, Shape, parse_body
 from ledger.destination import OutcomeUnknownError
 from tests.unit.infrahub.client.response_samples import SAMPLES, UPDATE, Sample
 
@@ -20,14 +20,14 @@ CODES = [None, "SOMETHING_NEW", *sorted({code for row in TABLE for code in row.c
 def every_observation() -> Iterator[Observation]:
     """The whole product of what can be observed."""
     for event in Event:
-        if event is not Event.ANSWERED:
+        if event is not Event.RESPONDED:
             yield Observation(event=event)
     for status in Status:
         if status is not Status.OK:
-            yield Observation(event=Event.ANSWERED, status=status)
-    for shape, finding, code, result in itertools.product(Shape, Finding, CODES, Result):
+            yield Observation(event=Event.RESPONDED, status=status)
+    for shape, diagnosis, code, result in itertools.product(Shape, Diagnosis, CODES, Result):
         yield Observation(
-            event=Event.ANSWERED, status=Status.OK, shape=shape, finding=finding, code=code, result=result
+            event=Event.RESPONDED, status=Status.OK, shape=shape, diagnosis=diagnosis, code=code, result=result
         )
 
 
@@ -41,14 +41,14 @@ def test_g05_every_combination_of_facts_has_a_row_and_no_row_is_dead() -> None:
 @pytest.mark.rules("G5", "P130", "P132", "P133")
 def test_g05_only_the_destinations_own_not_found_for_the_recorded_id_proves_unwritten() -> None:
     proofs = [row for row in TABLE if row.verdict is Verdict.UNWRITTEN]
-    assert {finding for row in proofs for finding in row.findings or ()} == {
-        Finding.STALE_ID,
-        Finding.STALE_ID_OTHER_KIND,
+    assert {diagnosis for row in proofs for diagnosis in row.diagnoses or ()} == {
+        Diagnosis.STALE_ID,
+        Diagnosis.STALE_ID_OTHER_KIND,
     }
     for seen in every_observation():
         if classify(seen).verdict is Verdict.UNWRITTEN:
             assert seen.shape is Shape.ERRORS
-            assert seen.finding in (Finding.STALE_ID, Finding.STALE_ID_OTHER_KIND)
+            assert seen.diagnosis in (Diagnosis.STALE_ID, Diagnosis.STALE_ID_OTHER_KIND)
 
 
 @pytest.mark.rules("G6")
@@ -80,7 +80,7 @@ def test_g05_each_row_is_reached_by_whole_answers(row: Row) -> None:
 
 
 def observed(sample: Sample) -> Observation:
-    return observe(sample.exchange, read_answer(sample.exchange), sample.expected)
+    return observe(sample.exchange, parse_body(sample.exchange), sample.expected)
 
 
 @pytest.mark.rules("P39", "P133", "G5")
@@ -125,30 +125,30 @@ def test_g05_code_and_status_in_two_different_errors_prove_nothing() -> None:
 def test_g05_a_create_is_never_proven_unwritten_by_an_answer() -> None:
     create = Expectation(field="LabSiteUpsert", action="create", node_id="id-1")
     exchange = _answered(_not_found_document({}))
-    assert classify(observe(exchange, read_answer(exchange), create)).verdict is Verdict.UNKNOWN
+    assert classify(observe(exchange, parse_body(exchange), create)).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.rules("G5")
 def test_g05_sent_is_false_only_where_no_byte_left() -> None:
     assert {event for event in Event if not Exchange(event).sent} == NEVER_SENT
-    assert Exchange(Event.ANSWERED, status=429, headers={"x-infrahub-admission": "shed"}).sent
+    assert Exchange(Event.RESPONDED, status=429, headers={"x-infrahub-admission": "shed"}).sent
 
 
 def _answered(document: object, status: int = 200) -> Exchange:
     import json
 
-    return Exchange(Event.ANSWERED, status=status, body=json.dumps(document).encode())
+    return Exchange(Event.RESPONDED, status=status, body=json.dumps(document).encode())
 
 
-def _read(errors: object) -> Answer:
-    return read_answer(_answered({"data": {"LabSiteUpsert": None}, "errors": errors}))
+def _read(errors: object) -> ResponseBody:
+    return parse_body(_answered({"data": {"LabSiteUpsert": None}, "errors": errors}))
 
 
 def _not_found(change: dict[str, object]) -> Observation:
     status = change.get("status", 200)
     assert isinstance(status, int)
     exchange = _answered(_not_found_document(change), status)
-    return observe(exchange, read_answer(exchange), UPDATE)
+    return observe(exchange, parse_body(exchange), UPDATE)
 
 
 def _not_found_document(change: dict[str, object]) -> dict[str, object]:
@@ -168,7 +168,7 @@ def _not_found_document(change: dict[str, object]) -> dict[str, object]:
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
 def test_g11_while_planning_nobody_is_told_to_resume_a_run_that_does_not_exist(row: Row) -> None:
-    advice = advice_while_planning(row)
+    advice = get_planning_advice(row)
     assert advice
     assert "resume" not in advice
 

@@ -10,8 +10,8 @@ from infrahub_sdk import Config
 from infrahub_sdk.config import ProxyMountsConfig
 from pydantic import SecretStr, ValidationError
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, declared
-from consumers.infrahub.client.client import new_client, sdk_fields
+from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
+from consumers.infrahub.client.client import build_sdk_options, create_client
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.infrahub.client.transport import PooledTransport
@@ -56,12 +56,12 @@ async def requester(*_: object, **__: object) -> None:
 
 
 def sdk_config(settings: InfrahubSettings) -> Config:
-    return new_client(settings, requester).config  # type: ignore[arg-type]  # never called
+    return create_client(settings, requester).config  # type: ignore[arg-type]  # never called
 
 
 @pytest.mark.rules("G5")
 def test_every_field_of_the_sdk_configuration_is_passed() -> None:
-    assert set(sdk_fields(lab_settings(), requester)) == set(Config.model_fields)  # type: ignore[arg-type]
+    assert set(build_sdk_options(lab_settings(), requester)) == set(Config.model_fields)  # type: ignore[arg-type]
 
 
 def test_the_sdk_trusts_nobody_because_it_makes_no_request_of_its_own() -> None:
@@ -119,7 +119,7 @@ async def test_g05_a_write_under_a_hostile_environment_is_one_request_to_the_rig
 
 
 def test_the_branch_is_quoted_into_the_path() -> None:
-    client = new_client(lab_settings(branch="feature/one"), requester)  # type: ignore[arg-type]  # never called
+    client = create_client(lab_settings(branch="feature/one"), requester)  # type: ignore[arg-type]  # never called
     assert client._graphql_url(branch_name="feature/one") == "http://infrahub.test/graphql/feature%2Fone"
 
 
@@ -174,14 +174,14 @@ def test_an_empty_token_is_no_token() -> None:
 
 
 def test_a_destination_that_is_not_declared_is_refused() -> None:
-    opener = InfrahubOpener(declared(lab_settings()))
+    opener = InfrahubOpener(build_settings_lookup(lab_settings()))
     with pytest.raises(ConfigurationError, match="not declared"):
         opener(DestinationBinding(url="http://infrahub.test", branch="main"), run_id=RUN_ID, guard=Guard())
 
 
 async def test_another_spelling_of_a_declared_destination_is_found() -> None:
     server = ScriptedInfrahub()
-    opener = InfrahubOpener(declared(lab_settings()), factory=server.new_transport)
+    opener = InfrahubOpener(build_settings_lookup(lab_settings()), factory=server.new_transport)
     binding = DestinationBinding(url="HTTP://InfraHub.test:80/", branch="lab1")
     async with opener(binding, run_id=RUN_ID, guard=Guard()) as destination:
         assert destination.schema.node("LabSite") is not None

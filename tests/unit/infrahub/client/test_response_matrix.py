@@ -9,7 +9,7 @@ import pytest
 from consumers.infrahub.client.classification import TABLE, Row, Verdict, classify
 from consumers.infrahub.client.exchange import Event
 from consumers.infrahub.client.observation import Observation, observe
-from consumers.infrahub.client.responses import read_answer
+from consumers.infrahub.client.responses import parse_body
 from tests.security.fuzz.responses.oracle import Form, may_be_said
 from tests.security.fuzz.responses.server import Served
 from tests.support.fakes.response_matrix import Cell, cells
@@ -28,7 +28,7 @@ def decided() -> list[tuple[Cell, Row]]:
 
 
 def _observed(cell: Cell) -> Observation:
-    return observe(cell.exchange, read_answer(cell.exchange), cell.expected)
+    return observe(cell.exchange, parse_body(cell.exchange), cell.expected)
 
 
 @pytest.mark.rules("G5", "G6", "P127", "P128", "P130")
@@ -66,5 +66,5 @@ def test_g05_the_order_of_the_table_matters_only_where_a_row_is_the_rest_of_anot
 
 def _as_served(cell: Cell) -> Served:
     exchange = cell.exchange
-    whole = exchange.event is Event.ANSWERED and exchange.status is not None
+    whole = exchange.event is Event.RESPONDED and exchange.status is not None
     return Served("cell", status=exchange.status or 0, truth=exchange.body if whole else None)

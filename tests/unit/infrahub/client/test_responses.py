@@ -11,7 +11,7 @@ import pytest
 from consumers.infrahub.client import bodies
 from consumers.infrahub.client.errors import DestinationReadError, PeerNotFoundError
 from consumers.infrahub.client.exchange import Event, Exchange
-from consumers.infrahub.client.responses import MAX_NESTING, Shape, read_answer
+from consumers.infrahub.client.responses import MAX_NESTING, Shape, parse_body
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, parse_schema
 from ledger.destination import FieldSelection, IncompleteExtractionError
@@ -193,7 +193,7 @@ def test_g05_an_answer_is_nested_so_deeply_and_no_deeper(levels: int, read: bool
     """What is read can be written again from anywhere, without an end of the stack."""
     inner = levels - 1
     body = b'{"data":' + opens * inner + b"0" + closes * inner + b"}"
-    shape = read_answer(Exchange(Event.ANSWERED, status=200, body=body)).shape
+    shape = parse_body(Exchange(Event.RESPONDED, status=200, body=body)).shape
     assert (shape is not Shape.NOT_JSON) is read
     wide = b'{"data":[' + b"[]," * 5000 + b"{}]}"
-    assert read_answer(Exchange(Event.ANSWERED, status=200, body=wide)).shape is Shape.DATA_UNUSABLE
+    assert parse_body(Exchange(Event.RESPONDED, status=200, body=wide)).shape is Shape.DATA_UNUSABLE

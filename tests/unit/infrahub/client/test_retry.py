@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from consumers.infrahub.client import errors
-from consumers.infrahub.client.client import new_client
+from consumers.infrahub.client.client import create_client
 from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from consumers.infrahub.client.transport import PooledTransport
@@ -68,7 +68,7 @@ async def test_g05_a_connection_refused_to_the_end_is_unknown_and_unsent() -> No
 @pytest.mark.rules("G5")
 async def test_g05_a_request_shed_to_the_end_is_unknown_and_was_sent() -> None:
     server = ScriptedInfrahub()
-    with pytest.raises(errors.AdmissionShedError) as caught:
+    with pytest.raises(errors.DestinationBusyError) as caught:
         await apply(server, shed(), shed(), shed())
     assert (caught.value.sent, caught.value.http_status) == (True, 429)
     assert len(server.mutations) == 3
@@ -150,7 +150,7 @@ async def test_a_silent_server_holds_up_an_apply_for_one_time_out(patience: floa
         server.behaviours.extend([hangs(server.ended)] * 3)
         settings = lab_settings(url=server.url, attempts=2)
         transport = PooledTransport(settings, guard=Guard(), deadline=0.2)
-        gateway = InfrahubGateway(new_client(settings, transport), settings, patience=patience)
+        gateway = InfrahubGateway(create_client(settings, transport), settings, retry_timeout=patience)
         with pytest.raises(FailedExchange) as caught:
             await gateway.read("query Q { x }", {})
         await transport.aclose()
@@ -170,12 +170,12 @@ async def test_what_may_write_is_never_asked_like_a_query() -> None:
 def test_the_servers_own_wait_is_honoured_up_to_the_bound(header: str, expected: float) -> None:
     settings = lab_settings(retry_wait=0, retry_wait_max=2)
     gateway = InfrahubGateway(None, settings)  # type: ignore[arg-type]  # nothing is sent
-    exchange = Exchange(Event.ANSWERED, status=429, headers={"retry-after": header})
-    assert gateway._wait(1, exchange) == expected
+    exchange = Exchange(Event.RESPONDED, status=429, headers={"retry-after": header})
+    assert gateway._compute_delay(1, exchange) == expected
 
 
 def test_waits_grow_up_to_the_bound() -> None:
     gateway = InfrahubGateway(None, lab_settings(retry_wait=1, retry_wait_max=6))  # type: ignore[arg-type]  # as above
     refused = Exchange(Event.REFUSED)
-    longest = [max(gateway._wait(number, refused) for _ in range(300)) for number in (1, 2, 3, 4)]
+    longest = [max(gateway._compute_delay(number, refused) for _ in range(300)) for number in (1, 2, 3, 4)]
     assert [bound / 2 < seconds <= bound for bound, seconds in zip((1, 2, 4, 6), longest, strict=True)] == [True] * 4

@@ -12,7 +12,7 @@ import httpx
 import pytest
 from infrahub_sdk.types import HTTPMethod
 
-from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, event_of
+from consumers.infrahub.client.exchange import Event, Exchange, FailedExchange, classify_http_error
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS, PooledTransport
 from tests.support.fakes.scripted_infrahub import (
     Guard,
@@ -136,7 +136,7 @@ async def test_g05_without_evidence_of_the_layer_below_a_deadline_counts_as_sent
     ids=lambda value: getattr(value, "__name__", str(value)),
 )
 def test_g05_every_httpx_error_has_an_event(error: type[httpx.RequestError], event: Event) -> None:
-    assert event_of(error("words")) is event
+    assert classify_http_error(error("words")) is event
 
 
 def test_the_list_of_httpx_errors_above_is_complete() -> None:
@@ -235,7 +235,7 @@ async def test_nothing_but_a_clean_answer_reaches_the_library(answer: httpx.Resp
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
     exchange = await failure(transport, "http://infrahub.test")
     await transport.aclose()
-    assert (exchange.event, exchange.status) == (Event.ANSWERED, answer.status_code)
+    assert (exchange.event, exchange.status) == (Event.RESPONDED, answer.status_code)
 
 
 async def test_a_broken_content_encoding_is_an_event_of_its_own() -> None:
