@@ -1,8 +1,7 @@
-"""A destination for rehearsals: the real write surface over a sandbox in this process instead of a network.
+"""The destination of a dry run: the real Infrahub adapter, connected to an in-process sandbox.
 
-The sandbox is made from the real destination's schema and from what was observed there. Around each operation its store
-is watched, so that what the operation does can be told exactly. Nothing here knows the real address, so nothing can be
-sent to it.
+The sandbox has the real destination's schema and observed objects. This module never sees the real address, so it
+cannot send anything there.
 """
 
 from __future__ import annotations
@@ -37,64 +36,64 @@ from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.describe import SENSITIVE
 from ledger.plan.format.model import PlannedOperation
 
-_NOWHERE = "http://rehearsal.invalid"
-"""A name that no resolver has: a request that left this process all the same would find nobody."""
+_SANDBOX_URL = "http://dry-run.invalid"
+"""A reserved name that never resolves (RFC 2606)."""
 
 
 @dataclass(frozen=True, slots=True)
-class OpenRehearsal:
-    """A sandbox that stands where the real destination stood, and the destination that writes to it."""
+class DryRunSandbox:
+    """A seeded sandbox and the destination that writes to it."""
 
-    destination: RehearsedDestination
+    destination: DryRunDestination
     schema: DestinationSchema
     seeded: Seeded
 
 
 @asynccontextmanager
-async def open_rehearsal(
+async def open_dry_run(
     document: Mapping[str, Any],
     observed: Iterable[ObservedObject],
     *,
     run_id: str,
-    told: EffectSink,
-) -> AsyncIterator[OpenRehearsal]:
-    """Make the sandbox and open it as the writer opens a destination.
+    on_effect: EffectSink,
+) -> AsyncIterator[DryRunSandbox]:
+    """Create a sandbox and open it the way the writer opens a destination.
 
     Args:
-        document: the destination's schema, in the shape of ``GET /api/schema``.
-        observed: what is there.
-        run_id: the run that is rehearsed.
-        told: is called with the effect of each operation that is attempted.
+        document: The destination's response to ``GET /api/schema``.
+        observed: The objects to start with.
+        run_id: The id of the simulated run.
+        on_effect: Called with the effect of each operation.
 
     Raises:
-        ConfigurationError: the document has not that shape.
+        ConfigurationError: The document is not an Infrahub schema.
     """
     token = secrets.token_urlsafe(24)
     sandbox = create_app(document, token=token)
     seeded = seed(sandbox.store, observed)
-    settings = InfrahubSettings(url=_NOWHERE, branch=DEFAULT_BRANCH, token=SecretStr(token))
+    settings = InfrahubSettings(url=_SANDBOX_URL, branch=DEFAULT_BRANCH, token=SecretStr(token))
     opener = InfrahubOpener(lambda _: settings, factory=lambda: httpx.ASGITransport(app=sandbox))
-    binding = DestinationBinding(url=_NOWHERE, branch=DEFAULT_BRANCH)
-    async with opener(binding, run_id=run_id, guard=_NothingToHoldBack()) as opened:
+    binding = DestinationBinding(url=_SANDBOX_URL, branch=DEFAULT_BRANCH)
+    async with opener(binding, run_id=run_id, guard=NullGuard()) as opened:
         writes = opened.writes
         if not isinstance(writes, PlannedWriteDestination):
-            raise TypeError("the write surface is no destination")
-        watched = RehearsedDestination(writes, sandbox.store, opened.schema, seeded.observed, told)
-        yield OpenRehearsal(watched, opened.schema, seeded)
+            raise TypeError("the adapter does not support planned writes")
+        destination = DryRunDestination(writes, sandbox.store, opened.schema, seeded.observed, on_effect)
+        yield DryRunSandbox(destination, opened.schema, seeded)
 
 
-class _NothingToHoldBack:
-    """The guard of requests that leave nobody's process."""
+class NullGuard:
+    """A dispatch guard for unrecorded requests, which have no lease and no in-flight marker."""
 
     async def ready(self) -> None:
-        """Nothing has to be durable first."""
+        """Return immediately."""
 
     def before_send(self, *, write: bool = True) -> None:
-        """Let every request go."""
+        """Allow the request."""
 
 
-class RehearsedDestination(PlannedWriteDestination):
-    """The write surface, watched: tells what each operation did before it answers."""
+class DryRunDestination(PlannedWriteDestination):
+    """A destination that reports the effect of each write on the sandbox."""
 
     def __init__(
         self,
@@ -102,30 +101,30 @@ class RehearsedDestination(PlannedWriteDestination):
         store: SandboxStore,
         schema: DestinationSchema,
         observed: Mapping[str, frozenset[str]],
-        told: EffectSink,
+        on_effect: EffectSink,
     ) -> None:
-        """``observed`` names the fields of each kind whose values before the rehearsal are known."""
+        """Wrap ``surface``. ``observed`` lists, by kind, the fields whose initial values are known."""
         self._surface = surface
         self._store = store
         self._schema = schema
         self._observed = observed
-        self._told = told
+        self._on_effect = on_effect
         self._peers = surface.new_peer_resolver()
         self._refused: dict[bytes, str] = {}
-        self._made: set[str] = set()
+        self._created: set[str] = set()
         self._stopped = False
 
     def new_peer_resolver(self) -> PeerResolver:
-        """One for the whole rehearsal, in however many pieces the loop runs."""
+        """Return the same resolver for every restart of the loop."""
         return self._peers
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
-        """Write to the sandbox and tell the effect.
+        """Write to the sandbox, report the effect and return the node id.
 
         Raises:
-            ProvenUnwrittenError, OutcomeUnknownError: the operation is refused.
+            ProvenUnwrittenError, OutcomeUnknownError: The operation is refused.
         """
-        branch, newest = self._store.default_branch, self._store.sequence
+        branch, last_sequence = self._store.default_branch, self._store.sequence
         before: dict[str, Node] = {}
 
         def watch(node: Node) -> None:
@@ -136,24 +135,26 @@ class RehearsedDestination(PlannedWriteDestination):
         try:
             node_id = await self._surface.apply_planned_operation(operation=operation, peers=peers)
         except ProvenUnwrittenError as refusal:
-            self._told(self._refusal(operation, refusal, "operation.failed"))
+            self._on_effect(self._record_refusal(operation, refusal, "operation.failed"))
             raise
         except OutcomeUnknownError as refusal:
-            self._told(self._refusal(operation, refusal, "operation.unknown"))
+            self._on_effect(self._record_refusal(operation, refusal, "operation.unknown"))
             raise
         finally:
             branch.watch = None
-        self._told(self._effect(operation, branch, node_id, before.get(node_id), newest))
+        self._on_effect(self._record_write(operation, branch, node_id, before.get(node_id), last_sequence))
         return node_id
 
-    def skipped(self, operation: PlannedOperation) -> None:
-        """Tell of an operation that the loop passes by: a recorded delete."""
-        self._told(Effect(operation, "skipped", recorded_as="operation.skipped", after_stop=self._stopped))
+    def report_skip(self, operation: PlannedOperation) -> None:
+        """Report a delete, which is recorded but never sent."""
+        self._on_effect(Effect(operation, "skipped", recorded_as="operation.skipped", after_stop=self._stopped))
 
-    def _refusal(
+    def _record_refusal(
         self, operation: PlannedOperation, refusal: ProvenUnwrittenError | OutcomeUnknownError, recorded_as: str
     ) -> Effect:
-        follows = next((name for key in _peers_of(operation) if (name := self._refused.get(key)) is not None), None)
+        follows = next(
+            (name for key in _get_peer_keys(operation) if (name := self._refused.get(key)) is not None), None
+        )
         self._refused[canonical_json_bytes([operation.kind, operation.identity])] = operation.operation_id
         effect = Effect(
             operation,
@@ -166,54 +167,54 @@ class RehearsedDestination(PlannedWriteDestination):
         self._stopped = True
         return effect
 
-    def _effect(
-        self, operation: PlannedOperation, branch: BranchStore, node_id: str, before: Node | None, newest: int
+    def _record_write(
+        self, operation: PlannedOperation, branch: BranchStore, node_id: str, before: Node | None, last_sequence: int
     ) -> Effect:
         node = branch.nodes[node_id]
-        if node.sequence > newest:
-            self._made.add(node_id)
-            fields = self._fields(operation, branch, node, None)
+        if node.sequence > last_sequence:
+            self._created.add(node_id)
+            fields = self._diff_fields(operation, branch, node, None)
             return Effect(operation, "created", node_id, fields, after_stop=self._stopped)
-        fields = () if before is None else self._fields(operation, branch, node, before)
+        fields = () if before is None else self._diff_fields(operation, branch, node, before)
         return Effect(operation, "updated" if fields else "unchanged", node_id, fields, after_stop=self._stopped)
 
-    def _fields(
+    def _diff_fields(
         self, operation: PlannedOperation, branch: BranchStore, node: Node, before: Node | None
     ) -> tuple[FieldEffect, ...]:
-        """The fields that the operation names and that are another thing now than before."""
+        """Return the fields of the operation whose values changed or were not observed."""
         known = self._observed.get(node.kind.name, frozenset())
         effects = []
         for name in sorted({*(operation.payload or {}), *(item.field for item in operation.relationships or ())}):
-            after = self._shown(branch, node, name)
+            after = self._read_field(branch, node, name)
             if before is None:
                 effects.append(FieldEffect(name, after))
                 continue
-            was = self._shown(branch, before, name)
-            if node.id in self._made or name in known:
-                if not same_bytes(was, after):
-                    effects.append(FieldEffect(name, after, was, has_before=True))
+            previous = self._read_field(branch, before, name)
+            if node.id in self._created or name in known:
+                if not same_bytes(previous, after):
+                    effects.append(FieldEffect(name, after, previous, has_before=True))
             else:
                 effects.append(FieldEffect(name, after))
         return tuple(effects)
 
-    def _shown(self, branch: BranchStore, node: Node, name: str) -> Any:
-        """A field as a person reads it: a value, or peers by kind and human-friendly id."""
+    def _read_field(self, branch: BranchStore, node: Node, name: str) -> Any:
+        """Return an attribute's value, masked if it is secret, or the peers of a relationship."""
         end = node.kind.ends.get(name)
         if end is None:
             return SENSITIVE if node.kind.attributes[name].is_secret else node.read(name)
-        peers = [self._named(branch, peer_id) for peer_id in sorted(node.peer_ids(end.slot))]
+        peers = [self._describe_peer(branch, peer_id) for peer_id in sorted(node.peer_ids(end.slot))]
         if end.many:
             return peers
         return peers[0] if peers else None
 
-    def _named(self, branch: BranchStore, node_id: str) -> dict[str, Any]:
-        """A peer. The id of an object that the rehearsal made is the sandbox's own and means nothing elsewhere."""
+    def _describe_peer(self, branch: BranchStore, node_id: str) -> dict[str, Any]:
+        """Return a peer's kind, human-friendly id and id. An id that only the sandbox has is left out."""
         node = branch.nodes[node_id]
-        named = {"kind": node.kind.name, "hfid": branch.human_friendly_id(node)}
-        return named if node_id in self._made and named["hfid"] else {**named, "id": node_id}
+        peer = {"kind": node.kind.name, "hfid": branch.human_friendly_id(node)}
+        return peer if node_id in self._created and peer["hfid"] else {**peer, "id": node_id}
 
 
-def _peers_of(operation: PlannedOperation) -> list[bytes]:
+def _get_peer_keys(operation: PlannedOperation) -> list[bytes]:
     return [
         canonical_json_bytes([reference.peer_kind, identity])
         for reference in operation.relationships or ()

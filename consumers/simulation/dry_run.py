@@ -1,7 +1,7 @@
-"""A rehearsal: the writer's own loop with a temporary destination and a ledger that stores nothing.
+"""Run the writer's apply loop against a temporary destination, without recording anything.
 
-The loop stops at the first operation that fails, as it does in earnest. A rehearsal then continues after it, because a
-person wants to know everything that is wrong at once (G11); what the real run would not have reached is marked.
+A real run stops at the first failed operation. A dry run restarts the loop after it, so that all problems are reported
+together (G11).
 """
 
 from __future__ import annotations
@@ -34,32 +34,32 @@ _LEASE_SECONDS = 3600.0
 
 @dataclass(frozen=True, slots=True)
 class FieldEffect:
-    """What a write does to one field. ``before`` is missing where the object is new or the field was not observed."""
+    """The change to one field. ``has_before`` is false if the object is new or the field was not observed."""
 
     field: str
     after: Any
     before: Any = None
     has_before: bool = False
 
-    def record(self) -> dict[str, Any]:
-        """As it is in a document."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return the change as a JSON object."""
         before = {"before": self.before} if self.has_before else {}
         return {"field": self.field, **before, "after": self.after}
 
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """What would become of one operation.
+    """The predicted result of one operation.
 
     Attributes:
-        operation: what is rehearsed.
-        outcome: in a word.
-        node_id: of the object that is written; None where nothing is.
-        fields: what changes, by name; empty where nothing does.
-        refusal: why it would be refused.
-        recorded_as: the event that a real run would append.
-        follows: the identifier of the refused operation without which this one cannot succeed either.
-        after_stop: whether a real run would have stopped before.
+        operation: The planned operation.
+        outcome: What would happen to the object.
+        node_id: The id of the written object, if any.
+        fields: The fields that would change, sorted by name.
+        refusal: Why the operation would be refused.
+        recorded_as: The kind of event that a real run would append.
+        follows: The id of an earlier refused operation that this one depends on.
+        after_stop: Whether a real run would have stopped before this operation.
     """
 
     operation: PlannedOperation
@@ -76,13 +76,13 @@ EffectSink = Callable[[Effect], None]
 
 
 @dataclass(slots=True)
-class RehearsalSummary:
-    """How a rehearsal went.
+class DryRunSummary:
+    """The totals of a dry run.
 
     Attributes:
-        counts: operations by outcome, all five always there.
-        reached: operations that a real run would give an outcome; the first refusal is the last of them.
-        stopped_at: the identifier of the operation at which a real run would stop.
+        counts: The number of operations for each of the five outcomes.
+        reached: The number of operations up to and including the first refused one.
+        stopped_at: The id of the operation at which a real run would stop.
     """
 
     operations: int = 0
@@ -90,7 +90,7 @@ class RehearsalSummary:
     reached: int = 0
     stopped_at: str | None = None
 
-    def take(self, effect: Effect) -> None:
+    def add(self, effect: Effect) -> None:
         """Count one operation."""
         self.operations += 1
         self.counts[effect.outcome] += 1
@@ -100,8 +100,8 @@ class RehearsalSummary:
                 self.stopped_at = effect.operation.operation_id
 
 
-class Rehearsal:
-    """Runs the loop over a plan. One object, one call of :meth:`run`."""
+class DryRun:
+    """A single pass of the apply loop over all operations of a plan."""
 
     def __init__(
         self,
@@ -110,40 +110,34 @@ class Rehearsal:
         *,
         binding: DestinationBinding,
         run_id: str,
-        skipped: Callable[[PlannedOperation], None],
+        on_skip: Callable[[PlannedOperation], None],
     ) -> None:
-        """``skipped`` is told of each operation that the loop passes by, in its place in the order."""
+        """Prepare the run. ``on_skip`` is called, in plan order, for each operation that is not sent."""
         self._operations = operations
         self._destination = destination
         self._run_id = run_id
-        self._lease = Lease(0, binding.url, binding.branch, 0, "rehearsal", _LEASE_SECONDS, None, 0.0)
-        # nothing has to settle: what a rehearsal writes to has answered, or is gone
+        self._lease = Lease(0, binding.url, binding.branch, 0, "dry-run", _LEASE_SECONDS, None, 0.0)
+        # An in-process destination has no late requests, so it needs no settle period.
         self._settings = WriterSettings(
             artifact_root=Path(), lease_ttl=_LEASE_SECONDS, settle_seconds=0.0, stop_poll_interval=_LEASE_SECONDS
         )
-        self._ledger = _ForgetfulLedger(operations, skipped)
+        self._ledger = _NullLedger(operations, on_skip)
 
     async def run(self) -> None:
-        """Attempt every operation once, in order.
-
-        Raises:
-            Exception: a defect; a refusal is an outcome and is not raised.
-        """
-        guard = None
+        """Attempt every operation once, in order. A refused operation does not raise."""
         while self._ledger.next_ordinal < len(self._operations):
-            self._ledger.begin(self._ledger.next_ordinal)
-            keeper = LeaseKeeper(self._ledger, self._lease, self._settings, claim_sent_at=suspend_clock())
-            guard = LeaseGuard(keeper)
-            await self._from(self._ledger.first, keeper, guard)
+            await self._run_from(self._ledger.next_ordinal)
 
-    async def _from(self, ordinal: int, keeper: LeaseKeeper, guard: LeaseGuard) -> None:
-        rest = self._operations if ordinal == 0 else _Rest(self._operations, ordinal)
+    async def _run_from(self, ordinal: int) -> None:
+        self._ledger.offset = ordinal
+        keeper = LeaseKeeper(self._ledger, self._lease, self._settings, claim_sent_at=suspend_clock())
+        rest = self._operations if ordinal == 0 else _Tail(self._operations, ordinal)
         history = RunHistory(run_id=self._run_id)
         application = RunApplication(
             operations=rest,
             destination=self._destination,
             recorder=RunRecorder(keeper, history, operations_count=len(rest)),
-            guard=guard,
+            guard=LeaseGuard(keeper),
             control=RunControl(self._ledger, 0, self._run_id, leave=asyncio.Event(), poll_interval=_LEASE_SECONDS),
             policy=Policy(on_unknown="stop"),
             settings=self._settings,
@@ -151,8 +145,8 @@ class Rehearsal:
         await application.run()
 
 
-class _Rest(Sequence[PlannedOperation]):
-    """The operations behind those that were rehearsed; nothing is copied."""
+class _Tail(Sequence[PlannedOperation]):
+    """A view of the operations from ``start`` on, which avoids a copy at each restart."""
 
     def __init__(self, operations: Sequence[PlannedOperation], start: int) -> None:
         self._operations = operations
@@ -162,28 +156,24 @@ class _Rest(Sequence[PlannedOperation]):
         return len(self._operations) - self._start
 
     @overload
-    def __getitem__(self, place: int) -> PlannedOperation: ...
+    def __getitem__(self, index: int) -> PlannedOperation: ...
 
     @overload
-    def __getitem__(self, place: slice) -> Sequence[PlannedOperation]: ...
+    def __getitem__(self, index: slice) -> Sequence[PlannedOperation]: ...
 
-    def __getitem__(self, place: int | slice) -> PlannedOperation | Sequence[PlannedOperation]:
-        places = range(self._start, len(self._operations))[place]
-        return self._operations[places] if isinstance(places, int) else [self._operations[one] for one in places]
+    def __getitem__(self, index: int | slice) -> PlannedOperation | Sequence[PlannedOperation]:
+        indexes = range(self._start, len(self._operations))[index]
+        return self._operations[indexes] if isinstance(indexes, int) else [self._operations[i] for i in indexes]
 
 
-class _ForgetfulLedger:
-    """What the loop asks of a ledger, without one: it notes how far the loop came, and keeps no event."""
+class _NullLedger:
+    """A writer store that tracks the progress of the loop and discards its events."""
 
-    def __init__(self, operations: Sequence[PlannedOperation], skipped: Callable[[PlannedOperation], None]) -> None:
+    def __init__(self, operations: Sequence[PlannedOperation], on_skip: Callable[[PlannedOperation], None]) -> None:
         self._operations = operations
-        self._skipped = skipped
-        self.first = 0
+        self._on_skip = on_skip
+        self.offset = 0  # the loop counts ordinals from the operation at which it restarted
         self.next_ordinal = 0
-
-    def begin(self, first: int) -> None:
-        """The loop starts again at an operation of the plan; its ordinals count from there."""
-        self.first = first
 
     async def append(
         self,
@@ -199,9 +189,9 @@ class _ForgetfulLedger:
             meanwhile()
         for event in events:
             if event.ordinal is not None:
-                self.next_ordinal = self.first + event.ordinal + 1
+                self.next_ordinal = self.offset + event.ordinal + 1
                 if event.kind == "operation.skipped":
-                    self._skipped(self._operations[self.first + event.ordinal])
+                    self._on_skip(self._operations[self.offset + event.ordinal])
         return AppendResult(first_position=1, last_position=0, head_hash=b"")
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:  # noqa: ARG002
@@ -210,13 +200,13 @@ class _ForgetfulLedger:
     async def claim(
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
     ) -> Lease:
-        raise NotImplementedError("a rehearsal claims nothing")
+        raise NotImplementedError("a dry run does not claim a lease")
 
     async def renew(self, lease: Lease) -> None:
-        """Nobody else can hold what nobody else knows of."""
+        pass
 
     async def release(self, lease: Lease) -> None:
-        """Likewise."""
+        pass
 
     async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
-        """There are no orders."""
+        pass

@@ -1,7 +1,7 @@
-"""Reads the objects of a destination for a rehearsal: from the plan's snapshot, or from the destination now.
+"""Load the initial objects of a dry run.
 
-A plan of ours keeps what it observed in ``B/``, with every object that another one refers to. A plan made elsewhere has
-no such folder; then the kinds that it writes or refers to are read from the destination, which is not written to.
+The planner saves the objects that it read from the destination in the run's ``B/`` folder. A plan from another tool has
+no such snapshot, so the kinds that it uses are read from the destination instead.
 """
 
 from __future__ import annotations
@@ -18,20 +18,19 @@ from ledger.plan.format.layout import DESTINATION_SIDE
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.snapshot_rows import read_rows
 
-Wanted = dict[str, set[str]]
-"""Fields by kind."""
+FieldsByKind = dict[str, set[str]]
 
 
 def has_snapshot(run_dir: Path) -> bool:
-    """Whether a plan kept what it observed at its destination. A new plan for an empty destination has a folder too."""
+    """Return whether the run directory has a snapshot of the destination."""
     return (run_dir / DESTINATION_SIDE).is_dir()
 
 
-def observed_in_snapshot(run_dir: Path, schema: DestinationSchema) -> Iterator[ObservedObject]:
-    """The objects that the plan maker saw. A kind that the schema has no more is given without its fields.
+def read_snapshot_objects(run_dir: Path, schema: DestinationSchema) -> Iterator[ObservedObject]:
+    """Yield the objects of the snapshot. A kind that left the schema yields one empty placeholder.
 
     Raises:
-        PlanArtifactUnreadableError, SnapshotCorruptError: a file is not what was written.
+        PlanArtifactUnreadableError, SnapshotCorruptError: A snapshot file is unreadable or damaged.
     """
     for path in sorted((run_dir / DESTINATION_SIDE).glob("*.parquet")):
         kind = schema.node(path.stem)
@@ -39,11 +38,11 @@ def observed_in_snapshot(run_dir: Path, schema: DestinationSchema) -> Iterator[O
             yield ObservedObject(path.stem, "", {}, {}, {})
             continue
         for row in read_rows(path, kind):
-            yield _object(kind, row.source_id, row.fields)
+            yield _build_object(kind, row.source_id, row.fields)
 
 
-def _object(kind: Kind, node_id: str, fields: Mapping[str, Any]) -> ObservedObject:
-    """A field that the schema does not have (any more) is kept as an attribute: whoever takes it says so."""
+def _build_object(kind: Kind, node_id: str, fields: Mapping[str, Any]) -> ObservedObject:
+    """Convert a snapshot row. Unknown fields are kept as attributes, so that seeding can report them."""
     attributes: dict[str, Any] = {}
     one: dict[str, PeerPointer | None] = {}
     many: dict[str, tuple[PeerPointer, ...]] = {}
@@ -58,80 +57,80 @@ def _object(kind: Kind, node_id: str, fields: Mapping[str, Any]) -> ObservedObje
     return ObservedObject(kind.kind, node_id, attributes, one, many)
 
 
-async def observed_now(
+async def fetch_objects(
     reader: InfrahubReader,
     schema: DestinationSchema,
     operations: Iterable[PlannedOperation],
     progress: Callable[[int], None],
 ) -> list[ObservedObject]:
-    """Every object of the kinds that these operations write or refer to, and of the kinds that those refer to.
+    """Fetch all objects of the kinds that the operations write or refer to, directly or through peers.
 
     Raises:
-        IncompleteExtractionError: the destination changed while it was read.
-        DestinationReadError: it could not be read.
+        IncompleteExtractionError: The destination changed during the read.
+        DestinationReadError: The destination could not be read.
     """
-    wanted = _wanted(schema, operations)
-    found: list[ObservedObject] = []
+    required = _collect_fields(schema, operations)
+    objects: list[ObservedObject] = []
     done: set[str] = set()
-    while pending := sorted(wanted.keys() - done):
+    while pending := sorted(required.keys() - done):
         for name in pending:
             done.add(name)
-            async for item in reader.read(name, _selection(schema.kinds[name], wanted[name])):
-                found.append(item)
-                progress(len(found))
-                for pointer in _pointers(item):
-                    if schema.node(pointer.kind) is not None and pointer.kind not in wanted:
-                        wanted[pointer.kind] = _key_fields(schema.kinds[pointer.kind])
-    return found
+            async for item in reader.read(name, select_fields(schema.kinds[name], required[name])):
+                objects.append(item)
+                progress(len(objects))
+                for pointer in _iter_peers(item):
+                    if schema.node(pointer.kind) is not None and pointer.kind not in required:
+                        required[pointer.kind] = _get_key_fields(schema.kinds[pointer.kind])
+    return objects
 
 
-def _wanted(schema: DestinationSchema, operations: Iterable[PlannedOperation]) -> Wanted:
-    wanted: Wanted = {}
+def _collect_fields(schema: DestinationSchema, operations: Iterable[PlannedOperation]) -> FieldsByKind:
+    required: FieldsByKind = {}
     for operation in operations:
         fields = {*operation.identity, *(operation.payload or {})}
-        _want(schema, wanted, operation.kind, fields | {item.field for item in operation.relationships or ()})
+        _add_fields(schema, required, operation.kind, fields | {item.field for item in operation.relationships or ()})
         for reference in operation.relationships or ():
             for identity in reference.peers:
-                _want_peer(schema, wanted, reference.peer_kind, identity)
-    return wanted
+                _add_peer_fields(schema, required, reference.peer_kind, identity)
+    return required
 
 
-def _want_peer(schema: DestinationSchema, wanted: Wanted, kind: str, identity: Mapping[str, Any]) -> None:
+def _add_peer_fields(schema: DestinationSchema, required: FieldsByKind, kind: str, identity: Mapping[str, Any]) -> None:
     for concrete in schema.concrete_kinds(kind):
-        _want(schema, wanted, concrete, set(identity))
+        _add_fields(schema, required, concrete, set(identity))
     for value in identity.values():
         if is_reference(value):
-            _want_peer(schema, wanted, value["peer_kind"], value["identity"])
+            _add_peer_fields(schema, required, value["peer_kind"], value["identity"])
 
 
-def kinds_of_interest(schema: DestinationSchema, operations: Iterable[PlannedOperation]) -> set[str]:
-    """The kinds that these operations write or refer to, even with no peer; of a generic every kind below it."""
+def collect_kinds(schema: DestinationSchema, operations: Iterable[PlannedOperation]) -> set[str]:
+    """Return the concrete kinds that the operations write or refer to, even through an empty relationship."""
     stored = tuple(operations)
-    named = {reference.peer_kind for operation in stored for reference in operation.relationships or ()}
-    return set(_wanted(schema, stored)).union(*map(schema.concrete_kinds, named))
+    peer_kinds = {reference.peer_kind for operation in stored for reference in operation.relationships or ()}
+    return set(_collect_fields(schema, stored)).union(*map(schema.concrete_kinds, peer_kinds))
 
 
-def narrowed(document: Mapping[str, Any], kinds: Collection[str]) -> Mapping[str, Any]:
-    """A schema document without the nodes of other kinds.
+def restrict_schema(document: Mapping[str, Any], kinds: Collection[str]) -> Mapping[str, Any]:
+    """Return the schema document with only the given node kinds.
 
-    A server has more than a hundred of its own; a sandbox of all of them takes seconds to make and is used for a few.
+    Infrahub has over a hundred built-in kinds, and building a sandbox for all of them takes seconds.
     """
     return {**document, "nodes": [node for node in document["nodes"] if node["kind"] in kinds]}
 
 
-def _want(schema: DestinationSchema, wanted: Wanted, name: str, fields: set[str]) -> None:
+def _add_fields(schema: DestinationSchema, required: FieldsByKind, name: str, fields: set[str]) -> None:
     kind = schema.node(name)
     if kind is None:
         return
-    known = wanted.setdefault(name, _key_fields(kind))
+    known = required.setdefault(name, _get_key_fields(kind))
     known |= fields & (kind.attributes.keys() | kind.relationships.keys())
 
 
-def _key_fields(kind: Kind) -> set[str]:
+def _get_key_fields(kind: Kind) -> set[str]:
     return {path.field for key in (kind.human_friendly_id, *kind.uniqueness_constraints) for path in key}
 
 
-def _selection(kind: Kind, names: set[str]) -> FieldSelection:
+def select_fields(kind: Kind, names: set[str]) -> FieldSelection:
     ordered = sorted(names)
     relationships = [kind.relationships[name] for name in ordered if name in kind.relationships]
     return FieldSelection(
@@ -141,7 +140,7 @@ def _selection(kind: Kind, names: set[str]) -> FieldSelection:
     )
 
 
-def _pointers(item: ObservedObject) -> Iterator[PeerPointer]:
+def _iter_peers(item: ObservedObject) -> Iterator[PeerPointer]:
     yield from (pointer for pointer in item.one.values() if pointer is not None)
     for pointers in item.many.values():
         yield from pointers

@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 if TYPE_CHECKING:
     from consumers.infrahub.adapter.reader import InfrahubReader
     from consumers.sandbox.store.seeding import Seeded
-    from consumers.simulation.dry_run import Effect, RehearsalSummary
+    from consumers.simulation.dry_run import DryRunSummary, Effect
     from ledger.core.schema import DestinationSchema
     from ledger.destination import ObservedObject
     from ledger.events.commit import PlanCommit
@@ -84,7 +84,7 @@ async def _rehearse(
     *,
     detail: bool,
     kind: str | None,
-) -> RehearsalSummary:
+) -> DryRunSummary:
     from ledger.plan.artifact.reader import parse_artifact, read_raw_artifact
     from producers.runs.commit import build_commit
 
@@ -119,30 +119,30 @@ async def _rehearse(
 
 async def _perform(
     stage: _Stage, artifact: PlanArtifact, commit: PlanCommit, told: Told
-) -> tuple[RehearsalSummary, list[str]]:
-    from consumers.simulation.destination import open_rehearsal
-    from consumers.simulation.dry_run import Rehearsal, RehearsalSummary
-    from consumers.simulation.observed import kinds_of_interest, narrowed
+) -> tuple[DryRunSummary, list[str]]:
+    from consumers.simulation.destination import open_dry_run
+    from consumers.simulation.dry_run import DryRun, DryRunSummary
+    from consumers.simulation.observed import collect_kinds, restrict_schema
 
-    summary, total = RehearsalSummary(), len(artifact.operations)
-    kinds = kinds_of_interest(stage.schema, artifact.operations) | {item.kind for item in stage.observed}
-    document = narrowed(stage.document, kinds)
+    summary, total = DryRunSummary(), len(artifact.operations)
+    kinds = collect_kinds(stage.schema, artifact.operations) | {item.kind for item in stage.observed}
+    document = restrict_schema(stage.document, kinds)
     # a bar and lines that come meanwhile would be drawn into each other on one terminal
     with nullcontext(None) if told.streams else progress("operations") as report:
 
         def took(effect: Effect) -> None:
-            summary.take(effect)
+            summary.add(effect)
             told.take(effect)
             if report is not None:
                 report("rehearsing", summary.operations, total)
 
-        async with open_rehearsal(document, stage.observed, run_id=commit.run_id, told=took) as opened:
-            await Rehearsal(
+        async with open_dry_run(document, stage.observed, run_id=commit.run_id, on_effect=took) as opened:
+            await DryRun(
                 artifact.operations,
                 opened.destination,
                 binding=commit.binding,
                 run_id=commit.run_id,
-                skipped=opened.destination.skipped,
+                on_skip=opened.destination.report_skip,
             ).run()
     return summary, _notes(opened.seeded)
 
@@ -187,20 +187,20 @@ def _was_observed(run_dir: Path, artifact: PlanArtifact) -> bool:
 
 
 def _snapshot(run_dir: Path, artifact: PlanArtifact, schema: DestinationSchema) -> tuple[Sequence[ObservedObject], str]:
-    from consumers.simulation.observed import observed_in_snapshot
+    from consumers.simulation.observed import read_snapshot_objects
 
     if not _was_observed(run_dir, artifact):
         return [], "because the plan has no snapshot and the destination was not contacted"
     return list(
-        observed_in_snapshot(run_dir, schema)
+        read_snapshot_objects(run_dir, schema)
     ), f"as observed for the plan at {clock(artifact.manifest.created_at)}"
 
 
 async def _read(reader: InfrahubReader, schema: DestinationSchema, artifact: PlanArtifact) -> Sequence[ObservedObject]:
-    from consumers.simulation.observed import observed_now
+    from consumers.simulation.observed import fetch_objects
 
     with progress("objects") as report:
-        return await observed_now(
+        return await fetch_objects(
             reader, schema, artifact.operations, lambda done: report("reading the destination", done, None)
         )
 

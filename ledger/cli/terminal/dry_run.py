@@ -16,7 +16,7 @@ from ledger.review.changes import mask_identity
 from ledger.review.page import Page
 
 if TYPE_CHECKING:
-    from consumers.simulation.dry_run import Effect, RehearsalSummary
+    from consumers.simulation.dry_run import DryRunSummary, Effect
     from ledger.core.schema import DestinationSchema
 
 DOCUMENT = "apply-ledger.rehearsal"
@@ -39,7 +39,7 @@ def effect_record(effect: Effect, secrets: SecretFields) -> dict[str, Any]:
         "identity": mask_identity(operation.kind, operation.identity, secrets),
         "outcome": effect.outcome,
         "destination_id": operation.destination_id if effect.outcome == "created" else effect.node_id,
-        "fields": [field.record() for field in effect.fields],
+        "fields": [field.to_dict() for field in effect.fields],
         "recorded_as": effect.recorded_as,
         "after_stop": effect.after_stop,
     }
@@ -90,7 +90,7 @@ class Told:
         elif effect.outcome == "refused" and len(self._refused) < REFUSED_SHOWN:
             self._refused.append(effect)
 
-    def end(self, summary: RehearsalSummary, notes: Sequence[str]) -> None:
+    def end(self, summary: DryRunSummary, notes: Sequence[str]) -> None:
         """The counts, and whatever limits what they say."""
         told = {
             "operations": summary.operations,
@@ -146,7 +146,7 @@ class Told:
         else:
             page.line(Text.assemble(("next: ", "dim"), effect.refusal.next_action), 4)
 
-    def _print_end(self, page: Page, summary: RehearsalSummary, notes: Sequence[str]) -> None:
+    def _print_end(self, page: Page, summary: DryRunSummary, notes: Sequence[str]) -> None:
         if self._detail:
             page.blank()
         shown = {kind: counts for kind, counts in self._by_kind.items() if self._kind in (None, kind)}
@@ -176,7 +176,7 @@ def _table(by_kind: Mapping[str, Counter[str]]) -> Table:
     return table
 
 
-def _verdict(summary: RehearsalSummary) -> Text:
+def _verdict(summary: DryRunSummary) -> Text:
     if summary.stopped_at is None:
         return Text("an apply would carry out every operation", style="green")
     left = summary.operations - summary.reached

@@ -64,10 +64,10 @@ class LiveProgram:
         """A plan as stored."""
         return load_plan_artifact(self._artifacts / planned["run"])
 
-    def rehearse(self, planned: dict[str, Any]) -> dict[str, Any]:
-        """Rehearse a plan of which nothing is refused; what is said of it."""
-        rehearsed: dict[str, Any] = json.loads(self._run("rehearse", planned["run"]))
-        return rehearsed
+    def dry_run(self, planned: dict[str, Any]) -> dict[str, Any]:
+        """Return the result of a dry run that must succeed."""
+        predicted: dict[str, Any] = json.loads(self._run("apply", "--dry-run", planned["run"]))
+        return predicted
 
     def apply(self, planned: dict[str, Any]) -> dict[str, Any]:
         """Commit exactly this plan and apply it; the run's summary."""
@@ -79,7 +79,7 @@ class LiveProgram:
         """What is recorded of a run."""
         yield from json.loads(self._run("replay", "--run", planned["run_id"]))
 
-    def drill(self, onto: LiveBranch) -> dict[str, Any]:
+    def restore_test(self, onto: LiveBranch) -> dict[str, Any]:
         """Rebuild on another branch what is recorded of this one; what came of it."""
         record = ("--url", self.branch.url, "--record-branch", self.branch.name)
         printed = self._run("replay", "--onto", onto.url, "--branch", onto.name, *record)

@@ -1,4 +1,4 @@
-"""What a rehearsal said beside what then became of each operation on a real server."""
+"""Compare a dry run's predictions with the result on a real server."""
 
 from __future__ import annotations
 
@@ -9,36 +9,36 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from tests.e2e.live.reading import BranchContent, stored_value
 
 
-def differences_from_rehearsal(
+def compare_with_dry_run(
     effects: Iterable[Mapping[str, Any]],
     events: Iterable[Mapping[str, Any]],
     content: BranchContent,
     before: BranchContent | None = None,
 ) -> list[str]:
-    """In words: each operation that ended otherwise than rehearsed, and each field that holds something else.
+    """Describe each outcome and field that differs from the prediction.
 
     Args:
-        effects: of the rehearsal's document.
-        events: what is recorded of the run.
-        content: of the branch, when the run had ended.
-        before: of the branch before the run; None where nothing was there.
+        effects: The effects of the dry run.
+        events: The events of the real run.
+        content: The branch after the run.
+        before: The branch before the run, or None if it was empty.
     """
     recorded = {event["operation_id"]: event for event in events if event["operation_id"] is not None}
-    found = []
+    differences = []
     for effect in effects:
         event = recorded.pop(effect["operation_id"], None)
         where = f"{effect['kind']} {effect['identity']}"
         if event is None or event["kind"] != effect["recorded_as"]:
-            found.append(f"{where}: rehearsed {effect['recorded_as']}, recorded {event and event['kind']}")
+            differences.append(f"{where}: predicted {effect['recorded_as']}, recorded {event and event['kind']}")
             continue
         node_id = event["body"].get("node_id")
         if effect["outcome"] == "created" and before is not None and node_id in before.nodes:
-            found.append(f"{where}: rehearsed as new, and it was there")
+            differences.append(f"{where}: predicted as new, and it was there")
         if effect["outcome"] in ("updated", "unchanged") and node_id != effect["destination_id"]:
-            found.append(f"{where}: rehearsed on {effect['destination_id']}, written on {node_id}")
+            differences.append(f"{where}: predicted on {effect['destination_id']}, written on {node_id}")
         for field in effect["fields"]:
-            found += _field_differences(f"{where}.{field['field']}", field, node_id, content, before)
-    return found + [f"{operation}: recorded and not rehearsed" for operation in recorded]
+            differences += _field_differences(f"{where}.{field['field']}", field, node_id, content, before)
+    return differences + [f"{operation}: recorded and not predicted" for operation in recorded]
 
 
 def _field_differences(
@@ -47,23 +47,23 @@ def _field_differences(
     sides = [("after", content)]
     if "before" in field and before is not None:
         sides.append(("before", before))
-    found = []
-    for side, held in sides:
-        if not _is_held(field[side], node_id, field["field"], held):
-            found.append(
-                f"{where}: rehearsed {field[side]!r} {side}, and it is {_shown(node_id, field['field'], held)}"
+    differences = []
+    for side, state in sides:
+        if not _has_value(field[side], node_id, field["field"], state):
+            differences.append(
+                f"{where}: predicted {field[side]!r} {side}, and it is {_format_field(node_id, field['field'], state)}"
             )
-    return found
+    return differences
 
 
-def _is_held(rehearsed: Any, node_id: str, name: str, content: BranchContent) -> bool:
-    """Whether a field holds what was rehearsed: a value to the byte, or exactly these peers."""
+def _has_value(predicted: Any, node_id: str, name: str, content: BranchContent) -> bool:
+    """Return whether a field has exactly the predicted value or peers."""
     node = content.nodes[node_id]
     related = content.schemas[node.get_kind()].get_relationship_or_none(name)
     if related is None:
-        return canonical_json_bytes(rehearsed) == canonical_json_bytes(stored_value(getattr(node, name)))
+        return canonical_json_bytes(predicted) == canonical_json_bytes(stored_value(getattr(node, name)))
     peers = content.peer_ids(node, name)
-    expected = [rehearsed] if isinstance(rehearsed, dict) else rehearsed or []
+    expected = [predicted] if isinstance(predicted, dict) else predicted or []
     left = list(peers)
     for peer in expected:
         match = next((peer_id for peer_id in left if _is_peer(peer, peer_id, content)), None)
@@ -73,15 +73,15 @@ def _is_held(rehearsed: Any, node_id: str, name: str, content: BranchContent) ->
     return not left
 
 
-def _is_peer(rehearsed: Mapping[str, Any], peer_id: str, content: BranchContent) -> bool:
-    """A peer that the rehearsal made is known by its key, one that was there by its id."""
-    if "id" in rehearsed:
-        return bool(rehearsed["id"] == peer_id)
+def _is_peer(predicted: Mapping[str, Any], peer_id: str, content: BranchContent) -> bool:
+    """Match an existing peer by id, and a new one by its human-friendly id."""
+    if "id" in predicted:
+        return bool(predicted["id"] == peer_id)
     node = content.nodes.get(peer_id)
-    return node is not None and (node.get_kind(), content.hfids[peer_id]) == (rehearsed["kind"], rehearsed["hfid"])
+    return node is not None and (node.get_kind(), content.hfids[peer_id]) == (predicted["kind"], predicted["hfid"])
 
 
-def _shown(node_id: str, name: str, content: BranchContent) -> str:
+def _format_field(node_id: str, name: str, content: BranchContent) -> str:
     node = content.nodes[node_id]
     if content.schemas[node.get_kind()].get_relationship_or_none(name) is None:
         return repr(stored_value(getattr(node, name)))

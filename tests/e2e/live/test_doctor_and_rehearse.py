@@ -1,4 +1,4 @@
-"""``doctor`` and ``rehearse`` before a real Infrahub: what they say of it is so."""
+"""``doctor`` and ``apply --dry-run`` before a real Infrahub: what they say of it is so."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def _elsewhere(program: LiveProgram) -> dict[str, str]:
 
 
 @pytest.mark.rules("G1")
-def test_what_is_rehearsed_is_what_the_real_server_then_does(
+def test_what_is_predicted_is_what_the_real_server_then_does(
     live_program: LiveProgram,
     live_branch: LiveBranch,
     monkeypatch: pytest.MonkeyPatch,
@@ -143,7 +143,7 @@ def test_what_is_rehearsed_is_what_the_real_server_then_does(
     _source(live_program.folder, {"name": "red", "description": "new"}, {"name": "green"}, {"name": "blue"})
     planned = live_program.plan(config)
     before = _tags(live_branch)
-    code, document = _run(live_program, monkeypatch, capsys, "rehearse", planned["run"])
+    code, document = _run(live_program, monkeypatch, capsys, "apply", "--dry-run", planned["run"])
     assert code == 0, document
     assert _tags(live_branch) == before
     outcomes = {effect["identity"]["name"]: effect for effect in document["effects"]}

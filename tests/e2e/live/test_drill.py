@@ -1,4 +1,4 @@
-"""A drill on the real server: what the ledger says was applied is rebuilt on an empty branch, and is the same."""
+"""A restore test against a real server."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ async def test_two_runs_are_rebuilt_on_an_empty_branch_and_read_back_equal(
     assert second["counts"]["update"] == len(changed)
     live_program.apply(second)
 
-    empty = live_infrahub.new_branch("drill")
-    said = live_program.drill(empty)
+    empty = live_infrahub.new_branch("restore")
+    result = live_program.restore_test(empty)
 
     objects = first["counts"]["create"]
-    assert (said["asserted"], said["equal"]) == (objects + len(changed), objects)
-    assert (said["different"], said["not_rebuilt_total"], said["passed_over"]) == (0, 0, 0)
+    assert (result["asserted"], result["equal"]) == (objects + len(changed), objects)
+    assert (result["different"], result["not_rebuilt_total"], result["passed_over"]) == (0, 0, 0)
     mapping = yaml.safe_load(configuration.read_text(encoding="utf-8"))["schema_mapping"]
-    there, here = [await read_objects(branch, mapping) for branch in (empty, live_program.branch)]
-    assert list(differences(here, there)) == []
-    assert len(there) == objects
+    restored, original = [await read_objects(branch, mapping) for branch in (empty, live_program.branch)]
+    assert list(differences(original, restored)) == []
+    assert len(restored) == objects
     empty.discard()

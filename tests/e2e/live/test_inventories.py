@@ -14,7 +14,7 @@ from tests.e2e.live import inventories
 from tests.e2e.live.infrahub import LiveInfrahub
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.reading import BranchContent, ObjectKey, key_of, totals_of
-from tests.e2e.live.rehearsing import differences_from_rehearsal
+from tests.e2e.live.rehearsing import compare_with_dry_run
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 """A whole inventory takes half an hour; what hangs is ended by the server's and the program's own limits."""
@@ -88,7 +88,7 @@ def assert_peers_come_first(operations: Sequence[PlannedOperation]) -> None:
 
 
 @pytest.mark.rules("P17", "P20", "P34", "P52", "P86", "P93", "H30", "G1", "G3", "G6")
-async def test_the_demo_inventory_day_after_day_is_as_rehearsed_and_ends_in_exactly_the_second_day(
+async def test_the_demo_inventory_day_after_day_is_as_predicted_and_ends_in_exactly_the_second_day(
     live_program: LiveProgram, live_infrahub: LiveInfrahub, tmp_path: Path
 ) -> None:
     day0, day1 = (inventories.netbox(tmp_path, day) for day in ("day0", "day1"))
@@ -103,12 +103,12 @@ async def test_the_demo_inventory_day_after_day_is_as_rehearsed_and_ends_in_exac
     first = live_program.plan(day0)
     kinds = kinds_of(whole) | kinds_of(live_program.operations(first))
     there = totals_of(live_program.branch, kinds)
-    rehearsed = live_program.rehearse(first)
-    assert totals_of(live_program.branch, kinds) == there, "a rehearsal writes nothing"
+    predicted = live_program.dry_run(first)
+    assert totals_of(live_program.branch, kinds) == there, "a dry run writes nothing"
     apply(live_program, first, ids)
     after_day0 = await BranchContent.read(live_program.branch, kinds)
     assert differences(after_day0, live_program.operations(first), ids) == []
-    assert differences_from_rehearsal(rehearsed["effects"], live_program.events(first), after_day0) == []
+    assert compare_with_dry_run(predicted["effects"], live_program.events(first), after_day0) == []
 
     second = live_program.plan(day1, "--allow-rowcount-drop")
     assert changes(second)["create"] > 0
@@ -116,11 +116,11 @@ async def test_the_demo_inventory_day_after_day_is_as_rehearsed_and_ends_in_exac
     updates = [operation for operation in live_program.operations(second) if operation.action == "update"]
     assert {operation.destination_id for operation in updates} <= set(ids.values())
     assert live_program.artifact(second).manifest.format_version == 3
-    rehearsed = live_program.rehearse(second)
+    predicted = live_program.dry_run(second)
     apply(live_program, second, ids)
 
     content = await BranchContent.read(live_program.branch, kinds)
     assert differences(content, whole, ids) == []
     assert unexpected(live_program, there, ids) == {}
-    assert differences_from_rehearsal(rehearsed["effects"], live_program.events(second), content, after_day0) == []
+    assert compare_with_dry_run(predicted["effects"], live_program.events(second), content, after_day0) == []
     assert changes(live_program.plan(day1)) == NOTHING

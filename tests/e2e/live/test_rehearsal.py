@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.adapter.connection import open_reader
-from consumers.simulation.destination import open_rehearsal
-from consumers.simulation.dry_run import Effect, Rehearsal
-from consumers.simulation.observed import kinds_of_interest, narrowed, observed_now
+from consumers.simulation.destination import open_dry_run
+from consumers.simulation.dry_run import DryRun, Effect
+from consumers.simulation.observed import collect_kinds, fetch_objects, restrict_schema
 from ledger.core.schema import parse_schema
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.writing import LiveWriter, create
@@ -24,17 +24,19 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 _ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 
-async def rehearsed(writer: LiveWriter, operations: Sequence[PlannedOperation]) -> list[Effect]:
+async def predicted(writer: LiveWriter, operations: Sequence[PlannedOperation]) -> list[Effect]:
     """What would become of each operation on what stands on the branch now."""
     async with open_reader(writer.destination) as reader:
         document = await reader.schema_document()
         schema = parse_schema(document)
-        observed = await observed_now(reader, schema, operations, lambda _: None)
-    kinds = kinds_of_interest(schema, operations) | {item.kind for item in observed}
+        observed = await fetch_objects(reader, schema, operations, lambda _: None)
+    kinds = collect_kinds(schema, operations) | {item.kind for item in observed}
     effects: list[Effect] = []
-    async with open_rehearsal(narrowed(document, kinds), observed, run_id="run-1", told=effects.append) as opened:
-        skipped = opened.destination.skipped
-        await Rehearsal(operations, opened.destination, binding=writer.binding, run_id="run-1", skipped=skipped).run()
+    async with open_dry_run(
+        restrict_schema(document, kinds), observed, run_id="run-1", on_effect=effects.append
+    ) as opened:
+        skipped = opened.destination.report_skip
+        await DryRun(operations, opened.destination, binding=writer.binding, run_id="run-1", on_skip=skipped).run()
     return effects
 
 
@@ -74,7 +76,7 @@ async def test_what_would_be_refused_is_then_refused_for_the_same_reason(case: s
     stored = await live_writer.commit(
         "run-1", [manufacturer("Known", description="ours"), refused(live_writer, case), tag("behind")]
     )
-    met, stopped, behind = await rehearsed(live_writer, stored)
+    met, stopped, behind = await predicted(live_writer, stored)
     outcome = await live_writer.writer().drain("run-1", by="ada")
 
     kind, error = REFUSALS[case]

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from consumers.simulation.destination import open_rehearsal
-from consumers.simulation.dry_run import Effect, Rehearsal
-from consumers.simulation.observed import observed_in_snapshot
+from consumers.simulation.destination import open_dry_run
+from consumers.simulation.dry_run import DryRun, Effect
+from consumers.simulation.observed import read_snapshot_objects
 from ledger.core.schema import parse_schema
 from ledger.plan.artifact.coverage import read_coverage
 from ledger.plan.artifact.reader import read_raw_artifact
@@ -267,22 +267,22 @@ async def test_the_kind_without_any_key_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("P17", "P36", "P40", "P93", "A41")
-async def test_the_second_day_rehearsed_on_what_was_observed_is_carried_out_whole(days: Days) -> None:
+async def test_dry_run_of_second_day_succeeds(days: Days) -> None:
     """Every update changes what the plan says it changes, from the value that was observed; every create is one."""
     schema = parse_schema(SCHEMA_DOCUMENT)
     effects: list[Effect] = []
-    observed = list(observed_in_snapshot(days.day1.run_dir, schema))
-    async with open_rehearsal(SCHEMA_DOCUMENT, observed, run_id=days.day1.run_id, told=effects.append) as opened:
+    observed = list(read_snapshot_objects(days.day1.run_dir, schema))
+    async with open_dry_run(SCHEMA_DOCUMENT, observed, run_id=days.day1.run_id, on_effect=effects.append) as opened:
         binding = days.day1.manifest.destination_binding
         assert binding is not None
-        rehearsal = Rehearsal(
+        dry_run = DryRun(
             operations(days.day1),
             opened.destination,
             binding=binding,
             run_id=days.day1.run_id,
-            skipped=opened.destination.skipped,
+            on_skip=opened.destination.report_skip,
         )
-        await rehearsal.run()
+        await dry_run.run()
     assert opened.seeded.unknown == set()
     assert opened.seeded.dangling == {}
     assert opened.seeded.objects == len(observed) > 3000

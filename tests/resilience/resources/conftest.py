@@ -1,4 +1,4 @@
-"""A ledger, a sandbox with a branch for each test, and the program as a person meets it."""
+"""Fixtures for the resource tests: a ledger, a sandbox branch and the command line."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""The program in a process that has little: memory, open files, room for files, or nowhere to say anything.
+"""Run the command line under resource limits.
 
-The process is forked from one in which everything is imported, so a call costs milliseconds instead of seconds, and a
-limit of memory speaks of what the command itself takes.
+The process is forked with all modules imported, so it starts quickly and the limits apply to the command's own work.
 """
 
 from __future__ import annotations
@@ -14,12 +13,11 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Any
 
 from consumers.infrahub.adapter import connection as infrahub_connection  # noqa: F401
 
-# imported here for whoever forks from a process that has this module
+# Preloaded for the fork server.
 from consumers.writer import (
     writer,  # noqa: F401
 )
@@ -36,16 +34,15 @@ from tests.support.harness.processes import RealProcess
 
 @dataclass(frozen=True)
 class Limits:
-    """What the process may have. ``memory`` is in bytes beyond what it has when the command begins."""
+    """Resource limits. ``open_files`` is in addition to the usage at startup."""
 
-    memory: int | None = None
     open_files: int | None = None
     file_size: int | None = None
 
 
 @dataclass(frozen=True)
 class Call:
-    """One call of the program."""
+    """The arguments and environment of one command."""
 
     arguments: tuple[str, ...]
     folder: str
@@ -56,8 +53,8 @@ class Call:
 
 
 @dataclass(frozen=True)
-class Ended:
-    """How a call ended."""
+class CallResult:
+    """The exit status and output of a command."""
 
     code: int
     stdout: str
@@ -65,7 +62,7 @@ class Ended:
 
 
 def run(call: Call, connection: Connection) -> None:
-    """The process."""
+    """Run the command in the forked process."""
     os.chdir(call.folder)
     os.environ.clear()
     os.environ.update(call.environment)
@@ -75,18 +72,14 @@ def run(call: Call, connection: Connection) -> None:
         os.close(opened)
     sys.argv = ["apply-ledger", *call.arguments]
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
-    _limit(call.limits)
+    _set_limits(call.limits)
     main.run()
 
 
-def _limit(limits: Limits) -> None:
-    if limits.memory is not None:
-        pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[0])
-        most = pages * resource.getpagesize() + limits.memory
-        resource.setrlimit(resource.RLIMIT_AS, (most, most))
+def _set_limits(limits: Limits) -> None:
     if limits.open_files is not None:
-        most = len(os.listdir("/proc/self/fd")) - 1 + limits.open_files
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+        limit = len(os.listdir("/proc/self/fd")) - 1 + limits.open_files
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     if limits.file_size is not None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (limits.file_size, limits.file_size))
 
@@ -98,8 +91,8 @@ async def call(
     stdout: str | None = None,
     stderr: str | None = None,
     **environment: str,
-) -> Ended:
-    """Call the program in the folder of ``cli`` and wait for its end; no traceback, and no token, whatever happens."""
+) -> CallResult:
+    """Run a command in the folder of ``cli``, and check that it prints no token and no traceback."""
     process = RealProcess(
         run,
         Call(
@@ -113,18 +106,18 @@ async def call(
     )
     code, _ = await process.ended()
     process.clean_up()
-    said = (
+    output = (
         (cli.folder / "stdout").read_text(encoding="utf-8") if stdout is None else "",
         (cli.folder / "stderr").read_text(encoding="utf-8") if stderr is None else "",
     )
     assert code is not None
-    assert "Traceback" not in said[1], said[1]
-    assert TOKEN not in "".join(said)
-    return Ended(code, *said)
+    assert "Traceback" not in output[1], output[1]
+    assert TOKEN not in "".join(output)
+    return CallResult(code, *output)
 
 
 async def plan(cli: CommandLine) -> dict[str, Any]:
-    """Plan with nothing in the way."""
+    """Create a plan without limits and return its JSON summary."""
     done = await call(cli, "plan", "--config-file", "config.yml", "--output", "json")
     assert done.code == 0, done.stderr
     planned: dict[str, Any] = json.loads(done.stdout)

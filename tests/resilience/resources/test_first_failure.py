@@ -1,4 +1,4 @@
-"""What failed first is what is told, also where its own record finds no room."""
+"""A full disk does not hide an earlier error."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ from tests.support.plans.planning import entry, mapped, plan, write_config
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
 
-def _no_room(*_: object) -> None:
-    raise PlanWriteFailedError(checked="run.json", expected="a file", found="No space left", next_action="make room")
+def _raise_disk_full(*_: object) -> None:
+    raise PlanWriteFailedError(
+        "Disk full.", checked="run.json", expected="a file", found="No space left", next_action="free space"
+    )
 
 
 @pytest.mark.rules("G11")
-async def test_a_refused_plan_is_told_by_its_fault_although_the_record_of_it_finds_no_room(
+async def test_plan_refusal_is_raised_when_run_record_cannot_be_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(planning, "write_run_record", _no_room)
+    monkeypatch.setattr(planning, "write_run_record", _raise_disk_full)
     loaded = write_config(tmp_path, {"tags": [{"id": "1", "name": None}]}, [TAGS])
     with capture_logs() as logs, pytest.raises(PlanRefusedError):
         await plan(loaded, FakeDestination(namespaces=()), tmp_path)

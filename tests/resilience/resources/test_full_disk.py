@@ -1,4 +1,4 @@
-"""Full disks: what could not be written is said, nothing half-written is a plan, and what waits goes on with room."""
+"""A full disk gives a plain error, leaves no partial plan, and only delays queued commands."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ ROWS = tuple({"name": f"tag-{number:03}", "description": "x" * 400} for number i
 
 
 def _few_pages(disk: SmallDisk) -> None:
-    """Room for a part of the plan: the folder has 64 KiB."""
+    """Leave the 64 KiB disk empty; it holds only part of the plan."""
 
 
 def _no_room(disk: SmallDisk) -> None:
@@ -40,7 +40,7 @@ def _read_only(disk: SmallDisk) -> None:
 
 @pytest.mark.rules("A5", "C32", "G11")
 @pytest.mark.parametrize("trouble", [_few_pages, _no_room, _no_inodes, _read_only], ids=lambda f: f.__name__[1:])
-async def test_planning_without_room_says_so_and_leaves_no_plan(cli: CommandLine, trouble: object) -> None:
+async def test_plan_on_full_disk_leaves_no_manifest(cli: CommandLine, trouble: object) -> None:
     cli.source(*ROWS)
     with small_disk(kibibytes=64, inodes=40) as disk:
         assert callable(trouble)
@@ -60,8 +60,7 @@ async def test_planning_without_room_says_so_and_leaves_no_plan(cli: CommandLine
 
 
 @pytest.mark.rules("G3", "G11")
-async def test_a_run_whose_files_cannot_be_completed_is_recorded_all_the_same(cli: CommandLine) -> None:
-    """The ledger has the run; run.json stays as it was, whole, and the command warns."""
+async def test_run_is_recorded_when_run_json_cannot_be_updated(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     with small_disk(kibibytes=512) as disk:
         cli.variables["INFRAHUB_SYNC_CACHE_DIR"] = str(disk.folder)
@@ -87,8 +86,7 @@ async def test_a_run_whose_files_cannot_be_completed_is_recorded_all_the_same(cl
 
 
 @pytest.mark.rules("G3", "G11")
-async def test_a_run_goes_to_its_end_although_nothing_can_be_said_about_it(cli: CommandLine) -> None:
-    """A full disk under the log or a closed terminal must not decide what becomes of an operation."""
+async def test_run_completes_when_output_cannot_be_written(cli: CommandLine) -> None:
     cli.source(*ROWS)
     planned = await plan(cli)
     checksum = planned["plan_checksum"]
@@ -108,10 +106,9 @@ async def test_a_run_goes_to_its_end_although_nothing_can_be_said_about_it(cli: 
 
 
 @pytest.mark.rules("G3", "G10", "G11")
-async def test_an_order_waits_for_room_for_its_private_copy(
+async def test_command_waits_for_space_for_private_copy(
     real: RealWriter, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """The plan has no fault: it is not refused, it is said once what is missing, and it goes on by itself."""
     monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 64)
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     stop = asyncio.Event()
@@ -130,21 +127,21 @@ async def test_an_order_waits_for_room_for_its_private_copy(
         await until_true(applied)
         stop.set()
         await serving
-    (told,) = [entry for entry in logs if entry["event"] == "orders wait"]
-    assert "private copy" in told["error"]
+    (logged,) = [entry for entry in logs if entry["event"] == "orders wait"]
+    assert "private copy" in logged["error"]
     assert len(real.sent()) == 2
 
 
 @pytest.mark.rules("G11")
-async def test_no_room_for_the_embedded_database_is_said_and_leaves_none(cli: CommandLine) -> None:
+async def test_embedded_database_on_full_disk_leaves_no_data_folder(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = await plan(cli)
     apply = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
     with small_disk(kibibytes=1024) as disk:
         folder = disk.folder / "ledger"
         limits = None if disk.mounted else Limits(file_size=65536)
-        ended = await call(cli, *apply, limits=limits, APPLY_LEDGER_DATA_DIR=str(folder))
-        assert ended.code == 1, ended.stderr
-        assert any(word in ended.stderr for word in ("ServerStartError", "ResourceExhaustedError")), ended.stderr
+        result = await call(cli, *apply, limits=limits, APPLY_LEDGER_DATA_DIR=str(folder))
+        assert result.code == 1, result.stderr
+        assert any(code in result.stderr for code in ("ServerStartError", "MachineShortageError")), result.stderr
         assert not (folder / "data").exists()
     assert cli.mutations() == 0

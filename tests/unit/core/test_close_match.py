@@ -1,4 +1,4 @@
-"""What a mistyped name may have been meant for."""
+"""Suggestions for mistyped names."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ KINDS = ("DcimDevice", "DcimDeviceType", "IpamPrefix")
 
 
 @pytest.mark.parametrize(
-    ("name", "known", "told"),
+    ("name", "known", "expected"),
     [
         ("directroy", SETTINGS, "directroy (did you mean directory?)"),
         ("dir", SETTINGS, "dir (did you mean directory?)"),
@@ -24,5 +24,5 @@ KINDS = ("DcimDevice", "DcimDeviceType", "IpamPrefix")
         ("x" * 5_000, KINDS, "x" * 5_000),
     ],
 )
-def test_one_name_that_is_close_or_of_which_it_is_a_part_is_told(name: str, known: tuple[str, ...], told: str) -> None:
-    assert with_close_match(name, known) == told
+def test_suggests_single_close_or_affix_match(name: str, known: tuple[str, ...], expected: str) -> None:
+    assert with_close_match(name, known) == expected

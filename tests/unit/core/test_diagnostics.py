@@ -1,4 +1,4 @@
-"""Checks in their order: what an earlier failure does to later ones, and what is a failure at all."""
+"""The runner of doctor checks, and the clock check."""
 
 from __future__ import annotations
 
@@ -22,26 +22,31 @@ from ledger.core.errors import ConfigurationError, ErrorGroup, Finding
 NOON = datetime(2026, 11, 30, 12, tzinfo=UTC)
 
 
-def _says(*said: Diagnosis) -> Check:
-    async def look() -> list[Diagnosis]:
-        return list(said)
+def _fixed_check(*result: Diagnosis) -> Check:
+    async def run() -> list[Diagnosis]:
+        return list(result)
 
-    return Check(said[0].found, look)
+    return Check(result[0].found, run)
 
 
-def _after(name: str, *needs: str) -> Check:
-    async def look() -> Diagnosis:
+def _dependent_check(name: str, *needs: str) -> Check:
+    async def run() -> Diagnosis:
         return good("looked")
 
-    return Check(name, look, needs=needs)
+    return Check(name, run, needs=needs)
 
 
 async def _run(*checks: Check) -> list[CheckResult]:
     return [result async for result in run_checks("it", checks)]
 
 
-async def test_what_needs_a_failed_check_is_not_looked_at_and_names_the_first_cause() -> None:
-    results = await _run(_says(failure("one", "mend it")), _after("two", "one"), _after("three", "two"), _after("four"))
+async def test_dependent_checks_are_skipped_with_root_cause() -> None:
+    results = await _run(
+        _fixed_check(failure("one", "fix it")),
+        _dependent_check("two", "one"),
+        _dependent_check("three", "two"),
+        _dependent_check("four"),
+    )
     assert [(result.check, result.diagnosis.verdict) for result in results] == [
         ("one", Verdict.FAILURE),
         ("two", Verdict.SKIPPED),
@@ -51,38 +56,40 @@ async def test_what_needs_a_failed_check_is_not_looked_at_and_names_the_first_ca
     assert results[2].diagnosis.found == "skipped because the one check failed"
 
 
-async def test_a_warning_holds_nothing_up() -> None:
-    results = await _run(_says(warning("one", "look")), _after("two", "one"))
+async def test_warning_does_not_skip_dependent_checks() -> None:
+    results = await _run(_fixed_check(warning("one", "look")), _dependent_check("two", "one"))
     assert results[1].diagnosis.verdict is Verdict.GOOD
 
 
-async def test_one_failure_among_several_words_is_a_failure() -> None:
-    results = await _run(_says(good("one"), failure("worse", "mend it")), _after("two", "one"))
+async def test_one_failed_diagnosis_fails_the_check() -> None:
+    results = await _run(_fixed_check(good("one"), failure("worse", "fix it")), _dependent_check("two", "one"))
     assert [result.diagnosis.verdict for result in results] == [Verdict.GOOD, Verdict.FAILURE, Verdict.SKIPPED]
 
 
 @pytest.mark.rules("G11")
-async def test_a_refusal_is_a_failure_with_each_of_its_findings() -> None:
+async def test_error_group_gives_one_failure_per_finding() -> None:
     findings = [
-        Finding(name="Fault", checked=name, expected="none", found="some", next_action=f"mend {name}")
+        Finding(
+            name="Fault", message="Invalid.", checked=name, expected="none", found="some", next_action=f"fix {name}"
+        )
         for name in ("first", "second")
     ]
 
-    async def look() -> Diagnosis:
-        raise ErrorGroup(checked="a mapping", findings=findings, next_action="mend both")
+    async def run() -> Diagnosis:
+        raise ErrorGroup("Invalid.", checked="a mapping", findings=findings, next_action="fix both")
 
-    results = await _run(Check("mapping", look))
+    results = await _run(Check("mapping", run))
     assert [(result.diagnosis.found, result.diagnosis.next_action) for result in results] == [
-        ("first: some", "mend first"),
-        ("second: some", "mend second"),
+        ("first: some", "fix first"),
+        ("second: some", "fix second"),
     ]
 
 
-async def test_a_refusal_says_what_it_found_and_what_to_do() -> None:
-    async def look() -> Diagnosis:
-        raise ConfigurationError(checked="a file", expected="text", found="nothing", next_action="write it")
+async def test_error_becomes_failure_with_next_action() -> None:
+    async def run() -> Diagnosis:
+        raise ConfigurationError("Empty.", checked="a file", expected="text", found="nothing", next_action="write it")
 
-    ((result,),) = [await _run(Check("file", look))]
+    ((result,),) = [await _run(Check("file", run))]
     assert result.to_dict() == {
         "subject": "it",
         "check": "file",
@@ -94,16 +101,16 @@ async def test_a_refusal_says_what_it_found_and_what_to_do() -> None:
 
 
 @pytest.mark.rules("P140")
-async def test_a_defect_of_a_check_is_no_verdict_about_what_it_looks_at() -> None:
-    async def look() -> Diagnosis:
+async def test_unexpected_exception_propagates() -> None:
+    async def run() -> Diagnosis:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        await _run(Check("broken", look))
+        await _run(Check("broken", run))
 
 
 @pytest.mark.parametrize(
-    ("off", "resolution", "verdict"),
+    ("skew", "resolution", "verdict"),
     [
         (0, 0, Verdict.GOOD),
         (4.9, 0, Verdict.GOOD),
@@ -113,11 +120,11 @@ async def test_a_defect_of_a_check_is_no_verdict_about_what_it_looks_at() -> Non
         (-7, 1, Verdict.WARNING),
     ],
 )
-def test_two_clocks_may_differ_by_what_nobody_minds(off: float, resolution: float, verdict: Verdict) -> None:
-    told = NOON + timedelta(seconds=off)
-    assert check_clock(told, NOON, NOON, label="it", resolution=resolution).verdict is verdict
+def test_small_clock_skew_is_tolerated(skew: float, resolution: float, verdict: Verdict) -> None:
+    remote = NOON + timedelta(seconds=skew)
+    assert check_clock(remote, NOON, NOON, label="it", resolution=resolution).verdict is verdict
 
 
-def test_a_slow_answer_is_no_difference_of_clocks() -> None:
-    said = check_clock(NOON, NOON - timedelta(seconds=20), NOON + timedelta(seconds=20), label="it")
-    assert said.verdict is Verdict.GOOD
+def test_slow_response_is_not_clock_skew() -> None:
+    result = check_clock(NOON, NOON - timedelta(seconds=20), NOON + timedelta(seconds=20), label="it")
+    assert result.verdict is Verdict.GOOD

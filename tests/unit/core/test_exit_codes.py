@@ -22,7 +22,6 @@ def test_the_readme_has_every_code(code: ExitCode) -> None:
     assert f"| {code.value} | {meaning} |" in README.read_text(encoding="utf-8")
 
 
-def test_whoever_was_taken_over_ends_with_one_code_wherever_it_is_noticed() -> None:
-    """By the clock of the process, by the database before or at an append, or by the relay's cursor."""
-    noticed = (LeaseLostError, LeaseHeldError, FencedWriterError, RelayHeldError, RelayFencedError)
-    assert {error.exit_code for error in noticed} == {ExitCode.BUSY}
+def test_all_lease_losses_exit_busy() -> None:
+    errors = (LeaseLostError, LeaseHeldError, FencedWriterError, RelayHeldError, RelayFencedError)
+    assert {error.exit_code for error in errors} == {ExitCode.BUSY}

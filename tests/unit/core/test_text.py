@@ -1,4 +1,4 @@
-"""Whatever words are made of: a terminal can show them, and they come to an end."""
+"""Escaping, truncation and redaction of displayed text."""
 
 from __future__ import annotations
 
@@ -13,33 +13,33 @@ from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup
 from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text
 from ledger.plan.format.describe import quote_name
 
-UNSEEN = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
+INVISIBLE_CATEGORIES = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"}
 ANY_TEXT = st.text(st.characters(exclude_categories=[]), max_size=40)  # surrogates too
 
 
-def unseen(text: str) -> set[str]:
-    return {char for char in text if unicodedata.category(char) in UNSEEN}
+def find_invisible(text: str) -> set[str]:
+    return {char for char in text if unicodedata.category(char) in INVISIBLE_CATEGORIES}
 
 
 @pytest.mark.rules("G11")
 @given(text=ANY_TEXT, times=st.integers(1, 500))
-def test_g11_words_are_printable_bounded_and_stay_what_they_are(text: str, times: int) -> None:
-    told = shorten_text(text * times)
-    assert not unseen(told)
-    assert len(told) <= MAX_TEXT_LENGTH
-    assert shorten_text(told) == told
+def test_g11_shorten_text_is_printable_bounded_and_idempotent(text: str, times: int) -> None:
+    result = shorten_text(text * times)
+    assert not find_invisible(result)
+    assert len(result) <= MAX_TEXT_LENGTH
+    assert shorten_text(result) == result
     assert shorten_text(text * times, limit=100) == shorten_text(shorten_text(text * times, limit=100), limit=100)
     assert len(shorten_text(text * times, limit=100)) <= 100
 
 
-def test_words_that_are_cut_say_how_long_they_were() -> None:
+def test_truncated_text_shows_original_length() -> None:
     assert shorten_text("x" * MAX_TEXT_LENGTH) == "x" * MAX_TEXT_LENGTH
     assert shorten_text("x" * (MAX_TEXT_LENGTH + 1)).endswith("x… (8,001 characters)")
     assert shorten_text("\x1b" * MAX_TEXT_LENGTH).endswith("… (8,000 characters)")
 
 
 @pytest.mark.parametrize("limit", [1, 2, 10, 40, 79, 80, 81])
-def test_a_short_cut_still_shows_how_the_text_begins(limit: int) -> None:
+def test_small_limit_keeps_start_of_text(limit: int) -> None:
     shown = shorten_text("x" * 1000, limit)
     assert len(shown) <= limit
     assert shown.startswith("x" * (limit // 2))
@@ -48,15 +48,15 @@ def test_a_short_cut_still_shows_how_the_text_begins(limit: int) -> None:
 
 
 @given(document=st.recursive(ANY_TEXT, lambda inner: st.lists(inner) | st.dictionaries(ANY_TEXT, inner), max_leaves=5))
-def test_a_json_document_says_the_same_and_holds_nothing_active(document: object) -> None:
+def test_escape_json_preserves_content(document: object) -> None:
     text = escape_json(json.dumps(document, ensure_ascii=False))
-    assert not unseen(text)
+    assert not find_invisible(text)
     assert json.loads(text) == document
     assert escape_json(text) == text
 
 
 @pytest.mark.parametrize("shown", ["é", "漢", "a b", "👍", "ñ", "—", '"\\'])
-def test_letters_marks_and_signs_stay(shown: str) -> None:
+def test_printable_characters_are_unchanged(shown: str) -> None:
     assert escape_text(shown) == escape_json(shown) == shorten_text(shown) == shown
 
 
@@ -80,14 +80,15 @@ def test_letters_marks_and_signs_stay(shown: str) -> None:
         ("ada@host", "ada@host"),
     ],
 )
-def test_g12_no_refusal_shows_what_may_be_secret_in_a_url(found: str, shown: str) -> None:
+def test_g12_errors_redact_url_secrets(found: str, shown: str) -> None:
     assert sanitize_message(found) == shown
-    assert shown in str(ApplyLedgerError(checked="x", expected=found, found="y", next_action="z"))
-    assert Finding(name="x", checked="x", expected="y", found=found, next_action="z").found == shown
+    assert shown in str(ApplyLedgerError("Failed.", checked="x", expected=found, found="y", next_action="z"))
+    finding = Finding(name="x", message=found, checked="x", expected="y", found=found, next_action="z")
+    assert finding.message == finding.found == shown
 
 
 @pytest.mark.rules("G12", "G11")
-def test_g12_what_is_no_name_is_not_shown_as_one() -> None:
+def test_g12_invalid_name_is_not_quoted() -> None:
     assert quote_name("LocationSite") == "'LocationSite'"
     assert quote_name("name") == "'name'"
     for text in ("", "s3cret-value", "two words", "9lives", "x" * 301, "name\n"):
@@ -96,18 +97,20 @@ def test_g12_what_is_no_name_is_not_shown_as_one() -> None:
 
 @pytest.mark.rules("G11")
 @given(text=ANY_TEXT)
-def test_g11_no_refusal_and_no_finding_can_hold_anything_else(text: str) -> None:
-    refusal = ApplyLedgerError(checked=text, expected=text, found=text * 400, next_action=text)
+def test_g11_errors_and_findings_are_printable_and_bounded(text: str) -> None:
+    error = ApplyLedgerError(text, checked=text, expected=text, found=text * 400, next_action=text)
     finding = Finding(name="x", checked=text, expected=text, found=text * 400, next_action=text)
-    for told in (str(refusal), str(finding), refusal.found, finding.found, *map(str, refusal.findings)):
-        assert not unseen(told)
-        assert len(told) <= 4 * MAX_TEXT_LENGTH + 100
+    for result in (str(error), str(finding), error.found, finding.found, *map(str, error.findings)):
+        assert not find_invisible(result)
+        assert len(result) <= 4 * MAX_TEXT_LENGTH + 100
     assert Finding.model_validate(finding.model_dump()) == finding
 
 
-def test_the_text_of_a_group_names_so_many_and_counts_the_rest() -> None:
-    one = Finding(name="x", checked="a", expected="b", found="c", next_action="d")
-    group = ErrorGroup(checked="all", findings=[one] * (MAX_LISTED_FINDINGS + 2), next_action="look")
+def test_error_group_limits_listed_findings() -> None:
+    finding = Finding(name="x", checked="a", expected="b", found="c", next_action="d")
+    group = ErrorGroup("Failed.", checked="all", findings=[finding] * (MAX_LISTED_FINDINGS + 2), next_action="fix")
     assert len(group.findings) == MAX_LISTED_FINDINGS + 2
     assert str(group).endswith("\n  and 2 more")
-    assert "more" not in str(ErrorGroup(checked="all", findings=[one] * MAX_LISTED_FINDINGS, next_action="look"))
+    assert "more" not in str(
+        ErrorGroup("Failed.", checked="all", findings=[finding] * MAX_LISTED_FINDINGS, next_action="fix")
+    )

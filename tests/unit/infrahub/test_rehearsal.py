@@ -1,4 +1,4 @@
-"""A rehearsal: what each operation would do, told by the writer's own loop and write surface over a sandbox."""
+"""The effects that a dry run predicts."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import pytest
 
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.sandbox.store.seeding import Seeded
-from consumers.simulation import destination as rehearsed
-from consumers.simulation.destination import open_rehearsal
-from consumers.simulation.dry_run import Effect, Rehearsal, RehearsalSummary
-from consumers.simulation.observed import kinds_of_interest, narrowed
+from consumers.simulation import destination
+from consumers.simulation.destination import open_dry_run
+from consumers.simulation.dry_run import DryRun, DryRunSummary, Effect
+from consumers.simulation.observed import collect_kinds, restrict_schema
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import parse_schema
 from ledger.destination import ObservedObject, PeerPointer
@@ -28,7 +28,7 @@ def _site(node_id: str, name: str, description: str | None = None) -> ObservedOb
     return ObservedObject("LabSite", node_id, {"name": name, "description": description}, {}, {})
 
 
-async def _rehearse(
+async def _dry_run(
     operations: Sequence[PlannedOperation],
     observed: Sequence[ObservedObject] = (),
     *,
@@ -36,21 +36,21 @@ async def _rehearse(
 ) -> tuple[list[Effect], Seeded]:
     effects: list[Effect] = []
     schema = document or lab_document()
-    async with open_rehearsal(schema, observed, run_id="20261130T1200-0a1b2c3d", told=effects.append) as opened:
-        await Rehearsal(
-            operations, opened.destination, binding=BINDING, run_id="r", skipped=opened.destination.skipped
+    async with open_dry_run(schema, observed, run_id="20261130T1200-0a1b2c3d", on_effect=effects.append) as opened:
+        await DryRun(
+            operations, opened.destination, binding=BINDING, run_id="r", on_skip=opened.destination.report_skip
         ).run()
     return effects, opened.seeded
 
 
-def _told(effects: Sequence[Effect]) -> list[tuple[str, str]]:
+def _outcomes(effects: Sequence[Effect]) -> list[tuple[str, str]]:
     return [(str(effect.operation.identity.get("name")), effect.outcome) for effect in effects]
 
 
 @pytest.mark.rules("P17", "P40", "P41")
-async def test_each_operation_is_created_updated_or_unchanged_with_old_and_new_values() -> None:
+async def test_effects_have_outcome_and_old_and_new_values() -> None:
     observed = [_site(SITE, "dc1", "old"), _site(OTHER, "dc2", "as it is")]
-    effects, _ = await _rehearse(
+    effects, _ = await _dry_run(
         [
             create("LabSite", {"name": "dc3"}, {"name": "dc3", "description": "new"}),
             update("LabSite", {"name": "dc1"}, {"name": "dc1", "description": "changed"}, destination_id=SITE),
@@ -58,8 +58,8 @@ async def test_each_operation_is_created_updated_or_unchanged_with_old_and_new_v
         ],
         observed,
     )
-    assert _told(effects) == [("dc3", "created"), ("dc1", "updated"), ("dc2", "unchanged")]
-    assert [item.record() for item in effects[1].fields] == [
+    assert _outcomes(effects) == [("dc3", "created"), ("dc1", "updated"), ("dc2", "unchanged")]
+    assert [item.to_dict() for item in effects[1].fields] == [
         {"field": "description", "before": "old", "after": "changed"}
     ]
     assert {item.field: item.after for item in effects[0].fields} == {"name": "dc3", "description": "new"}
@@ -69,33 +69,32 @@ async def test_each_operation_is_created_updated_or_unchanged_with_old_and_new_v
 
 
 @pytest.mark.rules("P36")
-async def test_a_create_that_meets_its_object_is_told_as_the_update_that_it_is() -> None:
-    effects, _ = await _rehearse(
+async def test_create_of_existing_object_is_an_update() -> None:
+    effects, _ = await _dry_run(
         [create("LabSite", {"name": "dc1"}, {"name": "dc1", "description": "mine"})], [_site(SITE, "dc1", "theirs")]
     )
-    assert _told(effects) == [("dc1", "updated")]
-    assert [item.record() for item in effects[0].fields] == [
+    assert _outcomes(effects) == [("dc1", "updated")]
+    assert [item.to_dict() for item in effects[0].fields] == [
         {"field": "description", "before": "theirs", "after": "mine"}
     ]
 
 
 @pytest.mark.rules("P98", "G11")
-async def test_a_set_without_a_peer_is_rehearsed_although_no_operation_names_one_of_its_kind() -> None:
-    """The schema that is rehearsed on is cut to the kinds of the plan, and the write surface asks for the peer's."""
+async def test_empty_relationship_keeps_peer_kind_in_schema() -> None:
     operations = [
         create(
             "LabDevice", {"name": "d1"}, {"name": "d1"}, one("site", "LabSite", name="dc1"), many("tags", "BuiltinTag")
         )
     ]
     document = lab_document()
-    kinds = kinds_of_interest(parse_schema(document), operations)
+    kinds = collect_kinds(parse_schema(document), operations)
     assert kinds == {"LabDevice", "LabSite", "BuiltinTag"}
-    effects, _ = await _rehearse(operations, [_site(SITE, "dc1")], document=dict(narrowed(document, kinds)))
-    assert _told(effects) == [("d1", "created")]
+    effects, _ = await _dry_run(operations, [_site(SITE, "dc1")], document=dict(restrict_schema(document, kinds)))
+    assert _outcomes(effects) == [("d1", "created")]
 
 
 @pytest.mark.rules("P83", "P93", "G11")
-async def test_a_refusal_ends_nothing_and_what_rests_on_it_names_it() -> None:
+async def test_continues_after_refusal_and_links_dependents() -> None:
     missing = create("LabDevice", {"name": "d1"}, {"name": "d1"}, one("site", "LabSite", name="nowhere"))
     stale = update("LabSite", {"name": "gone"}, {"name": "gone", "description": "x"}, destination_id=OTHER)
     nowhere = {"peer_kind": "LabSite", "identity": {"name": "nowhere"}}
@@ -108,7 +107,7 @@ async def test_a_refusal_ends_nothing_and_what_rests_on_it_names_it() -> None:
         one("rack", "LabRack", **rack.identity),
     )
     fine = create("LabSite", {"name": "later"}, {"name": "later"})
-    effects, _ = await _rehearse([missing, stale, rack, follower, fine], [_site(SITE, "dc1")])
+    effects, _ = await _dry_run([missing, stale, rack, follower, fine], [_site(SITE, "dc1")])
     assert [effect.outcome for effect in effects] == ["refused", "refused", "refused", "refused", "created"]
     refusals = [effect.refusal.name for effect in effects if effect.refusal is not None]
     assert refusals == ["PeerNotFoundError", "StaleDestinationIdError", "PeerNotFoundError", "PeerNotFoundError"]
@@ -118,8 +117,8 @@ async def test_a_refusal_ends_nothing_and_what_rests_on_it_names_it() -> None:
 
 
 @pytest.mark.rules("G5", "P59")
-async def test_what_the_destination_itself_refuses_is_told_with_what_a_run_would_record() -> None:
-    effects, _ = await _rehearse(
+async def test_destination_rejection_would_be_recorded_as_unknown() -> None:
+    effects, _ = await _dry_run(
         [update("LabSite", {"name": "dc2"}, {"name": "dc2"}, destination_id=SITE)],
         [_site(SITE, "dc1"), _site(OTHER, "dc2")],
     )
@@ -128,19 +127,19 @@ async def test_what_the_destination_itself_refuses_is_told_with_what_a_run_would
 
 
 @pytest.mark.rules("P111", "P145")
-async def test_recorded_deletes_are_passed_by_in_their_place() -> None:
-    effects, _ = await _rehearse(
+async def test_deletes_are_skipped_in_plan_order() -> None:
+    effects, _ = await _dry_run(
         [
             delete("LabSite", {"name": "a"}),
             create("LabSite", {"name": "b"}, {"name": "b"}),
             delete("LabSite", {"name": "c"}),
         ]
     )
-    assert _told(effects) == [("a", "skipped"), ("b", "created"), ("c", "skipped")]
+    assert _outcomes(effects) == [("a", "skipped"), ("b", "created"), ("c", "skipped")]
 
 
 @pytest.mark.rules("P94", "P98")
-async def test_lists_of_peers_are_told_by_name_before_and_after() -> None:
+async def test_relationship_change_lists_old_and_new_peers() -> None:
     device = ObservedObject(
         "LabDevice",
         RACK,
@@ -157,19 +156,19 @@ async def test_lists_of_peers_are_told_by_name_before_and_after() -> None:
         many("tags", "BuiltinTag", {"name": "blue"}),
         destination_id=RACK,
     )
-    effects, seeded = await _rehearse([fresh, both], [_site(SITE, "dc1"), device, tag])
-    assert [item.record() for item in effects[1].fields] == [
+    effects, seeded = await _dry_run([fresh, both], [_site(SITE, "dc1"), device, tag])
+    assert [item.to_dict() for item in effects[1].fields] == [
         {
             "field": "tags",
             "before": [{"kind": "BuiltinTag", "hfid": ["red"], "id": TAG}],
-            # an id that the sandbox made up would mean nothing at the destination
+            # A new object has no id at the destination yet.
             "after": [{"kind": "BuiltinTag", "hfid": ["blue"]}],
         }
     ]
     assert seeded.dangling == {}
 
 
-async def test_what_was_not_observed_is_not_claimed_and_makes_no_conflict() -> None:
+async def test_unobserved_field_has_no_old_value_and_no_conflict() -> None:
     document = lab_document()
     document["nodes"].append(
         node(
@@ -182,7 +181,7 @@ async def test_what_was_not_observed_is_not_claimed_and_makes_no_conflict() -> N
     observed = [
         ObservedObject("LabAsset", node_id, {"name": name}, {}, {}) for node_id, name in ((SITE, "a"), (TAG, "b"))
     ]
-    effects, _ = await _rehearse(
+    effects, _ = await _dry_run(
         [
             update("LabAsset", {"name": "a2"}, {"name": "a2"}, destination_id=SITE),
             update("LabAsset", {"name": "b"}, {"name": "b", "serial": "s"}, destination_id=TAG),
@@ -191,38 +190,38 @@ async def test_what_was_not_observed_is_not_claimed_and_makes_no_conflict() -> N
         document=document,
     )
     assert [effect.outcome for effect in effects] == ["updated", "updated"]
-    assert effects[1].fields[0].record() == {"field": "serial", "after": "s"}
+    assert effects[1].fields[0].to_dict() == {"field": "serial", "after": "s"}
 
 
-async def test_kinds_and_fields_that_are_gone_and_peers_that_were_not_seen_are_named() -> None:
+async def test_unknown_kinds_fields_and_peers_are_reported() -> None:
     gone = ObservedObject("LabGone", "x", {}, {}, {})
     odd = ObservedObject(
         "LabDevice", RACK, {"name": "d1", "colour": "red"}, {"site": PeerPointer("LabSite", OTHER)}, {}
     )
-    _, seeded = await _rehearse([create("LabSite", {"name": "dc1"}, {"name": "dc1"})], [gone, odd])
+    _, seeded = await _dry_run([create("LabSite", {"name": "dc1"}, {"name": "dc1"})], [gone, odd])
     assert seeded.unknown == {"LabGone", "LabDevice.colour"}
     assert seeded.dangling == {"LabDevice.site": 1}
     assert seeded.objects == 1
 
 
 @pytest.mark.rules("P140")
-async def test_a_defect_is_no_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unexpected_exception_propagates(monkeypatch: pytest.MonkeyPatch) -> None:
     async def broken(self: object, *, operation: PlannedOperation, peers: object) -> str:
         raise ZeroDivisionError
 
     monkeypatch.setattr(InfrahubWriteSurface, "apply_planned_operation", broken)
     with pytest.raises(ZeroDivisionError):
-        await _rehearse([create("LabSite", {"name": "dc1"}, {"name": "dc1"})])
+        await _dry_run([create("LabSite", {"name": "dc1"}, {"name": "dc1"})])
 
 
-def test_the_summary_says_where_a_run_would_stop_and_counts_everything() -> None:
-    summary = RehearsalSummary()
+def test_summary_counts_all_effects_and_first_refusal() -> None:
+    summary = DryRunSummary()
     operations = [create("LabSite", {"name": name}, {"name": name}) for name in ("a", "b", "c")]
     for operation, outcome in zip(operations, ("created", "refused", "created"), strict=True):
-        summary.take(Effect(operation, outcome))  # type: ignore[arg-type] # a literal in a tuple
+        summary.add(Effect(operation, outcome))  # type: ignore[arg-type] # a literal in a tuple
     assert summary.counts == {"created": 2, "updated": 0, "unchanged": 0, "refused": 1, "skipped": 0}
     assert (summary.operations, summary.reached, summary.stopped_at) == (3, 2, operations[1].operation_id)
 
 
-def test_the_address_that_a_rehearsal_writes_to_is_nobodys() -> None:
-    assert rehearsed._NOWHERE.endswith(".invalid")
+def test_sandbox_url_never_resolves() -> None:
+    assert destination._SANDBOX_URL.endswith(".invalid")

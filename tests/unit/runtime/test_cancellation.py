@@ -1,4 +1,4 @@
-"""Work that is waited for to its end, whoever is cancelled meanwhile (G4)."""
+"""Shielded work runs to completion when its caller is cancelled (G4)."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ pytestmark = pytest.mark.rules("G4")
 
 
 class _Work:
-    """Ends when it is let go; remembers that it did."""
+    """Work that blocks until ``release`` is set."""
 
     def __init__(self, error: Exception | None = None) -> None:
-        self.go = asyncio.Event()
-        self.began = asyncio.Event()
-        self.ended = False
+        self.release = asyncio.Event()
+        self.started = asyncio.Event()
+        self.finished = False
         self._error = error
 
     async def run(self) -> str:
-        self.began.set()
-        await self.go.wait()
-        self.ended = True
+        self.started.set()
+        await self.release.wait()
+        self.finished = True
         if self._error is not None:
             raise self._error
         return "done"
 
 
-async def _turns(number: int) -> None:
+async def _yield_to_loop(number: int) -> None:
     for _ in range(number):
         await asyncio.sleep(0)
 
 
-async def test_g04_work_that_nobody_disturbs_gives_its_result_or_its_error() -> None:
+async def test_g04_returns_result_or_error() -> None:
     work = _Work()
-    work.go.set()
+    work.release.set()
     assert (await run_shielded(work.run())).result() == "done"
     failing = _Work(ValueError("no"))
-    failing.go.set()
+    failing.release.set()
     outcome = await run_shielded(failing.run())
     with pytest.raises(ValueError, match="no"):
         outcome.result()
@@ -48,28 +48,28 @@ async def test_g04_work_that_nobody_disturbs_gives_its_result_or_its_error() -> 
 
 
 @pytest.mark.parametrize("times", [1, 2, 3])
-async def test_g04_the_waiter_may_be_cancelled_often_and_the_work_ends_all_the_same(times: int) -> None:
+async def test_g04_work_survives_repeated_cancellation(times: int) -> None:
     work = _Work()
     waiter: asyncio.Task[ShieldedResult[str]] = asyncio.create_task(run_shielded(work.run()))
-    await work.began.wait()
+    await work.started.wait()
     for _ in range(times):
         waiter.cancel()
-        await _turns(3)
+        await _yield_to_loop(3)
         assert not waiter.done()
-    work.go.set()
+    work.release.set()
     outcome = await waiter
-    assert work.ended
+    assert work.finished
     assert outcome.result() == "done"
     assert isinstance(outcome.cancelled, asyncio.CancelledError)
 
 
 @pytest.mark.parametrize("turns", range(5))
-async def test_g04_a_cancellation_in_the_turn_in_which_the_work_ends_loses_neither(turns: int) -> None:
+async def test_g04_cancellation_racing_with_completion_keeps_both(turns: int) -> None:
     work = _Work()
     waiter = asyncio.create_task(run_shielded(work.run()))
-    await work.began.wait()
-    work.go.set()
-    await _turns(turns)
+    await work.started.wait()
+    work.release.set()
+    await _yield_to_loop(turns)
     was_done = waiter.done()
     waiter.cancel()
     outcome = await waiter
@@ -77,18 +77,18 @@ async def test_g04_a_cancellation_in_the_turn_in_which_the_work_ends_loses_neith
     assert (outcome.cancelled is None) == was_done
 
 
-async def test_g04_a_cancellation_and_an_error_of_the_work_are_both_told() -> None:
+async def test_g04_reports_both_cancellation_and_error() -> None:
     work = _Work(ValueError("no"))
     waiter = asyncio.create_task(run_shielded(work.run()))
-    await work.began.wait()
+    await work.started.wait()
     waiter.cancel()
-    work.go.set()
+    work.release.set()
     outcome = await waiter
     assert isinstance(outcome.error, ValueError)
     assert outcome.cancelled is not None
 
 
-def test_g04_an_event_loop_that_ends_takes_its_work_with_it() -> None:
+def test_g04_loop_shutdown_cancels_work() -> None:
     seen: list[Any] = []
 
     async def waiting() -> None:
@@ -96,7 +96,7 @@ def test_g04_an_event_loop_that_ends_takes_its_work_with_it() -> None:
 
     async def leave(turns: int) -> None:
         task = asyncio.create_task(waiting())
-        await _turns(turns)
+        await _yield_to_loop(turns)
         assert not task.done()
 
     for turns in range(4):

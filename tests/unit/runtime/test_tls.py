@@ -1,4 +1,4 @@
-"""TLS of ours: certificates and names are checked, and no variable has the keys of a connection written down."""
+"""TLS contexts verify the server and never log session keys."""
 
 from __future__ import annotations
 
@@ -27,25 +27,25 @@ CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
 
 
 @pytest.mark.rules("G12")
-@pytest.mark.parametrize("made", CONTEXTS.values(), ids=CONTEXTS)
-def test_g12_no_variable_has_the_keys_of_a_connection_written_down(
-    made: Callable[[], ssl.SSLContext], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+@pytest.mark.parametrize("create_context", CONTEXTS.values(), ids=CONTEXTS)
+def test_g12_sslkeylogfile_is_ignored(
+    create_context: Callable[[], ssl.SSLContext], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("SSLKEYLOGFILE", str(tmp_path / "keys"))
     ssl.create_default_context()
-    (tmp_path / "keys").unlink()  # the variable is one that Python follows, as soon as such a context is made
-    context = made()
+    (tmp_path / "keys").unlink()  # proves that the default context honours the variable
+    context = create_context()
     assert not context.keylog_filename
     assert list(tmp_path.iterdir()) == []
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_file_of_authorities_takes_the_place_of_the_systems() -> None:
+def test_g12_ca_file_replaces_system_store() -> None:
     assert create_tls_context(CERTIFICATE).cert_store_stats()["x509"] == 1
 
 
-def test_a_context_is_as_the_library_makes_it_but_for_the_keys() -> None:
-    ours, theirs = create_tls_context(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
+def test_context_matches_standard_library_defaults() -> None:
+    context, default = create_tls_context(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
     for name in ("verify_mode", "check_hostname", "verify_flags", "options", "minimum_version", "protocol"):
-        assert getattr(ours, name) == getattr(theirs, name), name
+        assert getattr(context, name) == getattr(default, name), name

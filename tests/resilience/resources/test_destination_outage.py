@@ -1,4 +1,4 @@
-"""A destination that is not there: orders wait for it and say so once; a wrong answer is a verdict."""
+"""Commands wait for an unreachable destination, but are refused after an invalid response."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from structlog.testing import capture_logs
 from consumers.infrahub.adapter.connection import InfrahubOpener
 from consumers.infrahub.client.errors import TransientReadError
 from consumers.sandbox.faults import FaultAnswer, FaultRule
+from consumers.simulation.destination import NullGuard
 from consumers.writer.runs import RunOutcome
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
@@ -28,13 +29,13 @@ from tests.support.waiting import until, until_true
 
 pytestmark = pytest.mark.integration
 
-GENEROUS = 30.0
-"""Seconds; what ends within it would otherwise last for minutes."""
+TIMEOUT = 30.0
+"""Seconds to wait for something that would otherwise hang for minutes."""
 
 
 @dataclass
-class Elsewhere(DestinationOpener):
-    """The real client, led to another address and with another token for as long as a test wants."""
+class RedirectedOpener(DestinationOpener):
+    """An opener that uses the real client with another URL or token."""
 
     real: RealWriter
     url: str
@@ -48,30 +49,30 @@ class Elsewhere(DestinationOpener):
 
 
 @asynccontextmanager
-async def _nobody_listens() -> AsyncIterator[str]:
+async def _closed_port() -> AsyncIterator[str]:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield f"http://127.0.0.1:{bound.getsockname()[1]}"
 
 
 @asynccontextmanager
-async def _no_such_name() -> AsyncIterator[str]:
+async def _unknown_host() -> AsyncIterator[str]:
     yield "http://no-such-host.invalid"
 
 
 @asynccontextmanager
 async def _black_hole() -> AsyncIterator[str]:
-    """A full queue of connections: packets to it are dropped, as by a firewall."""
+    """Fill the listen backlog, so that packets are dropped as by a firewall."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(0)
         waiting = [socket.socket() for _ in range(4)]
-        for one in waiting:
-            one.setblocking(False)
-            one.connect_ex(listener.getsockname())
+        for client in waiting:
+            client.setblocking(False)
+            client.connect_ex(listener.getsockname())
         yield f"http://127.0.0.1:{listener.getsockname()[1]}"
-        for one in waiting:
-            one.close()
+        for client in waiting:
+            client.close()
 
 
 @asynccontextmanager
@@ -97,27 +98,25 @@ def _too_many_requests() -> AbstractAsyncContextManager[str]:
     return _server(lambda _: answers(b"{}", "429 Too Many Requests"))
 
 
-Away = Callable[[], AbstractAsyncContextManager[str]]
+Outage = Callable[[], AbstractAsyncContextManager[str]]
 
 
 @pytest.mark.rules("G3", "G10", "G11")
 @pytest.mark.parametrize(
-    "away",
-    [_nobody_listens, _no_such_name, _black_hole, _silent, _byte_by_byte, _maintenance, _too_many_requests],
+    "outage",
+    [_closed_port, _unknown_host, _black_hole, _silent, _byte_by_byte, _maintenance, _too_many_requests],
     ids=lambda f: f.__name__[1:].replace("_", " "),
 )
-async def test_g10_orders_wait_for_a_destination_that_is_away_and_are_carried_out_when_it_is_back(
-    real: RealWriter, away: Away
-) -> None:
+async def test_g10_commands_wait_until_destination_is_back(real: RealWriter, outage: Outage) -> None:
     real.changes |= {"request_timeout": 0.3, "open_attempts": 1}
     await real.commit("run-1", [manufacturer("first")])
     stop = asyncio.Event()
-    async with away() as url:
-        opener = Elsewhere(real, url)
+    async with outage() as url:
+        opener = RedirectedOpener(real, url)
         with capture_logs() as logs:
             serving = asyncio.create_task(real.writer(opener).run_until(stop))
             await until(lambda: any(entry["event"] == "orders wait" for entry in logs))
-            with pytest.raises(DestinationUnavailableError) as told:
+            with pytest.raises(DestinationUnavailableError) as raised:
                 await _open(opener, real)
             assert await real.kinds("run-1") == ["plan.committed"]
             opener.url = real.sandbox.url
@@ -129,69 +128,61 @@ async def test_g10_orders_wait_for_a_destination_that_is_away_and_are_carried_ou
             stop.set()
             await serving
     assert len([entry for entry in logs if entry["event"] == "orders wait"]) == 1
-    assert told.value.exit_code is ExitCode.BUSY
+    assert raised.value.exit_code is ExitCode.BUSY
     assert len(real.sent()) == 1
 
 
-class _Unguarded:
-    async def ready(self) -> None:
-        """Go."""
-
-    def before_send(self, *, write: bool = True) -> None:
-        """Let it go."""
-
-
 async def _open(opener: DestinationOpener, real: RealWriter) -> None:
-    async with opener(real.binding, run_id="run-1", guard=_Unguarded()):
+    async with opener(real.binding, run_id="run-1", guard=NullGuard()):
         pass
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_wrong_token_and_an_answer_of_another_server_are_verdicts_and_not_waited_for(
+async def test_g11_wrong_token_or_foreign_response_refuses_plan(
     real: RealWriter,
 ) -> None:
     await real.commit("run-1", [manufacturer("first")])
-    refused = await real.writer(Elsewhere(real, real.sandbox.url, token="another")).drain("run-1", by="ada")
+    refused = await real.writer(RedirectedOpener(real, real.sandbox.url, token="another")).drain("run-1", by="ada")
     assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
     async with _server(lambda _: answers(b"<html>welcome</html>")) as url:
         await real.resume("run-1")
-        refused = await real.writer(Elsewhere(real, url)).drain("run-1", by="ada")
+        refused = await real.writer(RedirectedOpener(real, url)).drain("run-1", by="ada")
     assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
     assert real.sent() == []
 
 
 @pytest.mark.rules("G3", "G4", "G5")
-async def test_g05_a_destination_that_goes_away_in_the_middle_leaves_one_operation_in_doubt(real: RealWriter) -> None:
+async def test_g05_outage_during_run_leaves_one_unknown(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer(f"m-{number}") for number in range(3)])
     real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, answer=FaultAnswer.DROP))
     first = await real.writer().drain("run-1", by="ada")
     assert first.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
-    async with _nobody_listens() as url:
+    async with _closed_port() as url:
         await real.resume("run-1")
         with pytest.raises(TransientReadError):
-            await real.writer(Elsewhere(real, url)).drain("run-1", by="ada")
+            await real.writer(RedirectedOpener(real, url)).drain("run-1", by="ada")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [outcome for _, outcome, _ in await real.outcomes("run-1")]
     assert outcomes == ["applied", "unknown", "applied", "applied"]
 
 
-# --- an end while a destination hangs; request time-outs of minutes, so that what waits for them does not pass
+# These tests set request timeouts of minutes, so they fail if shutdown waits for the request.
 
 
 @pytest.mark.rules("G3", "G4")
 @pytest.mark.parametrize("ends", ["leave", "interrupted"])
-async def test_g03_an_end_does_not_wait_for_a_destination_that_hangs(real: RealWriter, ends: str) -> None:
-    """SIGTERM and a time-out leave the run open for others; Ctrl-C of whoever waits for it ends it, unbegun."""
+async def test_g03_shutdown_does_not_wait_for_hanging_destination(real: RealWriter, ends: str) -> None:
+    """SIGTERM or a timeout leaves the run open; Ctrl-C stops it before it starts."""
     real.changes |= {"request_timeout": 300.0, "lease_ttl": 600.0}
     await real.commit("run-1", [manufacturer("first")])
     event = asyncio.Event()
     async with raw_server() as server:
         server.behaviours.append(hangs(server.ended))
-        writer = real.writer(Elsewhere(real, server.url))
+        writer = real.writer(RedirectedOpener(real, server.url))
         draining = asyncio.create_task(writer.drain("run-1", by="ada", **{ends: event}))
         await until(lambda: bool(server.requests))
         event.set()
-        async with asyncio.timeout(GENEROUS):
+        async with asyncio.timeout(TIMEOUT):
             outcome: RunOutcome = await draining
     assert outcome.exit_code is ExitCode.INTERRUPTED
     assert outcome.ending == ("left_open" if ends == "leave" else "plan.refused")
@@ -202,13 +193,12 @@ async def test_g03_an_end_does_not_wait_for_a_destination_that_hangs(real: RealW
 
 
 @pytest.mark.rules("G3", "G10")
-async def test_g10_an_order_to_stop_reaches_a_run_that_waits_for_its_destination(real: RealWriter) -> None:
-    """Nobody needs the destination to be told that the run is not wanted any more; the next one is carried out."""
-    real.changes |= {"poll_interval": 1.0, "open_attempts": 1}  # each opening fails before anybody looks beside it
+async def test_g10_stop_reaches_run_waiting_for_destination(real: RealWriter) -> None:
+    real.changes |= {"poll_interval": 1.0, "open_attempts": 1}  # opening fails before the first poll
     await real.commit("run-1", [manufacturer("first")])
     stop = asyncio.Event()
-    async with _nobody_listens() as url:
-        opener = Elsewhere(real, url)
+    async with _closed_port() as url:
+        opener = RedirectedOpener(real, url)
         serving = asyncio.create_task(real.writer(opener).run_until(stop))
         await real.ledger.submit_stop(await real.binding_id(), run_id="run-1", by="grace", reason="not any more")
 
@@ -231,7 +221,7 @@ async def test_g10_an_order_to_stop_reaches_a_run_that_waits_for_its_destination
 
 
 def _declare(cli: CommandLine, url: str) -> None:
-    """Reach the sandbox under another address, which stands for it from now on."""
+    """Declare ``url`` as the destination, with the sandbox's address as an alias."""
     (cli.folder / "apply-ledger.toml").write_text(
         f'[[destination]]\nurl = "{url}"\nbranch = "{cli.branch}"\ntoken_env = "INFRAHUB_API_TOKEN"\n'
         f'aliases = ["{cli.sandbox.url}"]\n',
@@ -240,9 +230,9 @@ def _declare(cli: CommandLine, url: str) -> None:
 
 
 @asynccontextmanager
-async def _led_on(port: int, to: str) -> AsyncIterator[None]:
-    """A server at ``port`` behind which there is another one."""
-    host, _, behind = to.removeprefix("http://").partition(":")
+async def _tcp_proxy(port: int, to: str) -> AsyncIterator[None]:
+    """Forward connections from ``port`` to the server at ``to``."""
+    host, _, upstream_port = to.removeprefix("http://").partition(":")
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(ConnectionError):
@@ -251,8 +241,8 @@ async def _led_on(port: int, to: str) -> AsyncIterator[None]:
         writer.close()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        there, out = await asyncio.open_connection(host, int(behind))
-        await asyncio.gather(copy(reader, out), copy(there, writer))
+        upstream_reader, upstream_writer = await asyncio.open_connection(host, int(upstream_port))
+        await asyncio.gather(copy(reader, upstream_writer), copy(upstream_reader, writer))
 
     server = await asyncio.start_server(serve, "127.0.0.1", port)
     yield
@@ -260,17 +250,17 @@ async def _led_on(port: int, to: str) -> AsyncIterator[None]:
 
 
 @pytest.mark.rules("G3", "G11")
-async def test_g11_the_command_says_that_the_destination_is_away_and_leaves_the_order(cli: CommandLine) -> None:
+async def test_g11_apply_exits_busy_and_leaves_command_open(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = await plan(cli)
     cli.variables["APPLY_LEDGER_WRITER__OPEN_ATTEMPTS"] = "1"
     apply = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    async with _nobody_listens() as url:
+    async with _closed_port() as url:
         _declare(cli, url)
         away = await call(cli, *apply)
     assert away.code == ExitCode.BUSY, away.stderr
     assert "stays open" in away.stderr
-    async with _led_on(int(url.rpartition(":")[2]), cli.sandbox.url):
+    async with _tcp_proxy(int(url.rpartition(":")[2]), cli.sandbox.url):
         back = await call(cli, *apply)
     assert back.code == ExitCode.DONE, back.stderr
     assert "applied before" not in back.stderr
@@ -278,9 +268,9 @@ async def test_g11_the_command_says_that_the_destination_is_away_and_leaves_the_
 
 
 @pytest.mark.rules("G12")
-async def test_proxy_variables_of_the_environment_lead_nothing_astray(cli: CommandLine) -> None:
+async def test_proxy_variables_are_ignored(cli: CommandLine) -> None:
     cli.source({"name": "a"})
-    async with _nobody_listens() as nowhere:
+    async with _closed_port() as nowhere:
         for name in ("http_proxy", "https_proxy", "all_proxy"):
             cli.variables |= {name: nowhere, name.upper(): nowhere}
         planned = await plan(cli)
@@ -290,18 +280,19 @@ async def test_proxy_variables_of_the_environment_lead_nothing_astray(cli: Comma
 
 
 @pytest.mark.rules("G4")
-async def test_g04_the_service_ends_although_the_destination_hangs(cli: CommandLine) -> None:
+@pytest.mark.slow
+async def test_g04_service_stops_while_destination_hangs(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = await plan(cli)
     cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "600", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "300"}
     async with raw_server() as server:
         server.behaviours.append(hangs(server.ended))
         _declare(cli, server.url)
-        ordered = await call(cli, "commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
-        assert ordered.code == ExitCode.DONE, ordered.stderr
+        committed = await call(cli, "commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
+        assert committed.code == ExitCode.DONE, committed.stderr
         process = cli.start("work")
         await until(lambda: bool(server.requests))
         process.send_signal(signal.SIGTERM)
-        _, stderr = await asyncio.to_thread(process.communicate, timeout=GENEROUS)
+        _, stderr = await asyncio.to_thread(process.communicate, timeout=TIMEOUT)
     assert process.returncode == ExitCode.DONE, stderr
     assert cli.mutations() == 0

@@ -1,4 +1,4 @@
-"""A ledger that lacks disk, memory, connections or time: nothing false is recorded, and the service goes on later."""
+"""The writer recovers when PostgreSQL is paused or runs out of disk, memory or connections."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ async def _is_applied(real: RealWriter) -> bool:
     return (await real.kinds("run-1"))[-1] == "run.applied"
 
 
-async def _everything_once(real: RealWriter, count: int) -> None:
-    """Each operation has one success, at most one was sent twice, and what is recorded is what is there."""
+async def _assert_applied_once(real: RealWriter, count: int) -> None:
+    """Check that every operation succeeded once and at most one was sent twice."""
     successes = [ordinal for ordinal, outcome, _ in await real.outcomes("run-1") if outcome == "applied"]
     assert sorted(str(ordinal) for ordinal in successes) == sorted(str(ordinal) for ordinal in range(count))
     doubts = [outcome for _, outcome, _ in await real.outcomes("run-1") if outcome == "unknown"]
@@ -60,20 +60,21 @@ async def _everything_once(real: RealWriter, count: int) -> None:
     assert len(real.content()) == len({str(entry) for entry in real.content()})
 
 
-def _at(point: PausePoint, occurrence: int, strike: Callable[[], Awaitable[None]]) -> Pauses:
-    """A hook that does something when a point is reached for this time; no request is under way meanwhile."""
+def _run_at(point: PausePoint, occurrence: int, action: Callable[[], Awaitable[None]]) -> Pauses:
+    """Return failpoints that run ``action`` at the given occurrence of ``point``."""
     passed = iter(range(1, 10_000))
 
     async def reached() -> None:
         if next(passed) == occurrence:
-            await strike()
+            await action()
 
     return Pauses(actions={point: reached})
 
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G8")
+@pytest.mark.slow
 @pytest.mark.parametrize("panic", [False, True], ids=["no room for rows", "no room for the log"])
-async def test_g04_a_full_disk_under_the_database_bounds_the_doubt_and_passes(
+async def test_g04_full_database_disk_leaves_at_most_one_unknown(
     small: RealWriter, database: SmallDatabase, panic: bool
 ) -> None:
     await small.commit("run-1", [manufacturer(f"m-{number:03}") for number in range(COUNT)])
@@ -83,7 +84,7 @@ async def test_g04_a_full_disk_under_the_database_bounds_the_doubt_and_passes(
         if panic:
             await database.use_up_the_log()
 
-    pauses = _at(PausePoint.BEFORE_DISPATCH, 3, run_out)
+    pauses = _run_at(PausePoint.BEFORE_DISPATCH, 3, run_out)
     stop = asyncio.Event()
     with capture_logs() as logs:
         serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
@@ -96,13 +97,13 @@ async def test_g04_a_full_disk_under_the_database_bounds_the_doubt_and_passes(
         stop.set()
         await serving
     assert sent < COUNT
-    await _everything_once(small, COUNT)
+    await _assert_applied_once(small, COUNT)
     assert (await verify_binding(small.ledger, small.binding)).is_intact
 
 
 @pytest.mark.rules("G3", "G4", "G11")
 @pytest.mark.parametrize("state", ["53100", "53200", "53300"])
-async def test_g04_a_server_that_lacks_something_for_one_outcome_is_waited_for(
+async def test_g04_writer_recovers_from_server_resource_error(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str], state: str
 ) -> None:
     await real.commit("run-1", [manufacturer(f"m-{number}") for number in range(3)])
@@ -110,7 +111,7 @@ async def test_g04_a_server_that_lacks_something_for_one_outcome_is_waited_for(
     with capture_logs() as logs:
         async with refusing(postgres18_ledger_dsns["admin"], "new.kind = 'operation.applied'", state):
             serving = asyncio.create_task(real.writer().run_until(stop))
-            if state == "53300":  # passes by itself: asked again until the lease is over
+            if state == "53300":  # transient: retried until the lease expires
                 await until(lambda: len(real.sent()) == 1)
             else:
                 await until(lambda: any(entry["event"] == "not writing now" for entry in logs))
@@ -118,11 +119,11 @@ async def test_g04_a_server_that_lacks_something_for_one_outcome_is_waited_for(
         await until_true(lambda: _is_applied(real))
         stop.set()
         await serving
-    await _everything_once(real, 3)
+    await _assert_applied_once(real, 3)
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_no_connection_left_is_said_with_a_code_and_waited_for(
+async def test_connection_limit_is_reported_and_retried(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     await real.commit("run-1", [manufacturer("first")])
@@ -144,11 +145,10 @@ async def test_no_connection_left_is_said_with_a_code_and_waited_for(
 
 
 @pytest.mark.rules("G2", "G3", "G4")
+@pytest.mark.slow
 @pytest.mark.parametrize("longer", [False, True], ids=["shorter than the lease", "longer than the lease"])
-async def test_g04_a_paused_database_is_waited_for_and_nothing_is_written_unrecorded(
-    small: RealWriter, database: SmallDatabase, longer: bool
-) -> None:
-    """The time of a lease is the database's: one that ran out is good for an append while nobody else claims."""
+async def test_g04_no_writes_while_database_is_paused(small: RealWriter, database: SmallDatabase, longer: bool) -> None:
+    """An expired lease still allows an append as long as no other writer has claimed it."""
     await small.commit("run-1", [manufacturer(f"m-{number}") for number in range(4)])
     stop, frozen = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -158,23 +158,24 @@ async def test_g04_a_paused_database_is_waited_for_and_nothing_is_written_unreco
             pause.enter_context(database.paused())
             frozen.set()
 
-        pauses = _at(PausePoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
+        pauses = _run_at(PausePoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
         serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
         await frozen.wait()
         frozen_until = loop.time() + (small.settings.lease_ttl + 0.3 if longer else 0.2)
         await until(lambda: loop.time() >= frozen_until)
-        assert len(small.sent()) == 2  # the outcome of the second cannot be recorded, so no third leaves
+        assert len(small.sent()) == 2  # the third request waits until the second outcome is recorded
     await until_true(lambda: _is_applied(small))
     stop.set()
     await serving
-    await _everything_once(small, 4)
+    await _assert_applied_once(small, 4)
 
 
 @pytest.mark.rules("G4")
-async def test_giving_the_lease_back_to_a_silent_database_does_not_hold_up_an_end(
+@pytest.mark.slow
+async def test_lease_release_times_out_quickly(
     small: RealWriter, database: SmallDatabase, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The lease runs out by itself; whoever waits for the end of the process must not wait as for an outcome."""
+    """The lease expires anyway, so a release must not delay shutdown."""
     monkeypatch.setattr(store_writer, "_RELEASE_ASKED_FOR", 0.1)
     limits = Limits(connect=0.3, statement=0.2, grace=0.1)
     async with await WriterStore.open(database.writer, limits=limits, retry_for=300.0) as store:
