@@ -1,1 +1,1 @@
-"""Everything that takes a plan commit and applies it to its destination."""
+"""Components that receive plan commits and apply them to their destinations."""

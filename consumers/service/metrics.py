@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from importlib.metadata import version
 
-from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress
+from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.metrics import catalog as table
@@ -51,7 +51,7 @@ class ServiceMetrics:
 
         return observe
 
-    def recorder(self, binding: DestinationBinding) -> RecordedEvents:
+    def recorder(self, binding: DestinationBinding) -> AppendObserver:
         """Counts the outcomes and endings that the writer of one binding has recorded."""
         names = (binding.url, binding.branch)
         outcomes = {kind: self.operations.labels(*names, outcome) for kind, outcome in _OUTCOMES.items()}

@@ -18,7 +18,7 @@ from consumers.service.errors import NothingToServeError
 from consumers.service.metrics import ServiceMetrics
 from consumers.service.sampler import SampledLedger
 from consumers.service.supervisor import Part, run_parts
-from consumers.writer.balancing import Share
+from consumers.writer.balancing import LoadBalancer
 from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
@@ -49,7 +49,7 @@ class Service:
     dsn: str
     declared: Sequence[DestinationBinding] = ()
     writers: Sequence[BindingWriter] = ()
-    share: Share | None = None
+    share: LoadBalancer | None = None
     bell: CommandListener | None = None
     intake: IntakeSettings | None = None
     relay: RelaySettings | None = None
@@ -110,7 +110,7 @@ class Service:
         """Why work would not be done now."""
         found = self.stuck() | {part.name: part.trouble for part in parts if part.trouble}
         if self.share is not None and self.writers:
-            heard_at = self.share.heard_at
+            heard_at = self.share.last_heartbeat
             if heard_at is None or time.monotonic() - heard_at > _SILENT_LEDGER:
                 found["sharing"] = "the ledger has not answered"
         if self.intake is not None and (self._reading is None or not self._reading.is_member):

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, overload
 
-from consumers.writer.apply import RunApplication
+from consumers.writer.apply import ApplyLoop
 from consumers.writer.state.control import RunControl
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, suspend_clock
@@ -133,12 +133,12 @@ class DryRun:
         keeper = LeaseKeeper(self._ledger, self._lease, self._settings, claim_sent_at=suspend_clock())
         rest = self._operations if ordinal == 0 else _Tail(self._operations, ordinal)
         history = RunHistory(run_id=self._run_id)
-        application = RunApplication(
+        application = ApplyLoop(
             operations=rest,
             destination=self._destination,
             recorder=RunRecorder(keeper, history, operations_count=len(rest)),
             guard=LeaseGuard(keeper),
-            control=RunControl(self._ledger, 0, self._run_id, leave=asyncio.Event(), poll_interval=_LEASE_SECONDS),
+            control=RunControl(self._ledger, 0, self._run_id, shutdown=asyncio.Event(), poll_interval=_LEASE_SECONDS),
             policy=Policy(on_unknown="stop"),
             settings=self._settings,
         )

@@ -1,17 +1,16 @@
-"""One run: the loop that dispatches a plan's operations in stored order and records what became of each (P100 to P148).
+"""The apply loop: send a plan's operations in order and record each outcome (P100 to P148).
 
-The gate has passed and ``run.started`` or ``run.resumed`` stands in the ledger. For each operation without a success:
+The loop starts after ``run.started`` or ``run.resumed`` is recorded. For each operation that has not succeeded yet:
 
-1. a delete is recorded as skipped and never dispatched; consecutive ones share one append;
-2. somebody may stop the run here, and only here: between two operations;
-3. one append records the outcome of the operation before and marks this one as in flight, durably;
-4. the write surface is called, possibly while that append is still running; the lease guard holds its request until
-   the mark is durable, and is asked as the last step before the request leaves;
-5. success is kept for the next append; anything else ends the run, or is tried again where the policy says so.
+1. A delete is recorded as skipped and never sent. Consecutive deletes share one append.
+2. A pending stop request ends the run. Runs stop only between operations.
+3. One append records the previous outcome and sets the in-flight marker to this operation.
+4. The destination is called, possibly during that append. The lease guard holds back the request until the marker
+   is durable, and checks the lease immediately before sending.
+5. A success is queued for the next append. Any other outcome ends the run, unless the policy allows a retry.
 
-What ends the loop otherwise (a defect, a cancellation) is recorded before it goes on: as unknown where the operation
-may have been sent. Only a lost lease or a lost ledger leaves nothing behind but the mark, from which a successor
-records the operation as unknown.
+An unexpected exception or a cancellation is recorded before it propagates. If the lease or the ledger is lost, only
+the marker remains, and the next writer records the operation as unknown.
 """
 
 from __future__ import annotations
@@ -23,18 +22,13 @@ from typing import Literal
 
 import structlog
 
-from consumers.writer.dispatch import Dispatch
-from consumers.writer.outcomes import (
-    Verdict,
-    cancelled_verdict,
-    defect_verdict,
-    reason_of_end,
-)
+from consumers.writer.dispatch import Dispatcher
+from consumers.writer.outcomes import AttemptOutcome, classify_cancellation, classify_exception, describe_exception
 from consumers.writer.state.control import RunControl, StopRequest
-from consumers.writer.state.errors import KnowabilityError, LeaseLostError
-from consumers.writer.state.failpoints import NoPause, PauseHook, PausePoint
-from consumers.writer.state.lease import Clock, LeaseGuard, suspend_clock, to_its_end
-from consumers.writer.state.progress import WriterObserver, WriterProgress, unobserved
+from consumers.writer.state.errors import LeaseLostError, OutcomeMismatchError
+from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.state.lease import Clock, LeaseGuard, run_to_completion, suspend_clock
+from consumers.writer.state.progress import WriterObserver, WriterProgress, ignore_progress
 from consumers.writer.state.recorder import RunRecorder
 from consumers.writer.state.settings import WriterSettings
 from ledger.destination import PlannedWriteDestination
@@ -48,190 +42,189 @@ from ledger.store.queries.records import InFlight
 _log = structlog.get_logger(__name__)
 
 _PENDING_LIMIT = MAX_EVENTS_PER_APPEND - 2
-"""Room for the last outcome and the terminal event in the same append."""
+"""Leaves room for the last outcome and the terminal event in the same append."""
 
-_LEAST_WAIT = 0.01
+_MIN_WAIT = 0.01
 Ending = Literal["run.applied", "run.failed", "run.interrupted", "run.stopped", "left_open"]
 
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """One attempt at one operation, as marked in flight."""
+    """One attempt at an operation. ``number`` starts at 1."""
 
     operation: PlannedOperation
     ordinal: int
     number: int
 
 
-class RunApplication:
-    """Applies what is left of one admitted plan. One object, one call of :meth:`run`."""
+class ApplyLoop:
+    """Applies the remaining operations of an admitted plan. Call :meth:`run` only once."""
 
     def __init__(
         self,
         *,
         operations: Sequence[PlannedOperation],
         destination: PlannedWriteDestination,
-        begin_unmarked: bool = False,
+        prepare_early: bool = False,
         recorder: RunRecorder,
         guard: LeaseGuard,
         control: RunControl,
         policy: Policy,
         settings: WriterSettings,
-        order_inbox_id: int | None = None,
+        command_inbox_id: int | None = None,
         notes: Mapping[str, str] | None = None,
-        pause: PauseHook | None = None,
-        observe: WriterObserver = unobserved,
+        failpoints: FailpointHook | None = None,
+        observe: WriterObserver = ignore_progress,
         clock: Clock = suspend_clock,
     ) -> None:
-        """``operations`` is the whole plan in stored order; what has a success in the history is passed over.
+        """Set up the loop for ``operations``, the whole plan in stored order.
 
-        ``begin_unmarked`` says that each request of ``destination`` waits for the guard: then an operation is begun
-        while the database records its mark, and all of it but the request is done when the mark is durable.
-        ``order_inbox_id`` is the order that this run carries out; it is closed together with the terminal event.
-        ``notes`` is what the outcome of an applied operation says beside its node, by operation id.
+        Set ``prepare_early`` only if the destination's requests wait for the guard. An operation is then prepared while
+        the database stores its in-flight marker. ``command_inbox_id`` is the command to close with the terminal event.
+        ``notes`` are added to the outcomes of applied operations, by operation id.
         """
         self._operations = operations
-        self._begin_unmarked = begin_unmarked
+        self._prepare_early = prepare_early
         self._recorder = recorder
         self._history = recorder.history
         self._keeper = recorder.keeper
         self._control = control
         self._policy = policy
         self._settings = settings
-        self._order = order_inbox_id
-        self._pause = pause or NoPause()
+        self._command_inbox_id = command_inbox_id
+        self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
-        self._dispatch = Dispatch(
-            destination, guard, recorder.keeper, control, notes=notes or {}, pause=self._pause, clock=clock
+        self._dispatcher = Dispatcher(
+            destination, guard, recorder.keeper, control, notes=notes or {}, failpoints=self._failpoints, clock=clock
         )
         self._current: Attempt | None = None
-        self._ahead: tuple[int, PlannedOperation] | None = None
+        self._prefetched: tuple[int, PlannedOperation] | None = None
 
     async def run(self) -> Ending:
-        """Dispatch until the plan is done, an operation fails, or somebody asks for an end.
+        """Send operations until the plan is complete, an operation fails or the run is stopped.
 
         Raises:
-            StoreError, LeaseLostError: nothing more can be recorded by this process.
-            Exception: a defect; what could be recorded was recorded, and the run has a terminal event.
-            CancelledError: recorded like a crash while an operation was under way, else the run is left open.
+            StoreError, LeaseLostError: This process cannot record anything more.
+            CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
+            Exception: An unexpected error. The run has been given a terminal event.
         """
         try:
             return await self._loop()
         except (StoreError, LeaseLostError):
             raise
-        except BaseException as exc:  # a cancellation too: whatever ends the run in the middle is recorded first
-            await to_its_end(self._record_abnormal_end(exc))
+        except BaseException as exc:  # Includes cancellation.
+            await run_to_completion(self._record_abnormal_end(exc))
             raise
         finally:
-            await self._dispatch.give_up()
+            await self._dispatcher.cancel_prepared()
             await self._control.close()
 
     async def _loop(self) -> Ending:
-        for ordinal, name in enumerate(iter_operation_ids(self._operations)):
-            if self._history.has_success(name):
+        for ordinal, operation_id in enumerate(iter_operation_ids(self._operations)):
+            if self._history.has_success(operation_id):
                 continue
-            operation = self._operation(ordinal)
+            operation = self._get_operation(ordinal)
             if operation.action == "delete":
                 await self._skip(operation, ordinal)
                 continue
-            ended = await self._work(operation, ordinal)
-            if ended is not None:
-                return ended
-            self._show("applying")
+            ending = await self._apply(operation, ordinal)
+            if ending is not None:
+                return ending
+            self._report_progress("applying")
         return await self._complete()
 
-    def _operation(self, ordinal: int) -> PlannedOperation:
-        """The operation at a place of the plan; it was made ahead where there was time for that."""
-        ahead, self._ahead = self._ahead, None
-        return ahead[1] if ahead is not None and ahead[0] == ordinal else self._operations[ordinal]
+    def _get_operation(self, ordinal: int) -> PlannedOperation:
+        """Return the operation at ``ordinal``, using the prefetched one if it matches."""
+        prefetched, self._prefetched = self._prefetched, None
+        return prefetched[1] if prefetched is not None and prefetched[0] == ordinal else self._operations[ordinal]
 
     async def _skip(self, operation: PlannedOperation, ordinal: int) -> None:
-        self._recorder.pending.append(self._recorder.skipped_event(operation, ordinal))
+        self._recorder.pending.append(self._recorder.build_skipped_event(operation, ordinal))
         if len(self._recorder.pending) >= _PENDING_LIMIT:
             await self._flush()
 
-    async def _work(self, operation: PlannedOperation, ordinal: int) -> Ending | None:
-        """Attempts at one operation until it is applied (None) or the run ends."""
+    async def _apply(self, operation: PlannedOperation, ordinal: int) -> Ending | None:
+        """Attempt an operation until it is applied (return None) or the run ends."""
         while True:
             attempt = Attempt(operation, ordinal, self._history.attempts.get(operation.operation_id, 0) + 1)
-            ended = await self._mark(attempt)
-            if ended is not None:
-                return ended
-            verdict = await self._dispatch.attempt(operation)
-            if verdict.kind == "operation.applied":
-                self._conclude(attempt, verdict)
+            ending = await self._set_marker(attempt)
+            if ending is not None:
+                return ending
+            outcome = await self._dispatcher.attempt(operation)
+            if outcome.kind == "operation.applied":
+                self._queue_outcome(attempt, outcome)
                 return None
-            may_go_on = self._may_converge(operation.operation_id, verdict)
-            await to_its_end(self._record_failure(attempt, verdict, end_run=not may_go_on))
-            if not may_go_on:
-                return "run.failed" if self._proves_unwritten(attempt, verdict) else "run.interrupted"
-            self._wait_before_repeat(operation.operation_id, verdict)
+            retry = self._should_retry(operation.operation_id, outcome)
+            await run_to_completion(self._record_failure(attempt, outcome, end_run=not retry))
+            if not retry:
+                return "run.failed" if self._proves_unwritten(attempt, outcome) else "run.interrupted"
+            self._back_off(operation.operation_id, outcome)
 
-    def _may_converge(self, operation_id: str, verdict: Verdict) -> bool:
-        """Whether the policy has the operation sent again; not where only another plan is a way on."""
-        if verdict.kind != "operation.unknown" or verdict.final:
+    def _should_retry(self, operation_id: str, outcome: AttemptOutcome) -> bool:
+        """Return whether the policy allows another attempt after this outcome."""
+        if outcome.kind != "operation.unknown" or outcome.final:
             return False
-        tried = self._history.unknown_in_episode.get(operation_id, 0) + 1
-        return self._policy.on_unknown == "converge" and tried < self._settings.max_converge_attempts
+        attempts = self._history.unknown_in_episode.get(operation_id, 0) + 1
+        return self._policy.on_unknown == "converge" and attempts < self._settings.max_converge_attempts
 
-    def _wait_before_repeat(self, operation_id: str, verdict: Verdict) -> None:
-        """Nothing has to settle where nothing was sent, but what kept it back would still be there at once."""
-        if not verdict.settle:
-            tried = self._history.unknown_in_episode.get(operation_id, 1)
-            self._keeper.extend_quiet(self._settings.converge_wait * 2 ** (tried - 1))
+    def _back_off(self, operation_id: str, outcome: AttemptOutcome) -> None:
+        """Back off before retrying an unsent operation, which has no settle period of its own."""
+        if not outcome.settle:
+            attempts = self._history.unknown_in_episode.get(operation_id, 1)
+            self._keeper.extend_settle_period(self._settings.converge_wait * 2 ** (attempts - 1))
 
-    def _proves_unwritten(self, attempt: Attempt, verdict: Verdict) -> bool:
-        """A refusal speaks of its own attempt; after an earlier one that may have written it proves nothing (G5)."""
-        return verdict.kind == "operation.failed" and attempt.operation.operation_id not in self._history.in_doubt
+    def _proves_unwritten(self, attempt: Attempt, outcome: AttemptOutcome) -> bool:
+        """Return whether the operation was rejected and no earlier attempt can have written it (G5)."""
+        return outcome.kind == "operation.failed" and attempt.operation.operation_id not in self._history.in_doubt
 
-    async def _mark(self, attempt: Attempt) -> Ending | None:
-        """Record what is pending and mark the operation as in flight; an ending where the run ends here instead."""
-        mark = self._mark_of(attempt)
-        begin = partial(self._while_marking, attempt) if self._begin_unmarked else None
+    async def _set_marker(self, attempt: Attempt) -> Ending | None:
+        """Append the pending events and set the in-flight marker. Return the ending if the run ends first."""
+        marker = self._build_marker(attempt)
+        prepare = partial(self._prepare, attempt) if self._prepare_early else None
         while True:
-            ended = await self._until_quiet(attempt.operation.operation_id)
-            if ended is not None:
-                return ended
-            await self._keeper.make_room()
+            ending = await self._wait_until_settled(attempt.operation.operation_id)
+            if ending is not None:
+                return ending
+            await self._keeper.renew_if_needed()
             self._current = attempt
-            self._dispatch.may_have_left = False
+            self._dispatcher.may_have_sent = False
             try:
-                await self._recorder.commit(in_flight=mark, meanwhile=begin)
+                await self._recorder.commit(in_flight=marker, meanwhile=prepare)
             except SettlePeriodError as exc:
-                self._keeper.extend_quiet(max(float(exc.facts.get("seconds", 0.0)), _LEAST_WAIT))
+                self._keeper.extend_settle_period(max(float(exc.facts.get("seconds", 0.0)), _MIN_WAIT))
             else:
                 return None
 
-    def _while_marking(self, attempt: Attempt) -> None:
-        """While the database records the mark: begin the operation, and read the one behind it."""
-        self._dispatch.begin(attempt.operation)
-        following = attempt.ordinal + 1
-        if self._ahead is None and following < len(self._operations):
-            self._ahead = (following, self._operations[following])
+    def _prepare(self, attempt: Attempt) -> None:
+        """Prepare this operation and parse the next one while the database stores the marker."""
+        self._dispatcher.prepare(attempt.operation)
+        next_ordinal = attempt.ordinal + 1
+        if self._prefetched is None and next_ordinal < len(self._operations):
+            self._prefetched = (next_ordinal, self._operations[next_ordinal])
 
-    def _mark_of(self, attempt: Attempt) -> InFlight:
+    def _build_marker(self, attempt: Attempt) -> InFlight:
         return InFlight(run_id=self._history.run_id, ordinal=attempt.ordinal, attempt=attempt.number)
 
-    async def _until_quiet(self, operation_id: str) -> Ending | None:
-        """Wait while the destination may still be busy with a lost request; an ending where the run ends meanwhile."""
+    async def _wait_until_settled(self, operation_id: str) -> Ending | None:
+        """Wait for the settle period to pass. Return the ending if the run ends first."""
         while True:
-            ended = await self._asked_to_end(operation_id)
-            if ended is not None:
-                return ended
-            left = self._keeper.settle_for()
-            if left <= 0:
+            ending = await self._end_if_requested(operation_id)
+            if ending is not None:
+                return ending
+            remaining = self._keeper.settle_for()
+            if remaining <= 0:
                 return None
             await self._flush()
-            self._show("settling", seconds=left)
-            await self._control.wait(min(left, self._settings.poll_interval))
+            self._report_progress("settling", seconds=remaining)
+            await self._control.wait(min(remaining, self._settings.poll_interval))
 
-    def _conclude(self, attempt: Attempt, verdict: Verdict) -> None:
-        """The attempt has its outcome; from here on it is no longer in doubt for this process."""
+    def _queue_outcome(self, attempt: Attempt, outcome: AttemptOutcome) -> None:
+        """Queue the attempt's outcome for the next append."""
         self._current = None
         self._recorder.pending.append(
-            self._recorder.operation_event(
-                verdict.kind,
-                verdict.body,
+            self._recorder.build_operation_event(
+                outcome.kind,
+                outcome.body,
                 operation_id=attempt.operation.operation_id,
                 ordinal=attempt.ordinal,
                 attempt=attempt.number,
@@ -239,56 +232,57 @@ class RunApplication:
         )
 
     async def _record_failure(
-        self, attempt: Attempt, verdict: Verdict, *, end_run: bool, keep_order: bool = False
+        self, attempt: Attempt, outcome: AttemptOutcome, *, end_run: bool, keep_command: bool = False
     ) -> None:
-        """One append for the outcome, the end of the run where it ends, and the start of settling."""
-        self._conclude(attempt, verdict)
-        settle = self._settings.settle_seconds if verdict.settle else None
+        """Record the outcome, the settle period and, with ``end_run``, the terminal event in one append."""
+        self._queue_outcome(attempt, outcome)
+        settle = self._settings.settle_seconds if outcome.settle else None
         if not end_run:
             await self._recorder.commit(in_flight=None, settle=settle)
             return
         kind: Literal["run.failed", "run.interrupted"] = (
-            "run.failed" if self._proves_unwritten(attempt, verdict) else "run.interrupted"
+            "run.failed" if self._proves_unwritten(attempt, outcome) else "run.interrupted"
         )
-        await self._pause.reached(PausePoint.BEFORE_TERMINAL)
-        ended = self._recorder.ended_event(kind, failed_operation=attempt.operation.operation_id)
-        await self._finish(ended, settle=settle, keep_order=keep_order)
+        await self._failpoints.reached(Failpoint.BEFORE_TERMINAL)
+        ending = self._recorder.build_terminal_event(kind, failed_operation=attempt.operation.operation_id)
+        await self._finish(ending, settle=settle, keep_command=keep_command)
 
-    async def _asked_to_end(self, operation_id: str) -> Ending | None:
-        """End the run here where somebody asks for it; in doubt about an operation it is interrupted, not stopped."""
-        stop = await self._control.requested()
+    async def _end_if_requested(self, operation_id: str) -> Ending | None:
+        """End the run if requested. With an operation in doubt, it ends as interrupted instead of stopped."""
+        stop = await self._control.get_stop_request()
         if stop is not None:
             if operation_id not in self._history.in_doubt:
-                await to_its_end(self._stop(stop))
+                await run_to_completion(self._stop(stop))
                 return "run.stopped"
-            ended = self._recorder.ended_event("run.interrupted", failed_operation=operation_id)
-            await to_its_end(self._finish(ended, stop=stop))
+            ending = self._recorder.build_terminal_event("run.interrupted", failed_operation=operation_id)
+            await run_to_completion(self._finish(ending, stop=stop))
             return "run.interrupted"
-        if self._control.must_leave:
+        if self._control.is_shutting_down:
             await self._flush()
             return "left_open"
         return None
 
     async def _stop(self, stop: StopRequest) -> None:
-        await self._pause.reached(PausePoint.BEFORE_TERMINAL)
+        await self._failpoints.reached(Failpoint.BEFORE_TERMINAL)
         body = RunStopped(by=stop.by, reason=stop.reason, last_ordinal=self._recorder.last_ordinal)
-        await self._finish(self._recorder.run_event("run.stopped", body), stop=stop)
+        await self._finish(self._recorder.build_run_event("run.stopped", body), stop=stop)
 
     async def _complete(self) -> Ending:
-        """End a run in which every operation succeeded, after checking that against the records (P114, P147)."""
+        """Check that every operation has a recorded success, then end the run (P114, P147)."""
         pending = {event.operation_id for event in self._recorder.pending if event.operation_id is not None}
         recorded = len(self._history.applied) + len(self._history.skipped) + len(pending)
         missing = sum(
-            not self._history.has_success(name) and name not in pending for name in iter_operation_ids(self._operations)
+            not self._history.has_success(operation_id) and operation_id not in pending
+            for operation_id in iter_operation_ids(self._operations)
         )
         planned = len(self._operations)
         if missing or recorded != planned:
-            raise KnowabilityError(
-                f"run {self._history.run_id}: {planned} operations planned, {recorded} recorded as done, and "
-                f"the two sets differ by {missing + recorded - (planned - missing)}"
+            raise OutcomeMismatchError(
+                f"Run {self._history.run_id} has {planned} operations planned and {recorded} recorded as done; "
+                f"the two sets differ by {missing + recorded - (planned - missing)}."
             )
-        await self._pause.reached(PausePoint.BEFORE_TERMINAL)
-        await self._finish(self._recorder.ended_event("run.applied"))
+        await self._failpoints.reached(Failpoint.BEFORE_TERMINAL)
+        await self._finish(self._recorder.build_terminal_event("run.applied"))
         skipped = len(self._history.skipped)
         if skipped:
             _log.info("recorded deletes were not executed", run_id=self._history.run_id, count=skipped)
@@ -300,45 +294,49 @@ class RunApplication:
         *,
         settle: float | None = None,
         stop: StopRequest | None = None,
-        keep_order: bool = False,
+        keep_command: bool = False,
     ) -> None:
-        """Append the terminal event and close what it answers in the same transaction."""
-        orders = [] if keep_order else [self._order]
-        orders += [] if stop is None else [stop.inbox_id]
+        """Append the terminal event and close the run's commands in the same transaction."""
+        inbox_ids = [] if keep_command else [self._command_inbox_id]
+        inbox_ids += [] if stop is None else [stop.inbox_id]
         self._recorder.pending.append(terminal)
         await self._recorder.commit(
-            in_flight=None, settle=settle, close_commands=[(order, "done") for order in orders if order is not None]
+            in_flight=None,
+            settle=settle,
+            close_commands=[(inbox_id, "done") for inbox_id in inbox_ids if inbox_id is not None],
         )
-        await self._pause.reached(PausePoint.AFTER_TERMINAL)
+        await self._failpoints.reached(Failpoint.AFTER_TERMINAL)
 
     async def _flush(self) -> None:
         if self._recorder.pending:
             await self._recorder.commit(in_flight=None)
 
     async def _record_abnormal_end(self, exc: BaseException) -> None:
-        """Record what a defect or a cancellation left behind; the exception itself is what the caller gets to see."""
+        """Record an unexpected exception or a cancellation, without masking it if recording fails."""
         try:
-            if self._current is not None and self._recorder.in_flight == self._mark_of(self._current):
+            if self._current is not None and self._recorder.in_flight == self._build_marker(self._current):
                 await self._record_interrupted(self._current, exc)
             elif isinstance(exc, Exception):
-                await self._stop(StopRequest(by=BY_WRITER, reason=reason_of_end(exc)))
+                await self._stop(StopRequest(by=BY_WRITER, reason=describe_exception(exc)))
             else:
                 await self._flush()
-        except (StoreError, LeaseLostError) as lost:
-            _log.error("the end of a run could not be recorded", run_id=self._history.run_id, error=str(lost))
+        except (StoreError, LeaseLostError) as store_error:
+            _log.error("could not record the end of the run", run_id=self._history.run_id, error=str(store_error))
         else:
             exc.add_note(f"run {self._history.run_id}: recorded; last ordinal {self._history.last_ordinal}")
 
     async def _record_interrupted(self, attempt: Attempt, exc: BaseException) -> None:
-        """The operation is unknown where it may have been sent. A cancelled run stays ordered, to be resumed."""
+        """Record the operation as unknown. After a cancellation, ``on_crash: resume`` keeps the command open."""
         if isinstance(exc, Exception):
-            await self._record_failure(attempt, defect_verdict(exc, sent=self._dispatch.may_have_left), end_run=True)
+            await self._record_failure(
+                attempt, classify_exception(exc, sent=self._dispatcher.may_have_sent), end_run=True
+            )
             return
-        verdict = cancelled_verdict(sent=self._dispatch.may_have_left)
+        outcome = classify_cancellation(sent=self._dispatcher.may_have_sent)
         resumes = self._policy.on_crash == "resume"
-        await self._record_failure(attempt, verdict, end_run=True, keep_order=resumes)
+        await self._record_failure(attempt, outcome, end_run=True, keep_command=resumes)
 
-    def _show(self, phase: Literal["applying", "settling"], *, seconds: float = 0.0) -> None:
+    def _report_progress(self, phase: Literal["applying", "settling"], *, seconds: float = 0.0) -> None:
         self._observe(
             WriterProgress(
                 phase=phase,

@@ -1,10 +1,9 @@
-"""Distributes bindings evenly among workers: which worker may claim next, and which gives one up.
+"""Load balancing of bindings across workers.
 
-This only balances load. Who may write is decided by the lease in PostgreSQL alone, so a worker that
-cannot be heard, or a table of workers that is wrong, costs evenness and nothing else. A free binding is taken by the
-worker that holds fewest of those that serve it; where that one does not take it, after a while by any. A worker that
-holds two more than another that could serve the same gives one up, between two orders, never inside a run. A binding
-that came back because the other did not take it is kept for a while: each change of hands is an event of the log.
+Only the lease in PostgreSQL decides who may write, so missing or outdated heartbeats affect balance but not safety. A
+free binding goes to the least loaded worker that serves it, or to any worker after a grace period. A worker with two
+more bindings than a peer releases one between runs. If the peer does not claim it, the worker takes it back and keeps
+it for a while, because every handover adds an event to the ledger.
 """
 
 from __future__ import annotations
@@ -29,48 +28,48 @@ from ledger.store.queries.workers import OtherWorker
 _log = structlog.get_logger(__name__)
 
 
-class Turns(Protocol):
-    """Asked by a writer before it claims and between two orders."""
+class Balancer(Protocol):
+    """The policy that a writer consults before claiming a binding and between runs."""
 
     def may_claim(self, binding: DestinationBinding) -> bool:
-        """Whether it is this worker's turn to take a binding that is free."""
+        """Return whether this worker should try to claim the binding."""
         ...
 
     def must_yield(self, binding: DestinationBinding) -> bool:
-        """Whether this worker gives the binding up now, for one that holds fewer."""
+        """Return whether this worker should release the binding to a less loaded one."""
         ...
 
     @contextmanager
     def holding(self, binding: DestinationBinding) -> Iterator[None]:
-        """The time for which the binding is held."""
+        """Count the binding as held for the duration of the block."""
         ...
 
 
-class AlwaysMyTurn:
-    """For a writer without load balancing: only the lease decides."""
+class NoBalancer:
+    """A balancer that leaves every decision to the lease."""
 
-    def may_claim(self, binding: DestinationBinding) -> bool:  # noqa: ARG002 - the protocol's
-        """Always."""
+    def may_claim(self, binding: DestinationBinding) -> bool:  # noqa: ARG002
+        """Allow every claim."""
         return True
 
-    def must_yield(self, binding: DestinationBinding) -> bool:  # noqa: ARG002 - the protocol's
-        """Never."""
+    def must_yield(self, binding: DestinationBinding) -> bool:  # noqa: ARG002
+        """Keep every binding."""
         return False
 
     @contextmanager
-    def holding(self, binding: DestinationBinding) -> Iterator[None]:  # noqa: ARG002 - the protocol's
-        """Hold nothing."""
+    def holding(self, binding: DestinationBinding) -> Iterator[None]:  # noqa: ARG002
+        """Do nothing."""
         yield
 
 
-class SharingTimes(BaseModel):
-    """How quickly workers notice each other. Times are seconds.
+class BalancerSettings(BaseModel):
+    """Timing of load balancing, in seconds.
 
     Attributes:
-        beat_interval: between two signs of life.
-        beat_ttl: a worker that is silent for so long counts no more.
-        grace: how long a free binding is left to a worker that holds fewer.
-        keep_returned: how long a binding is kept that no other worker took.
+        beat_interval: Time between heartbeats.
+        beat_ttl: Time without a heartbeat after which a worker is considered dead.
+        grace: How long a free binding is reserved for a less loaded worker.
+        keep_returned: How long a worker keeps a binding that it released and no other worker claimed.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -81,8 +80,8 @@ class SharingTimes(BaseModel):
     keep_returned: float = Field(default=300.0, ge=0)
 
 
-class WorkerRegister(Protocol):
-    """What sharing needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
+class WorkerRegistry(Protocol):
+    """The methods of :class:`ledger.store.ledger.Ledger` that load balancing uses."""
 
     async def send_heartbeat(  # noqa: D102 - see the class
         self, worker_id: str, *, host: str, serves: Sequence[DestinationBinding], held: int, ttl: float
@@ -93,48 +92,52 @@ class WorkerRegister(Protocol):
     async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102
 
 
-class Share:
-    """One worker's part of the bindings that it serves (:class:`Turns`)."""
+class LoadBalancer:
+    """A :class:`Balancer` that compares this worker's load with the heartbeats of the others."""
 
     def __init__(
         self,
         serves: Iterable[DestinationBinding],
-        times: SharingTimes | None = None,
+        settings: BalancerSettings | None = None,
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.worker_id = uuid.uuid4().hex
         self.held: set[DestinationBinding] = set()
-        self.heard_at: float | None = None
-        """When the ledger answered last, by ``clock``."""
+        self.last_heartbeat: float | None = None
+        """The ``clock`` time of the last successful heartbeat."""
         self._serves = tuple(binding.normalised() for binding in serves)
-        self._times = times or SharingTimes()
+        self._settings = settings or BalancerSettings()
         self._clock = clock
         self._others: Sequence[OtherWorker] = ()
         self._leased_until: dict[DestinationBinding, float] = {}
-        self._left_since: dict[DestinationBinding, float] = {}
+        self._reserved_since: dict[DestinationBinding, float] = {}
         self._yielded: set[DestinationBinding] = set()
         self._kept_until: dict[DestinationBinding, float] = {}
         self._may_yield = False
-        self._has_asked = False
+        self._initialized = False
 
     def may_claim(self, binding: DestinationBinding) -> bool:
-        """Whether it is free, and nobody that serves it holds fewer, or whoever does has not taken it for a while.
+        """Return whether the binding is free and not reserved for a less loaded worker.
 
-        A lease that was heard of is not tried for: each attempt is a few connections, and most would be in vain.
+        A binding known to be leased is skipped, because every claim attempt opens database connections.
         """
         now = self._clock()
-        if not self._has_asked or now < self._leased_until.get(binding, now):
+        if not self._initialized or now < self._leased_until.get(binding, now):
             return False
-        if not any(other.held < len(self.held) for other in self._rivals(binding)):
-            self._left_since.pop(binding, None)
+        if not any(other.held < len(self.held) for other in self._find_peers(binding)):
+            self._reserved_since.pop(binding, None)
             return True
-        return now - self._left_since.setdefault(binding, now) >= self._times.grace
+        return now - self._reserved_since.setdefault(binding, now) >= self._settings.grace
 
     def must_yield(self, binding: DestinationBinding) -> bool:
-        """Whether this is the one binding that is given up after this sign of life, to one that holds two fewer."""
+        """Return whether to release the binding to a worker with two fewer. True at most once per heartbeat."""
         is_kept = self._clock() < self._kept_until.get(binding, 0.0)
-        if not self._may_yield or is_kept or not any(o.held <= len(self.held) - 2 for o in self._rivals(binding)):
+        if (
+            not self._may_yield
+            or is_kept
+            or not any(peer.held <= len(self.held) - 2 for peer in self._find_peers(binding))
+        ):
             return False
         self._may_yield = False
         self._yielded.add(binding)
@@ -142,49 +145,49 @@ class Share:
 
     @contextmanager
     def holding(self, binding: DestinationBinding) -> Iterator[None]:
-        """Counts the binding as held."""
+        """Count the binding as held for the duration of the block."""
         if binding in self._yielded:
             self._yielded.discard(binding)
-            self._kept_until[binding] = self._clock() + self._times.keep_returned
-        self._left_since.pop(binding, None)
+            self._kept_until[binding] = self._clock() + self._settings.keep_returned
+        self._reserved_since.pop(binding, None)
         self.held.add(binding)
         try:
             yield
         finally:
             self.held.discard(binding)
 
-    def hear(self, others: Sequence[OtherWorker], rows: Iterable[BindingRow] = ()) -> None:
-        """Take the newest word of the others, and who holds which lease; one binding may be given up until the next."""
+    def update(self, others: Sequence[OtherWorker], rows: Iterable[BindingRow] = ()) -> None:
+        """Store the latest state of the other workers and of the leases."""
         self._others = others
         now = self._clock()
         self._leased_until = {
             row.binding: now + row.lease_expires_in for row in rows if row.lease_expires_in is not None
         }
-        self.heard_at = self._clock()
-        self._may_yield = self._has_asked = True
+        self.last_heartbeat = self._clock()
+        self._may_yield = self._initialized = True
 
-    async def run_until(self, register: WorkerRegister, stop: asyncio.Event) -> None:
-        """Give and hear signs of life until ``stop`` is set. A ledger that is unreachable only costs evenness."""
-        told = False
+    async def run_until(self, registry: WorkerRegistry, stop: asyncio.Event) -> None:
+        """Exchange heartbeats until ``stop`` is set. Balancing is suspended while the ledger is unreachable."""
+        warned = False
         while not stop.is_set():
             try:
-                others = await register.send_heartbeat(
+                others = await registry.send_heartbeat(
                     self.worker_id,
                     host=socket.gethostname()[:255],
                     serves=self._serves,
                     held=len(self.held),
-                    ttl=self._times.beat_ttl,
+                    ttl=self._settings.beat_ttl,
                 )
-                self.hear(others, await register.list_bindings())
-                told = False
+                self.update(others, await registry.list_bindings())
+                warned = False
             except StoreError as exc:
-                self._others, self._leased_until, self._may_yield, self._has_asked = (), {}, False, True
-                if not told:
-                    _log.warning("the other workers cannot be heard", error=str(exc))
-                told = True
-            await wait_unless_stopped(stop, self._times.beat_interval)
-        with suppress(StoreError):  # the others forget this worker by themselves
-            await register.remove_worker(self.worker_id)
+                self._others, self._leased_until, self._may_yield, self._initialized = (), {}, False, True
+                if not warned:
+                    _log.warning("worker heartbeat failed", error=str(exc))
+                warned = True
+            await wait_unless_stopped(stop, self._settings.beat_interval)
+        with suppress(StoreError):  # The heartbeat expires anyway.
+            await registry.remove_worker(self.worker_id)
 
-    def _rivals(self, binding: DestinationBinding) -> Iterator[OtherWorker]:
+    def _find_peers(self, binding: DestinationBinding) -> Iterator[OtherWorker]:
         return (other for other in self._others if str(binding) in other.serves)

@@ -1,4 +1,4 @@
-"""Sends one operation: prepared while its mark is being recorded, released once the mark is durable, classified."""
+"""Dispatch of a single operation to the destination."""
 
 from __future__ import annotations
 
@@ -6,21 +6,27 @@ import asyncio
 from collections.abc import Coroutine, Mapping
 from typing import Any
 
-from consumers.writer.outcomes import OPERATIONAL_FAILURES, Verdict, applied_verdict, failure_verdict, not_begun_verdict
+from consumers.writer.outcomes import (
+    OPERATIONAL_FAILURES,
+    AttemptOutcome,
+    classify_blocked_request,
+    classify_failure,
+    classify_response,
+)
 from consumers.writer.state.control import RunControl
 from consumers.writer.state.errors import DispatchRefusedError
-from consumers.writer.state.failpoints import PauseHook, PausePoint
+from consumers.writer.state.failpoints import Failpoint, FailpointHook
 from consumers.writer.state.lease import Clock, LeaseGuard, LeaseKeeper
 from ledger.destination import PlannedWriteDestination
 from ledger.plan.format.model import PlannedOperation
 from ledger.runtime import spans
 
-_MAX_HELD_BACK = 3
-"""How often an attempt that was held back before it could write is begun again after a renewal."""
+_MAX_GUARD_TRIES = 3
+"""Number of tries for an attempt that the lease guard blocks before it has written anything."""
 
 
-class Dispatch:
-    """Calls the write surface for one run, one operation after the other, with the peers that this run knows."""
+class Dispatcher:
+    """Sends the operations of one run, one at a time, sharing one peer resolver."""
 
     def __init__(
         self,
@@ -30,93 +36,92 @@ class Dispatch:
         control: RunControl,
         *,
         notes: Mapping[str, str],
-        pause: PauseHook,
+        failpoints: FailpointHook,
         clock: Clock,
     ) -> None:
-        """``notes`` is what the outcome of an applied operation says beside its node, by operation id."""
+        """Set up the dispatcher. ``notes`` are added to successful outcomes, by operation id."""
         self._destination = destination
         self._peers = destination.new_peer_resolver()
         self._guard = guard
         self._keeper = keeper
         self._control = control
         self._notes = notes
-        self._pause = pause
+        self._failpoints = failpoints
         self._clock = clock
-        self._run_began = clock()
-        self._begun: asyncio.Task[str] | None = None
-        self.may_have_left = False
-        """Whether a request of the present attempt may have left; the caller says where a new attempt starts."""
+        self._run_started_at = clock()
+        self._prepared: asyncio.Task[str] | None = None
+        self.may_have_sent = False
+        """Whether a request of the current attempt may have been sent. The caller resets it for each attempt."""
 
-    def begin(self, operation: PlannedOperation) -> None:
-        """Do for the operation what needs no request; its first request waits until :meth:`attempt` lets it go (G4).
+    def prepare(self, operation: PlannedOperation) -> None:
+        """Start the operation, holding back its first request until :meth:`attempt` is called (G4).
 
-        Only for a destination whose requests wait for the guard. A second call for one attempt changes nothing.
+        Use this only if the destination's requests wait for the guard. Repeated calls for one attempt have no effect.
         """
-        if self._begun is None:
-            self._guard.begin_unmarked()
-            self._begun = asyncio.create_task(self._write(operation), name="operation begun")
+        if self._prepared is None:
+            self._guard.begin_blocked()
+            self._prepared = asyncio.create_task(self._write(operation), name="prepared operation")
 
-    async def give_up(self) -> None:
-        """Cancel an operation that was prepared but never marked. It has sent nothing, so nothing is recorded."""
-        begun, self._begun = self._begun, None
-        if begun is not None:
-            begun.cancel()
-            await asyncio.gather(begun, return_exceptions=True)
-            self._guard.go()
+    async def cancel_prepared(self) -> None:
+        """Cancel a prepared operation that was never attempted. It has sent nothing, so there is no outcome."""
+        prepared, self._prepared = self._prepared, None
+        if prepared is not None:
+            prepared.cancel()
+            await asyncio.gather(prepared, return_exceptions=True)
+            self._guard.unblock()
 
-    async def attempt(self, operation: PlannedOperation) -> Verdict:
-        """Call the write surface once; again only where the guard held back a request before any that may write.
+    async def attempt(self, operation: PlannedOperation) -> AttemptOutcome:
+        """Send the operation and return its outcome. Its in-flight marker must already be durable.
 
-        The operation's mark is durable. If the operation was prepared, continue from there.
+        If the guard blocks a request before any write was sent, renew the lease and start again.
 
         Raises:
-            LeaseLostError: nothing more may be sent by this process.
-            Exception: a defect; ``may_have_left`` says whether it may have come too late.
+            LeaseLostError: This process must not send anything more.
+            Exception: An unexpected error. ``may_have_sent`` shows whether the destination can be affected.
         """
-        await self._pause.reached(PausePoint.BEFORE_DISPATCH)
-        self._control.look_ahead()
-        for _ in range(_MAX_HELD_BACK):
+        await self._failpoints.reached(Failpoint.BEFORE_DISPATCH)
+        self._control.start_poll()
+        for _ in range(_MAX_GUARD_TRIES):
             try:
-                verdict = await self._call(operation)
+                outcome = await self._call(operation)
                 break
-            except DispatchRefusedError as refusal:
-                verdict = not_begun_verdict(refusal, sent=self._guard.writes > 0)
+            except DispatchRefusedError as error:
+                outcome = classify_blocked_request(error, sent=self._guard.writes > 0)
                 if self._guard.writes > 0:
                     break
-                self.may_have_left = False
-                await self._keeper.make_room()
-        await self._pause.reached(PausePoint.AFTER_WRITE_BEFORE_APPEND)
-        return verdict
+                self.may_have_sent = False
+                await self._keeper.renew_if_needed()
+        await self._failpoints.reached(Failpoint.AFTER_WRITE_BEFORE_APPEND)
+        return outcome
 
-    async def _call(self, operation: PlannedOperation) -> Verdict:
-        begun, self._begun = self._begun, None
-        self.may_have_left = True
-        sent = self._clock()
+    async def _call(self, operation: PlannedOperation) -> AttemptOutcome:
+        prepared, self._prepared = self._prepared, None
+        self.may_have_sent = True
+        sent_at = self._clock()
         try:
-            if begun is not None:
-                self._guard.go()
-                answered = await begun
+            if prepared is not None:
+                self._guard.unblock()
+                node_id = await prepared
             else:
                 self._guard.begin()
-                answered = await self._write(operation)
+                node_id = await self._write(operation)
         except OPERATIONAL_FAILURES as failure:
-            return failure_verdict(failure)
-        return applied_verdict(
+            return classify_failure(failure)
+        return classify_response(
             operation,
-            answered,
-            sent_ms=int((sent - self._run_began) * 1000),
-            duration_ms=int((self._clock() - sent) * 1000),
+            node_id,
+            sent_ms=int((sent_at - self._run_started_at) * 1000),
+            duration_ms=int((self._clock() - sent_at) * 1000),
             note=self._notes.get(operation.operation_id),
         )
 
     def _write(self, operation: PlannedOperation) -> Coroutine[Any, Any, str]:
-        """The one call of the write surface."""
         if spans.is_enabled():
             return self._write_in_span(operation)
         return self._destination.apply_planned_operation(operation=operation, peers=self._peers)
 
     async def _write_in_span(self, operation: PlannedOperation) -> str:
-        """The same with a span that says which operation it is, and nothing of what is in it."""
-        told = {"apply_ledger.operation_id": operation.operation_id, "apply_ledger.kind": operation.kind}
-        with spans.span(operation.action, attributes=told):
+        """Apply the operation in a tracing span that identifies it but contains none of its values."""
+        attributes = {"apply_ledger.operation_id": operation.operation_id, "apply_ledger.kind": operation.kind}
+        with spans.span(operation.action, attributes=attributes):
             return await self._destination.apply_planned_operation(operation=operation, peers=self._peers)

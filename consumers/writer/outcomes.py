@@ -1,8 +1,7 @@
-"""From what a destination did with one operation to the event that says so (G5, G6).
+"""Classification of an attempt's result as applied, failed or unknown (G5, G6).
 
-There are exactly three verdicts: applied, proven unwritten, unknown. Whatever is not one of the named operational
-failures is a defect: its operation is recorded as unknown where it may have been dispatched, and the exception goes on
-with its traceback. Calling a defect a refusal would send people to repair a destination that works.
+An operation counts as failed only if it is proven unwritten. An unexpected exception is recorded as unknown and then
+propagates: reporting it as a rejection would wrongly blame the destination.
 """
 
 from __future__ import annotations
@@ -10,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from consumers.writer.state.recorder import recordable
-from ledger.core.errors import ApplyLedgerError
+from consumers.writer.state.recorder import sanitize_event_text
+from ledger.core.errors import ApplyLedgerError, get_error_code
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.events.catalog import (
     WRITER_CANCELLED,
@@ -25,17 +24,21 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.runtime.resources import find_resource_error
 
 OPERATIONAL_FAILURES: tuple[type[ApplyLedgerError], ...] = (ProvenUnwrittenError, OutcomeUnknownError)
-"""What an apply reports as a failure of one operation. The list is short on purpose; all else is a defect (P140)."""
+"""The expected failures of an operation. Any other exception is an internal error (P140)."""
 
-_MAY_HAVE_WRITTEN = "It may have written part or all of this operation."
+_MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
 _CHECK_THEN_RESUME = "check the object at the destination, then resume the run; sending the operation again is safe"
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
-    """What is to be recorded of one attempt.
+class AttemptOutcome:
+    """The result of one attempt.
 
-    ``kind`` is the event's kind; ``settle``: the server may still be busy; ``final``: a repeat is no way on.
+    Attributes:
+        kind: The kind of event to record.
+        body: The body of that event.
+        settle: Whether the server may still be processing the request.
+        final: Whether a retry cannot help.
     """
 
     kind: Literal["operation.applied", "operation.failed", "operation.unknown"]
@@ -44,85 +47,90 @@ class Verdict:
     final: bool = False
 
 
-def applied_verdict(
-    operation: PlannedOperation, answered: object, *, sent_ms: int, duration_ms: int, note: str | None = None
-) -> Verdict:
-    """The verdict on a node id that the destination answered with.
+def classify_response(
+    operation: PlannedOperation, node_id: object, *, sent_ms: int, duration_ms: int, note: str | None = None
+) -> AttemptOutcome:
+    """Return the outcome for the node id that the destination returned.
 
-    A missing or blank id, and on an update any other id than the recorded one, is no proof of success (G6).
+    A blank id, or an id other than the one an update targeted, does not prove success (G6).
     """
-    if not isinstance(answered, str) or not answered.strip():
-        return _unknown("EmptyNodeIdError", "the destination answered without a node id.")
-    if operation.action == "update" and answered != operation.destination_id:
-        return _unknown(
-            "OtherNodeAnsweredError", "the destination answered with another node id than the recorded one."
-        )
-    return Verdict(
+    if not isinstance(node_id, str) or not node_id.strip():
+        return _build_unknown("EmptyNodeIdError", "The response contains no node id.")
+    if operation.action == "update" and node_id != operation.destination_id:
+        return _build_unknown("OtherNodeAnsweredError", "The response contains a different node id than the plan.")
+    return AttemptOutcome(
         "operation.applied",
-        OperationApplied(node_id=recordable(answered), sent_ms=sent_ms, duration_ms=duration_ms, note=note),
+        OperationApplied(node_id=sanitize_event_text(node_id), sent_ms=sent_ms, duration_ms=duration_ms, note=note),
     )
 
 
-def failure_verdict(failure: ApplyLedgerError) -> Verdict:
-    """The verdict on one of :data:`OPERATIONAL_FAILURES`."""
-    name = failure.code
+def classify_failure(failure: ApplyLedgerError) -> AttemptOutcome:
+    """Return the outcome for one of the :data:`OPERATIONAL_FAILURES`."""
+    message = failure.message
+    if failure.found.rstrip(".") not in message:
+        message += f" Details: {failure.found.rstrip('.')}."
     if isinstance(failure, OutcomeUnknownError):
         body = OperationUnknown(
-            error=name,
-            message=recordable(f"{failure} {_MAY_HAVE_WRITTEN}" if failure.sent else str(failure)),
+            error=failure.code,
+            message=sanitize_event_text(f"{message} {_MAY_HAVE_WRITTEN}" if failure.sent else message),
             sent=failure.sent,
             http_status=failure.http_status,
-            code=None if failure.server_code is None else recordable(failure.server_code),
-            next_action=recordable(failure.next_action),
+            code=None if failure.server_code is None else sanitize_event_text(failure.server_code),
+            next_action=sanitize_event_text(failure.next_action),
         )
-        return Verdict("operation.unknown", body, settle=failure.sent, final=failure.final)
-    return Verdict(
+        return AttemptOutcome("operation.unknown", body, settle=failure.sent, final=failure.final)
+    return AttemptOutcome(
         "operation.failed",
-        OperationFailed(error=name, message=recordable(str(failure)), next_action=recordable(failure.next_action)),
+        OperationFailed(
+            error=failure.code,
+            message=sanitize_event_text(message),
+            next_action=sanitize_event_text(failure.next_action),
+        ),
     )
 
 
-def defect_verdict(defect: BaseException, *, sent: bool) -> Verdict:
-    """The verdict where a defect ended the attempt: nothing is known, and nothing is claimed.
+def classify_exception(exception: BaseException, *, sent: bool) -> AttemptOutcome:
+    """Return the unknown outcome for an unexpected exception.
 
-    The defect's own text is not recorded: it was written for no reader, and may hold anything.
+    The exception's text is not recorded, because it may contain secrets.
     """
-    shortage = find_resource_error(defect)
-    if shortage is not None:
-        why = f"the writer's machine ran short while this operation was under way: {shortage.expected} was wanted."
-        return _unknown(type(shortage).__name__, why, sent=sent, next_action=shortage.next_action)
-    return _unknown(
-        type(defect).__name__,
-        "a defect of the program, no refusal of the destination, ended the operation; its traceback is in the log.",
+    exhaustion = find_resource_error(exception)
+    if exhaustion is not None:
+        return _build_unknown(exhaustion.code, exhaustion.message, sent=sent, next_action=exhaustion.next_action)
+    return _build_unknown(
+        get_error_code(exception),
+        "An internal error in apply-ledger interrupted the operation. The traceback is in the log.",
         sent=sent,
         next_action="report the traceback in the log, then resume the run",
     )
 
 
-def reason_of_end(defect: Exception) -> str:
-    """Why a run was stopped between two operations by what should not have happened there."""
-    shortage = find_resource_error(defect)
-    if shortage is not None:
-        return f"the writer's machine ran short: {shortage.expected} was wanted"
-    return f"a defect of the program: {type(defect).__name__}"
+def describe_exception(exception: Exception) -> str:
+    """Return the reason to record when an unexpected exception stops a run between operations."""
+    exhaustion = find_resource_error(exception)
+    if exhaustion is not None:
+        return f"the writer ran out of resources: it needs {exhaustion.expected}"
+    return f"internal error: {get_error_code(exception)}"
 
 
-def died_verdict() -> Verdict:
-    """The verdict of a successor on the operation that a dead writer left in flight."""
-    return _unknown(WRITER_DIED, "the writer ended while this operation was under way.")
+def classify_crash() -> AttemptOutcome:
+    """Return the outcome of an operation that a dead writer left in flight."""
+    return _build_unknown(WRITER_DIED, "The writer died while this operation was in flight.")
 
 
-def cancelled_verdict(*, sent: bool) -> Verdict:
-    """The verdict where the writer was told to end at once while the operation was under way."""
-    return _unknown(WRITER_CANCELLED, "the writer was cancelled while this operation was under way.", sent=sent)
+def classify_cancellation(*, sent: bool) -> AttemptOutcome:
+    """Return the outcome of an operation that was in flight when the writer was cancelled."""
+    return _build_unknown(WRITER_CANCELLED, "The writer was cancelled while this operation was in flight.", sent=sent)
 
 
-def not_begun_verdict(refusal: ApplyLedgerError, *, sent: bool) -> Verdict:
-    """The verdict where the lease's guard held back a request; ``sent`` where an earlier one that may write left."""
-    return _unknown(type(refusal).__name__, "the lease became too short while this operation was under way.", sent=sent)
+def classify_blocked_request(error: ApplyLedgerError, *, sent: bool) -> AttemptOutcome:
+    """Return the outcome after the lease guard blocked a request. ``sent`` means that a write preceded it."""
+    return _build_unknown(error.code, "Too little time was left on the lease to finish this operation.", sent=sent)
 
 
-def _unknown(error: str, why: str, *, sent: bool = True, next_action: str = _CHECK_THEN_RESUME) -> Verdict:
-    message = f"{why} {_MAY_HAVE_WRITTEN}" if sent else why
+def _build_unknown(
+    error: str, reason: str, *, sent: bool = True, next_action: str = _CHECK_THEN_RESUME
+) -> AttemptOutcome:
+    message = f"{reason} {_MAY_HAVE_WRITTEN}" if sent else reason
     body = OperationUnknown(error=error, message=message, sent=sent, next_action=next_action)
-    return Verdict("operation.unknown", body, settle=sent)
+    return AttemptOutcome("operation.unknown", body, settle=sent)

@@ -1,18 +1,17 @@
-"""Handles the operation that the previous writer left in flight (design 7.3).
+"""Recovery of the operation that the previous writer left in flight.
 
-A dead process says nothing about the destination. So the operation is recorded as unknown, from the mark alone, and
-the run as interrupted; whether it goes on is decided afterwards, by the commit's ``on_crash``. Both events stand in
-one append with the clearing of the mark: a second death here leaves either all of it or nothing.
+The operation may or may not have been written, so it is recorded as unknown and its run as interrupted. One transaction
+appends both events and clears the in-flight marker, which makes a crash during takeover safe.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from consumers.writer.outcomes import died_verdict
-from consumers.writer.state.errors import UnusableOrderError
+from consumers.writer.outcomes import classify_crash
+from consumers.writer.state.errors import InvalidCommandError
 from consumers.writer.state.history import read_history
-from consumers.writer.state.inbox import policy_of
+from consumers.writer.state.inbox import parse_policy
 from consumers.writer.state.lease import LeaseKeeper
 from consumers.writer.state.ports import LedgerPort
 from consumers.writer.state.recorder import RunRecorder
@@ -22,69 +21,74 @@ from ledger.store.db.errors import AlarmError
 from ledger.store.queries.records import CommandState, InFlight, RunCommand
 
 
-class UnknownMarkError(AlarmError):
-    """The in-flight mark names an operation that the ledger does not contain."""
+class UnknownMarkerError(AlarmError):
+    """The in-flight marker refers to an operation that is not in the ledger."""
+
+    code = "UnknownMarkError"
 
 
-async def record_interrupted_operation(ledger: LedgerPort, keeper: LeaseKeeper, mark: InFlight) -> None:
-    """Append ``operation.unknown`` and ``run.interrupted`` for the mark, and clear it.
+async def record_interrupted_operation(ledger: LedgerPort, keeper: LeaseKeeper, marker: InFlight) -> None:
+    """Append ``operation.unknown`` and ``run.interrupted``, and clear the in-flight marker.
 
-    With ``on_crash: resume`` the order that the dead writer was carrying out stays open, and whoever looks for orders
-    next carries it on; with ``stop`` it is closed in the same transaction.
-
-    The destination stays quiet: the claim that found the mark has set the time before which nobody dispatches.
+    With ``on_crash: resume`` the run's command stays open and is executed next. With ``stop`` it is closed in the same
+    transaction. The claim has already started the settle period.
 
     Raises:
-        UnknownMarkError: the run, its plan or the operation is not in the ledger; a person has to look.
-        StoreError: the append failed.
+        UnknownMarkerError: The run, its plan or the operation is not in the ledger.
+        StoreError: The append failed.
     """
     binding_id = keeper.lease.binding_id
-    commit = await ledger.get_run_commit(binding_id, mark.run_id)
+    commit = await ledger.get_run_commit(binding_id, marker.run_id)
     if commit is None:
-        raise _unknown_mark(mark, "no commit of that run")
-    operation_id = await _operation_at(ledger.iter_plan_lines(commit.plan_checksum), mark)
-    history = await read_history(mark.run_id, ledger.iter_events(binding_id, run_id=mark.run_id))
+        raise _unknown_marker_error(marker, "no commit of that run")
+    operation_id = await _find_operation_id(ledger.iter_plan_lines(commit.plan_checksum), marker)
+    history = await read_history(marker.run_id, ledger.iter_events(binding_id, run_id=marker.run_id))
     recorder = RunRecorder(keeper, history, operations_count=commit.operations_count)
-    verdict = died_verdict()
+    outcome = classify_crash()
     recorder.pending.append(
-        recorder.operation_event(
-            verdict.kind, verdict.body, operation_id=operation_id, ordinal=mark.ordinal, attempt=mark.attempt
+        recorder.build_operation_event(
+            outcome.kind, outcome.body, operation_id=operation_id, ordinal=marker.ordinal, attempt=marker.attempt
         )
     )
-    recorder.pending.append(recorder.ended_event("run.interrupted", failed_operation=operation_id))
+    recorder.pending.append(recorder.build_terminal_event("run.interrupted", failed_operation=operation_id))
     await recorder.commit(
-        in_flight=None, close_commands=await _orders_to_close(ledger, binding_id, mark.run_id, commit)
+        in_flight=None, close_commands=await _find_commands_to_close(ledger, binding_id, marker.run_id, commit)
     )
 
 
-async def _orders_to_close(
+async def _find_commands_to_close(
     ledger: LedgerPort, binding_id: int, run_id: str, commit: PlanCommit
 ) -> list[tuple[int, CommandState]]:
-    carried_out = [o for o in await ledger.list_open_commands(binding_id) if o.run_id == run_id and o.kind != "stop"]
-    return [(o.inbox_id, "done") for o in carried_out if _stops_on_crash(o, commit)]
+    active = [
+        command
+        for command in await ledger.list_open_commands(binding_id)
+        if command.run_id == run_id and command.kind != "stop"
+    ]
+    return [(command.inbox_id, "done") for command in active if _stops_on_crash(command, commit)]
 
 
-def _stops_on_crash(order: RunCommand, commit: PlanCommit) -> bool:
+def _stops_on_crash(command: RunCommand, commit: PlanCommit) -> bool:
     try:
-        return policy_of(order, commit).on_crash == "stop"
-    except UnusableOrderError:
-        # Written by another version of this program: it stays open, and is refused by name when its turn comes.
+        return parse_policy(command, commit).on_crash == "stop"
+    except InvalidCommandError:
+        # Leave it open. It is refused with its own finding when it is executed.
         return False
 
 
-async def _operation_at(lines: AsyncIterator[bytes], mark: InFlight) -> str:
+async def _find_operation_id(lines: AsyncIterator[bytes], marker: InFlight) -> str:
     ordinal = 0
     async for line in lines:
-        if ordinal == mark.ordinal:
+        if ordinal == marker.ordinal:
             return str(decode_json(line, what="a stored plan line")["operation_id"])
         ordinal += 1
-    raise _unknown_mark(mark, f"a stored plan of {ordinal} operations")
+    raise _unknown_marker_error(marker, f"a stored plan of {ordinal} operations")
 
 
-def _unknown_mark(mark: InFlight, found: str) -> UnknownMarkError:
-    return UnknownMarkError(
-        checked=f"the operation in flight of run {mark.run_id}, ordinal {mark.ordinal}",
+def _unknown_marker_error(marker: InFlight, found: str) -> UnknownMarkerError:
+    return UnknownMarkerError(
+        # MSG f"Operation {marker.ordinal} of run {marker.run_id} is marked as in flight, but is not in the ledger.",
+        checked=f"the operation in flight of run {marker.run_id}, ordinal {marker.ordinal}",
         expected="a committed run whose stored plan holds that operation",
         found=found,
-        next_action="run apply-ledger verify; the ledger's tables contradict each other",
+        next_action="run `apply-ledger verify` to find the inconsistency",
     )

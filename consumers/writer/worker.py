@@ -1,4 +1,4 @@
-"""One process that serves many bindings, one task each (design 7.8)."""
+"""A worker: one process that runs a writer task for each of its bindings."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from ledger.runtime.resources import find_resource_error
 
 _log = structlog.get_logger(__name__)
 
-_PAUSE_AFTER_DEFECT = 5.0
+_RESTART_DELAY = 5.0
 
 
 class Worker:
-    """Runs the writers of several bindings until it is stopped. An error that ends one does not affect the others."""
+    """Runs several writers and restarts any that fails, without affecting the others."""
 
-    def __init__(self, writers: Sequence[BindingWriter], *, pause_after_defect: float = _PAUSE_AFTER_DEFECT) -> None:
-        """``pause_after_defect``: seconds before a writer that ended by a defect or an alarm is started again."""
+    def __init__(self, writers: Sequence[BindingWriter], *, restart_delay: float = _RESTART_DELAY) -> None:
+        """Set up the worker. ``restart_delay`` is in seconds."""
         self._writers = tuple(writers)
-        self._pause_after_defect = pause_after_defect
+        self._restart_delay = restart_delay
 
     async def run_until(self, stop: asyncio.Event) -> None:
-        """Serve all bindings until ``stop`` is set; returns when every one has released its lease."""
+        """Serve all bindings until ``stop`` is set and every lease is released."""
         async with asyncio.TaskGroup() as group:
             for writer in self._writers:
                 group.create_task(self._supervise(writer, stop))
@@ -34,10 +34,10 @@ class Worker:
         while not stop.is_set():
             try:
                 await writer.run_until(stop)
-            except Exception as exc:  # noqa: BLE001 - a defect was recorded with its run; the service and its other bindings go on
-                shortage = find_resource_error(exc)
-                if shortage is None:
-                    _log.exception("a writer ended by a defect or an alarm and will be started again")
+            except Exception as exc:  # noqa: BLE001 - one binding must not take down the others
+                exhaustion = find_resource_error(exc)
+                if exhaustion is None:
+                    _log.exception("writer failed and will restart")
                 else:
-                    _log.error("a writer ended for want of something and will be started again", error=str(shortage))
-                await wait_unless_stopped(stop, self._pause_after_defect)
+                    _log.error("writer ran out of resources and will restart", error=str(exhaustion))
+                await wait_unless_stopped(stop, self._restart_delay)

@@ -1,9 +1,10 @@
-"""The single writer of one binding: claim, take over, work the inbox in order, release (design section 7)."""
+"""The writer of one binding: claim the lease, recover, execute the inbox in order and release."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
+import uuid
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,8 +13,8 @@ from typing import Protocol
 import structlog
 from pydantic import ValidationError
 
-from consumers.writer.balancing import AlwaysMyTurn, Turns
-from consumers.writer.runs import ORDERS_WAIT, RunOutcome, RunWorker
+from consumers.writer.balancing import Balancer, NoBalancer
+from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
 from consumers.writer.state.control import RunControl, StopRequest
 from consumers.writer.state.errors import (
     AliasRecordedError,
@@ -21,27 +22,27 @@ from consumers.writer.state.errors import (
     DispatchRefusedError,
     LeaseLostError,
 )
-from consumers.writer.state.failpoints import NoPause, PauseHook, PausePoint
-from consumers.writer.state.inbox import moot_stops, next_order
+from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
+from consumers.writer.state.inbox import find_obsolete_stops, select_next_command
 from consumers.writer.state.lease import Clock, LeaseKeeper, suspend_clock
 from consumers.writer.state.ports import LedgerPort, StoreConnector, postgres_connector
-from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress, uncounted, unobserved
-from consumers.writer.state.recorder import claim_identity
+from consumers.writer.state.progress import (
+    AppendObserver,
+    WriterObserver,
+    WriterProgress,
+    ignore_events,
+    ignore_progress,
+)
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.destination import DestinationOpener
-from ledger.store.db.errors import (
-    EpochMovedError,
-    FencedWriterError,
-    LeaseHeldError,
-    TransientStoreError,
-)
+from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
 from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)
 
-_CLAIM_AGAIN = (
+_RECLAIM_ERRORS = (
     LeaseHeldError,
     EpochMovedError,
     LeaseLostError,
@@ -49,24 +50,23 @@ _CLAIM_AGAIN = (
     FencedWriterError,
     TransientStoreError,
 )
-"""After these errors a serving writer claims again; every other error is raised to the caller."""
+"""Errors after which the writer tries to claim the lease again."""
 
 
-_MOST_FINDINGS = 3
-"""Of a refusal that are logged; all of them are in the ledger."""
+_MAX_LOGGED_FINDINGS = 3
 
-_LONGEST_PAUSE = 60.0
-"""Seconds between two attempts at an order that waits."""
+_MAX_RETRY_DELAY = 60.0
+"""The maximum number of seconds between attempts to execute a command."""
 
 
-class OrderBell(Protocol):
-    """Says when something is ordered. Contract: :class:`ledger.store.db.notifications.CommandListener`."""
+class ListenerPort(Protocol):
+    """Notifies a writer of new commands. See :mod:`ledger.store.db.notifications`."""
 
     def of(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
 
 
 class BindingWriter:
-    """Applies what is committed to one destination. Any number may run; the lease decides which one writes."""
+    """Applies the plans committed to one destination. Several may run, but only the lease holder writes."""
 
     def __init__(
         self,
@@ -77,28 +77,28 @@ class BindingWriter:
         *,
         aliases: Sequence[DestinationBinding] = (),
         connect: StoreConnector | None = None,
-        pause: PauseHook | None = None,
-        observe: WriterObserver = unobserved,
-        recorded: RecordedEvents = uncounted,
-        turns: Turns | None = None,
-        bell: OrderBell | None = None,
+        failpoints: FailpointHook | None = None,
+        observe: WriterObserver = ignore_progress,
+        on_append: AppendObserver = ignore_events,
+        balancer: Balancer | None = None,
+        listener: ListenerPort | None = None,
         clock: Clock = suspend_clock,
     ) -> None:
-        """Nothing is opened before :meth:`run_until` or :meth:`drain`.
+        """Set up the writer without connecting.
 
         Args:
-            dsn: of the ledger, with the writer's role.
-            binding: the destination; normalised here.
-            opener: opens the destination for one run.
-            settings: times and limits; a destination whose requests may outlast ``request_timeout`` is not written to.
-            aliases: other names of the destination, under which a plan may have been made.
-            connect: opens the ledger; by default PostgreSQL at ``dsn``.
-            pause: for fault tests.
-            observe: told about each step, for showing it.
-            recorded: receives the events of each append, to count them.
-            turns: who serves which binding where several workers share them; by default the lease alone decides.
-            bell: says when something is ordered; the inbox is looked at every ``poll_interval`` as well.
-            clock: seconds on a clock that goes on in suspend.
+            dsn: The ledger's connection string, with the writer role.
+            binding: The destination.
+            opener: Opens the destination for one run.
+            settings: Timeouts and limits.
+            aliases: Other names of the destination that a plan may use.
+            connect: Opens the ledger. Defaults to PostgreSQL.
+            failpoints: A hook for fault tests.
+            observe: Receives progress reports.
+            on_append: Receives the events of each append.
+            balancer: Distributes bindings across workers. By default only the lease decides.
+            listener: Wakes the writer when a command arrives. The inbox is also polled every ``poll_interval``.
+            clock: Returns monotonic seconds, including time spent suspended.
         """
         self._dsn = dsn
         self._binding = binding.normalised()
@@ -106,11 +106,11 @@ class BindingWriter:
         self._settings = settings
         self._aliases = tuple(aliases)
         self._connect = connect or postgres_connector(settings)
-        self._pause = pause or NoPause()
+        self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
-        self._recorded = recorded
-        self._turns = turns or AlwaysMyTurn()
-        self._bell = bell
+        self._on_append = on_append
+        self._balancer = balancer or NoBalancer()
+        self._listener = listener
         self._clock = clock
 
     @property
@@ -119,36 +119,32 @@ class BindingWriter:
         return self._binding
 
     async def run_until(self, stop: asyncio.Event) -> None:
-        """Serve the binding until ``stop`` is set: wait for the lease, then work the inbox as orders come.
+        """Wait for the lease and execute commands as they arrive, until ``stop`` is set.
 
-        When ``stop`` is set the operation in flight is finished or recorded, the lease is released, and the run is
-        left open for the successor.
+        On ``stop``, the writer finishes the operation in flight, releases the lease and leaves the run open.
 
         Raises:
-            StoreError: an alarm, or a ledger that is set up wrongly; a lost or held lease only means waiting.
-            AliasRecordedError: the ledger keeps the destination under another of its names.
-            Exception: a defect, after it was recorded.
+            StoreError: The ledger is inconsistent or misconfigured.
+            AliasRecordedError: The ledger records the destination under one of its aliases.
+            Exception: An unexpected error, after it was recorded.
         """
-        told = ""
+        last_logged = ""
         while not stop.is_set():
-            if not self._turns.may_claim(self._binding):
+            if not self._balancer.may_claim(self._binding):
                 await _wait(stop, self._settings.poll_interval)
                 continue
             try:
-                async with self._session() as worker:
-                    told = ""
-                    self._tell_taken_over(worker.keeper)
-                    with self._turns.holding(self._binding):
-                        await self._serve(worker, stop)
-            except _CLAIM_AGAIN as exc:
-                if _whose_turn(exc) != told:
-                    told = _whose_turn(exc)
-                    place = {"url": self._binding.url, "branch": self._binding.branch}
-                    if isinstance(exc, LeaseHeldError):  # a standby is as it should be
-                        _log.info("not writing now", **place, error=str(exc))
-                    else:
-                        _log.warning("not writing now", **place, error=str(exc))
-                self._observe(WriterProgress("claiming", seconds=_seconds_held(exc), detail=str(exc)))
+                async with self._hold_lease() as executor:
+                    last_logged = ""
+                    self._log_takeover(executor.keeper)
+                    with self._balancer.holding(self._binding):
+                        await self._serve(executor, stop)
+            except _RECLAIM_ERRORS as exc:
+                if _describe_wait(exc) != last_logged:
+                    last_logged = _describe_wait(exc)
+                    log = _log.info if isinstance(exc, LeaseHeldError) else _log.warning  # Standing by is normal.
+                    log("waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc))
+                self._observe(WriterProgress("claiming", seconds=_get_lease_remaining(exc), detail=str(exc)))
                 await _wait(stop, self._settings.poll_interval)
 
     async def drain(
@@ -157,77 +153,77 @@ class BindingWriter:
         *,
         by: str,
         interrupted: asyncio.Event | None = None,
-        leave: asyncio.Event | None = None,
+        shutdown: asyncio.Event | None = None,
     ) -> RunOutcome:
-        """Claim the binding and work its inbox in order until that run has ended.
+        """Claim the binding and execute its commands in order until the given run has ended.
 
         Args:
-            run_id: the run to wait for; it must have been committed (or ordered to resume).
-            by: who is named in ``run.stopped`` when ``interrupted`` is set.
-            interrupted: stops this run after the operation in flight; a run of somebody else before it is left open.
-            leave: ends the work after the operation in flight and leaves the run open, whoever's it is.
+            run_id: The run to wait for. It must have been committed or resumed.
+            by: The actor to record in ``run.stopped`` after an interrupt.
+            interrupted: Stops this run after the operation in flight. An earlier run in the queue is left open.
+            shutdown: Returns after the operation in flight and leaves the current run open.
 
         Raises:
-            LeaseHeldError: a live lease is on the binding; its holder will carry the run out.
-            LookupError: nothing is ordered for that run, and it never began.
-            WriterNotSetUpError, DestinationUnavailableError, ResourceExhaustedError, PlanCopyFailedError: the destination
-                cannot be opened, or the plan not be read, from here and now; what is ordered stays ordered.
-            ArtifactElsewhereError: a run of somebody else comes first and its files are not here; it stays ordered.
-            StoreError, LeaseLostError: nothing more can be recorded by this process.
-            Exception: a defect, after it was recorded.
+            LeaseHeldError: Another writer holds the lease and will execute the run.
+            LookupError: The run has no open command and no recorded outcome.
+            ArtifactElsewhereError: The files of an earlier run in the queue are not on this host.
+            StoreError, LeaseLostError: This process cannot record anything more.
+            ApplyLedgerError: One of the ``RETRYABLE_ERRORS``. The command stays open.
+            Exception: An unexpected error, after it was recorded.
         """
         interrupted = interrupted or asyncio.Event()
-        leave = leave or asyncio.Event()
+        shutdown = shutdown or asyncio.Event()
         request = StopRequest(by=by, reason="interrupted while waiting for the run")
-        async with self._session() as worker:
-            while not (leave.is_set() or interrupted.is_set()):
-                order = await self._next(worker, until=run_id)
-                if order is None:
-                    return await worker.known_outcome(run_id)
-                is_ours = order.run_id == run_id
-                if not is_ours:
-                    await self._require_files(worker, order)
-                control = self._control(
-                    worker.ledger,
-                    worker.keeper,
-                    order,
-                    leave=leave,
-                    interrupt=request if is_ours else None,
+        async with self._hold_lease() as executor:
+            while not (shutdown.is_set() or interrupted.is_set()):
+                command = await self._fetch_next_command(executor, until=run_id)
+                if command is None:
+                    return await executor.read_outcome(run_id)
+                is_target = command.run_id == run_id
+                if not is_target:
+                    await self._require_files(executor, command)
+                control = self._create_control(
+                    executor.ledger,
+                    executor.keeper,
+                    command,
+                    shutdown=shutdown,
+                    interrupt=request if is_target else None,
                     interrupted=interrupted,
                 )
-                outcome = await worker.carry_out(order, control)
-                if is_ours:
+                outcome = await executor.execute(command, control)
+                if is_target:
                     return outcome
         return RunOutcome(run_id, "left_open")
 
-    async def _require_files(self, worker: RunWorker, order: RunCommand) -> None:
-        """Only `work` may refuse a run whose files are missing; a command that waits for its own run must not."""
+    async def _require_files(self, executor: CommandExecutor, command: RunCommand) -> None:
+        """Raise if another user's run has no files here. Executing it on this host would wrongly refuse it."""
         try:
-            commit = await worker.ledger.get_run_commit(worker.keeper.lease.binding_id, order.run_id)
+            commit = await executor.ledger.get_run_commit(executor.keeper.lease.binding_id, command.run_id)
         except ValidationError:
-            return  # an order that nobody can read is judged where it is carried out
-        if commit is None or await asyncio.to_thread(self._holds, commit.artifact):
+            return  # The invalid command is refused when it is executed.
+        if commit is None or await asyncio.to_thread(self._has_artifact, commit.artifact):
             return
         raise ArtifactElsewhereError(
-            checked=f"the run {order.run_id} of {commit.source}, which was ordered before",
+            f"Run {command.run_id} is ahead in the queue, but its files are not on this host.",
+            checked=f"run {command.run_id} of source {commit.source}",
             expected=f"its files in {commit.artifact} below {self._settings.artifact_root}",
             found="no such folder on this host",
-            next_action="run `apply` or `work` where that run was planned, then this one again",
+            next_action="run `apply` or `work` on the host that planned that run, then try again",
         )
 
-    def _holds(self, artifact: str) -> bool:
+    def _has_artifact(self, artifact: str) -> bool:
         root = self._settings.artifact_root
         return (root / artifact).is_dir() if isinstance(root, Path) else root.has_run(artifact)
 
     @asynccontextmanager
-    async def _session(self) -> AsyncIterator[RunWorker]:
-        """Claim, take over, and release at the end."""
+    async def _hold_lease(self) -> AsyncIterator[CommandExecutor]:
+        """Claim the lease, recover any operation in flight, and release the lease on exit."""
         async with self._connect(self._dsn) as stores:
-            await self._require_one_name(stores.ledger)
+            await self._check_aliases(stores.ledger)
             binding_id = await stores.ledger.register_binding(self._binding)
-            await self._pause.reached(PausePoint.BEFORE_CLAIM)
+            await self._failpoints.reached(Failpoint.BEFORE_CLAIM)
             claim_sent_at = self._clock()
-            owner = claim_identity()
+            owner = uuid.uuid4().hex  # A restarted process must count as a different writer.
             lease = await stores.writer.claim(
                 binding_id,
                 owner=owner,
@@ -236,118 +232,118 @@ class BindingWriter:
                 body_host=socket.gethostname(),
                 body_process_id=owner,
             )
-            await self._pause.reached(PausePoint.AFTER_CLAIM)
+            await self._failpoints.reached(Failpoint.AFTER_CLAIM)
             keeper = LeaseKeeper(
                 stores.writer,
                 lease,
                 self._settings,
                 claim_sent_at=claim_sent_at,
                 clock=self._clock,
-                pause=self._pause,
-                recorded=self._recorded,
+                failpoints=self._failpoints,
+                on_append=self._on_append,
             )
             async with keeper:
                 await self._take_over(stores.ledger, keeper)
-                yield RunWorker(
+                yield CommandExecutor(
                     ledger=stores.ledger,
                     keeper=keeper,
                     binding=self._binding,
                     opener=self._opener,
                     settings=self._settings,
                     aliases=self._aliases,
-                    pause=self._pause,
+                    failpoints=self._failpoints,
                     observe=self._observe,
                     clock=self._clock,
                 )
 
-    async def _require_one_name(self, ledger: LedgerPort) -> None:
-        """A lease is held on one binding; under another name the same server could be written beside it (G2)."""
+    async def _check_aliases(self, ledger: LedgerPort) -> None:
+        """Check that no alias has its own binding, whose lease would allow a second writer (G2)."""
         for alias in self._aliases:
             if await ledger.get_binding(alias) is not None:
                 raise AliasRecordedError(self._binding, alias)
 
     async def _take_over(self, ledger: LedgerPort, keeper: LeaseKeeper) -> None:
-        mark = keeper.lease.in_flight
-        if mark is None:
+        marker = keeper.lease.in_flight
+        if marker is None:
             return
-        await self._pause.reached(PausePoint.AT_TAKE_OVER)
-        self._observe(WriterProgress("taking_over", run_id=mark.run_id, seconds=keeper.settle_for()))
-        await record_interrupted_operation(ledger, keeper, mark)
-        await self._pause.reached(PausePoint.AFTER_TAKE_OVER)
+        await self._failpoints.reached(Failpoint.AT_TAKEOVER)
+        self._observe(WriterProgress("taking_over", run_id=marker.run_id, seconds=keeper.settle_for()))
+        await record_interrupted_operation(ledger, keeper, marker)
+        await self._failpoints.reached(Failpoint.AFTER_TAKEOVER)
 
-    async def _serve(self, worker: RunWorker, stop: asyncio.Event) -> None:
-        told = ""
-        rung = asyncio.Event() if self._bell is None else self._bell.of(worker.keeper.lease.binding_id)
-        while not (stop.is_set() or self._turns.must_yield(self._binding)):
-            rung.clear()
-            order = await self._next(worker)
-            if order is None:
-                worker.keeper.require_known_held()
-                await _wait(stop, self._settings.poll_interval, or_for=rung)
+    async def _serve(self, executor: CommandExecutor, stop: asyncio.Event) -> None:
+        last_logged = ""
+        notified = asyncio.Event() if self._listener is None else self._listener.of(executor.keeper.lease.binding_id)
+        while not (stop.is_set() or self._balancer.must_yield(self._binding)):
+            notified.clear()
+            command = await self._fetch_next_command(executor)
+            if command is None:
+                executor.keeper.raise_if_lost()
+                await _wait(stop, self._settings.poll_interval, wakeup=notified)
                 continue
-            began = self._clock()
+            started_at = self._clock()
             try:
-                outcome = await worker.carry_out(order, self._control(worker.ledger, worker.keeper, order, leave=stop))
-            except ORDERS_WAIT as exc:
-                if str(exc) != told:
-                    told = str(exc)
-                    _log.error("orders wait", run_id=order.run_id, error=told)
+                outcome = await executor.execute(
+                    command, self._create_control(executor.ledger, executor.keeper, command, shutdown=stop)
+                )
+            except RETRYABLE_ERRORS as exc:
+                if str(exc) != last_logged:
+                    last_logged = str(exc)
+                    _log.error("command postponed", run_id=command.run_id, error=last_logged)
                 # Wait as long as the attempt took: a plan too large for memory must not be re-read without a pause.
-                await _wait(stop, max(self._settings.poll_interval, min(self._clock() - began, _LONGEST_PAUSE)))
+                await _wait(stop, max(self._settings.poll_interval, min(self._clock() - started_at, _MAX_RETRY_DELAY)))
             else:
-                told = ""
-                self._tell_end(outcome)
+                last_logged = ""
+                self._log_outcome(outcome)
 
-    def _tell_taken_over(self, keeper: LeaseKeeper) -> None:
-        mark = keeper.lease.in_flight
-        if mark is not None:
+    def _log_takeover(self, keeper: LeaseKeeper) -> None:
+        marker = keeper.lease.in_flight
+        if marker is not None:
             _log.warning(
-                "a run was taken over from a writer that is gone",
+                "run taken over from a dead writer",
                 url=self._binding.url,
                 branch=self._binding.branch,
-                run_id=mark.run_id,
-                ordinal=mark.ordinal,
+                run_id=marker.run_id,
+                ordinal=marker.ordinal,
             )
 
-    def _tell_end(self, outcome: RunOutcome) -> None:
-        """What a person has to look at is told at the usual level of the log, what went well one level below."""
-        findings = "; ".join(f"{finding.name}: {finding.found}" for finding in outcome.findings[:_MOST_FINDINGS])
-        told = {
+    def _log_outcome(self, outcome: RunOutcome) -> None:
+        """Log the end of a run, as a warning if it needs attention."""
+        findings = "; ".join(f"{finding.name}: {finding.found}" for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
+        fields = {
             "url": self._binding.url,
             "branch": self._binding.branch,
             "run_id": outcome.run_id,
             "ending": outcome.ending,
             **({"findings": findings} if findings else {}),
         }
-        if outcome.ending in ("run.applied", "left_open"):
-            _log.info("a run has ended", **told)
-        else:
-            _log.warning("a run has ended", **told)
+        log = _log.info if outcome.ending in ("run.applied", "left_open") else _log.warning
+        log("run ended", **fields)
 
-    async def _next(self, worker: RunWorker, *, until: str | None = None) -> RunCommand | None:
-        """The next order; with ``until`` only as long as something is ordered for that run."""
-        orders = await worker.ledger.list_open_commands(worker.keeper.lease.binding_id)
-        for moot in moot_stops(orders):
-            await worker.keeper.close_command(moot.inbox_id)
-        if until is not None and not any(order.run_id == until and order.kind != "stop" for order in orders):
+    async def _fetch_next_command(self, executor: CommandExecutor, *, until: str | None = None) -> RunCommand | None:
+        """Return the next command. With ``until``, return None once that run has no open command."""
+        commands = await executor.ledger.list_open_commands(executor.keeper.lease.binding_id)
+        for obsolete in find_obsolete_stops(commands):
+            await executor.keeper.close_command(obsolete.inbox_id)
+        if until is not None and not any(command.run_id == until and command.kind != "stop" for command in commands):
             return None
-        return next_order(orders)
+        return select_next_command(commands)
 
-    def _control(
+    def _create_control(
         self,
         ledger: LedgerPort,
         keeper: LeaseKeeper,
-        order: RunCommand,
+        command: RunCommand,
         *,
-        leave: asyncio.Event,
+        shutdown: asyncio.Event,
         interrupt: StopRequest | None = None,
         interrupted: asyncio.Event | None = None,
     ) -> RunControl:
         return RunControl(
             ledger,
             keeper.lease.binding_id,
-            order.run_id,
-            leave=leave,
+            command.run_id,
+            shutdown=shutdown,
             interrupt=interrupt,
             interrupted=interrupted,
             poll_interval=self._settings.stop_poll_interval,
@@ -355,20 +351,20 @@ class BindingWriter:
         )
 
 
-def _whose_turn(exc: Exception) -> str:
-    """What is worth telling once: who holds the lease, without the seconds that are left of it; else the trouble."""
+def _describe_wait(exc: Exception) -> str:
+    """Describe why the writer is waiting, without the countdown, so that each reason is logged once."""
     return f"held by {exc.facts.get('owner')}" if isinstance(exc, LeaseHeldError) else str(exc)
 
 
-def _seconds_held(exc: Exception) -> float:
+def _get_lease_remaining(exc: Exception) -> float:
     return float(exc.facts.get("seconds", 0.0)) if isinstance(exc, LeaseHeldError) else 0.0
 
 
-async def _wait(stop: asyncio.Event, seconds: float, *, or_for: asyncio.Event | None = None) -> None:
-    waits = [asyncio.ensure_future(event.wait()) for event in (stop, or_for) if event is not None]
+async def _wait(stop: asyncio.Event, seconds: float, *, wakeup: asyncio.Event | None = None) -> None:
+    waiters = [asyncio.ensure_future(event.wait()) for event in (stop, wakeup) if event is not None]
     try:
-        await asyncio.wait(waits, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(waiters, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for wait in waits:
-            wait.cancel()
-        await asyncio.gather(*waits, return_exceptions=True)
+        for waiter in waiters:
+            waiter.cancel()
+        await asyncio.gather(*waiters, return_exceptions=True)

@@ -27,9 +27,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
 
 if TYPE_CHECKING:
-    from consumers.writer.balancing import Turns
-    from consumers.writer.state.progress import RecordedEvents, WriterObserver, WriterProgress
-    from consumers.writer.writer import BindingWriter, OrderBell
+    from consumers.writer.balancing import Balancer
+    from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress
+    from consumers.writer.writer import BindingWriter, ListenerPort
     from ledger.core.binding import DestinationBinding
     from ledger.settings.installation import Settings
     from ledger.store.embedded.server import Dsns
@@ -135,7 +135,7 @@ async def _write_or_watch(
     said, seen = "", _Watched(run_id)
     while not ends.any():
         try:
-            await writer.drain(run_id, by=by, interrupted=ends.stop_run, leave=ends.leave)
+            await writer.drain(run_id, by=by, interrupted=ends.stop_run, shutdown=ends.leave)
             return
         except (LeaseHeldError, EpochMovedError, FencedWriterError, LeaseLostError, DispatchRefusedError) as exc:
             why, until = f"{exc.checked}: {exc.found}", ""
@@ -201,10 +201,10 @@ def new_writer(
     report: Report | None,
     *,
     run_id: str | None = None,
-    turns: Turns | None = None,
-    bell: OrderBell | None = None,
+    turns: Balancer | None = None,
+    bell: ListenerPort | None = None,
     observe: WriterObserver | None = None,
-    recorded: RecordedEvents | None = None,
+    recorded: AppendObserver | None = None,
 ) -> BindingWriter:
     """Make the writer of a declared destination, with this installation's times.
 
@@ -212,7 +212,7 @@ def new_writer(
     the progress as the terminal does, ``recorded`` the events of each append.
     """
     from consumers.infrahub.adapter.connection import InfrahubOpener
-    from consumers.writer.state.progress import uncounted
+    from consumers.writer.state.progress import ignore_events
     from consumers.writer.state.settings import WriterSettings
     from consumers.writer.writer import BindingWriter
 
@@ -237,9 +237,9 @@ def new_writer(
         WriterSettings(artifact_root=settings.artifact_root, **settings.writer.model_dump()),
         aliases=settings.declared(binding).other_names,
         observe=shown,
-        recorded=recorded or uncounted,
-        turns=turns,
-        bell=bell,
+        on_append=recorded or ignore_events,
+        balancer=turns,
+        listener=bell,
     )
 
 

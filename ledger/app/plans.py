@@ -82,12 +82,12 @@ def _position_of(saved: SavedPlan) -> int | None:
 
 async def _stale_findings(ledger: Ledger, binding_id: int, saved: SavedPlan, position: int | None) -> list[Finding]:
     """What the gate would say of a stale plan; a run that was applied to its end is no plan to apply any more."""
-    from consumers.writer.admission.staleness import stale_plan
+    from consumers.writer.admission.staleness import check_staleness
 
     manifest = saved.manifest
     if manifest.source is None:
         return []
-    stale = await stale_plan(
+    stale = await check_staleness(
         ledger,
         binding_id,
         source=manifest.source,

@@ -53,10 +53,10 @@ class RunResult:
     @property
     def exit_code(self) -> ExitCode:
         """By state; a refusal has the code of what was found."""
-        from consumers.writer.state.errors import exit_code_of_refusal
+        from consumers.writer.state.errors import get_refusal_exit_code
 
         if self.state == "refused":
-            return exit_code_of_refusal(self.findings)
+            return get_refusal_exit_code(self.findings)
         return _EXIT_CODES[self.state]
 
 

@@ -104,12 +104,12 @@ def until_signalled() -> asyncio.Event:
 def _service(settings: Settings, dsns: Dsns, wanted: WantedParts) -> Service:
     from consumers.service.metrics import ServiceMetrics
     from consumers.service.service import Service
-    from consumers.writer.balancing import Share
+    from consumers.writer.balancing import LoadBalancer
     from ledger.store.db.notifications import CommandListener
 
     bindings = [destination.binding for destination in settings.destination]
     checkpoints = _checkpoints(settings) if wanted.writers else None
-    metrics, share, kafka, bell = ServiceMetrics(), Share(bindings), settings.kafka, CommandListener(dsns.writer)
+    metrics, share, kafka, bell = ServiceMetrics(), LoadBalancer(bindings), settings.kafka, CommandListener(dsns.writer)
     return Service(
         dsn=dsns.writer,
         declared=bindings,

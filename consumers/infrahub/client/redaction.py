@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable
 from urllib.parse import quote
 
-from consumers.writer.state.recorder import cut, storable
+from consumers.writer.state.recorder import escape_unstorable, truncate_text
 
 _MIN_BASE64_LENGTH = 8
 """Base64 fragments shorter than this would match unrelated text."""
@@ -103,7 +103,7 @@ class Redactor:
         masked = _HEADER.sub(rf"\1\2{MASK}", masked)
         masked = _BEARER.sub(rf"\1\2{MASK}", masked)
         masked = _PARAMETER.sub(rf"\1={MASK}", masked)
-        return cut(storable(masked), limit, whole=text if len(text) > _WINDOW else None)
+        return truncate_text(escape_unstorable(masked), limit, whole=text if len(text) > _WINDOW else None)
 
     def contains_secret(self, text: str) -> bool:
         """Return whether ``text`` contains a known secret, even if escaped."""

@@ -1,8 +1,7 @@
-"""All checks before the first write, in their order; all failures are reported at once (P100 to P109).
+"""Admission: the checks that a run must pass before its first write (P100 to P109).
 
-The run directory must hold a plan; its files are read once; those bytes are verified together with the destination's
-write surface, the binding and the commit; then the same bytes are parsed, and all operations are checked. Only what
-passed is handed on, and nothing here writes anything anywhere.
+The plan files are read once. The same bytes are verified, parsed and applied, so a file that changes later cannot
+affect the run. All failures are reported together. Admission writes nothing.
 """
 
 from __future__ import annotations
@@ -12,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from consumers.writer.admission.overlaps import ForeignOverlap, find_overlaps, notes_of_creates, overlap_refusals
-from consumers.writer.admission.plan_checks import PlanChecks, findings_of
-from consumers.writer.admission.staleness import stale_plan
+from consumers.writer.admission.overlaps import ForeignOverlap, build_create_notes, check_overlaps, find_overlaps
+from consumers.writer.admission.plan_checks import PlanChecks, collect_findings
+from consumers.writer.admission.staleness import check_staleness
 from consumers.writer.state.errors import ArtifactLocationError, RunRefusedError
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.ports import LedgerPort
@@ -32,65 +31,66 @@ from ledger.plan.storage.files import require_inside, resolve_inside
 
 @dataclass(frozen=True, slots=True)
 class AdmittedPlan:
-    """A plan that may be applied now, with the write surface that passed, and what it will overwrite."""
+    """A plan that passed admission, with its destination and the writes that it overlaps."""
 
     artifact: PlanArtifact
     destination: PlannedWriteDestination
     waits_for_guard: bool
-    """Whether an operation may be begun before it is marked: its requests wait for the guard."""
+    """Whether the destination's requests wait for the guard, so that an operation can be prepared early."""
     overlaps: tuple[Overlap, ...]
     notes: Mapping[str, str]
-    """What the outcomes of creates say that meet an object which is known to be there, by operation id."""
+    """Notes for the outcomes of creates whose object already exists, by operation id."""
 
 
-def read_committed(root: Path, commit: PlanCommit) -> RawPlanArtifact:
-    """The bytes of the committed artifact, each file read once.
+def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
+    """Read each file of the committed plan once.
 
     Raises:
-        ArtifactLocationError: the location is not a run directory below ``root`` (never a URL, absolute, or with ..).
-        PlanArtifactError: the verdict of the plan format on a directory without a readable plan.
+        ArtifactLocationError: The location is not a run directory below ``root``.
+        PlanArtifactError: The directory has no readable plan.
     """
     run_dir = _locate(root, commit.artifact)
     require_plan_directory(run_dir)
     return read_raw_artifact(run_dir)
 
 
-def require_location(artifact: str) -> None:
-    """Refuse what cannot be a run directory below any root, before anything is looked for.
+def validate_location(artifact: str) -> None:
+    """Check that ``artifact`` is a relative path, without accessing storage.
 
     Raises:
-        ArtifactLocationError: a URL, an absolute path, or one that leads out.
+        ArtifactLocationError: It is a URL, an absolute path or a path that escapes the root.
     """
     if "://" in artifact:
-        raise _no_location("a URL; what a message names is never fetched")
+        raise _location_error("a URL")
     try:
         require_inside(artifact)
     except PathOutsideRunError as exc:
-        raise _no_location(exc.found) from exc
+        raise _location_error(exc.found) from exc
 
 
 def _locate(root: Path, artifact: str) -> Path:
-    require_location(artifact)
+    validate_location(artifact)
     try:
         return resolve_inside(root, artifact)
     except PlanArtifactError as exc:
-        raise _no_location(exc.found) from exc
+        raise _location_error(exc.found) from exc
 
 
-def _no_location(found: str) -> ArtifactLocationError:
+def _location_error(found: str) -> ArtifactLocationError:
     return ArtifactLocationError(
+        "The commit does not point to a run directory below the artifact root.",
         checked="the artifact's location in the commit",
         expected="a run directory relative to the writer's artifact root, as <sync name>/<run id>",
         found=found,
-        next_action="commit the run again with this program, from the root that the writer is configured with",
+        next_action="commit the run again from the writer's artifact root",
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
-    """The checks for one run. ``policy`` is the commit's, or that of the order to resume.
+class Admission:
+    """The admission checks of one run.
 
-    ``aliases`` are declared as other names of the destination that ``binding`` names.
+    ``policy`` comes from the commit or from the resume command. ``aliases`` are other declared names of ``binding``.
     """
 
     ledger: LedgerPort
@@ -102,42 +102,39 @@ class Gate:
     aliases: tuple[DestinationBinding, ...] = ()
 
     async def admit(self, raw: RawPlanArtifact, opened: OpenDestination) -> AdmittedPlan:
-        """Run all checks on bytes that were read.
+        """Run all checks and return the parsed plan.
 
         Raises:
-            RunRefusedError: at least one check failed; all failures are in it.
+            RunRefusedError: At least one check failed. The error lists every failure.
         """
         destination = opened.writes
         surface = destination if isinstance(destination, PlannedWriteDestination) else None
         missing_on = None if surface is not None else type(destination).__name__
-        # In a thread: hashing and checking a big plan must not hold up the renewal of the lease.
+        checks = PlanChecks(binding=self.binding, commit=self.commit, policy=self.policy, aliases=self.aliases)
+        # Hashing a large plan on the event loop would delay lease renewal.
         findings, artifact = await asyncio.to_thread(
-            self._checks.run, raw, opened.schema, write_surface_missing_on=missing_on
+            checks.run, raw, opened.schema, write_surface_missing_on=missing_on
         )
         overlaps: list[ForeignOverlap] = []
         if artifact is not None:
-            findings += await self._stale_findings(artifact.manifest)
-            overlaps = await self._overlaps(artifact)
-            findings += self._overlap_findings(overlaps, opened.schema)
+            findings += await self._check_staleness(artifact.manifest)
+            overlaps = await self._find_overlaps(artifact)
+            findings += self._check_overlaps(overlaps, opened.schema)
         if findings or artifact is None or surface is None:
             raise RunRefusedError(run_id=self.commit.run_id, findings=findings)
         return AdmittedPlan(
             artifact=artifact,
             destination=surface,
             waits_for_guard=opened.waits_for_guard,
-            overlaps=tuple(found.overlap for found in overlaps),
-            notes=notes_of_creates(overlaps),
+            overlaps=tuple(match.overlap for match in overlaps),
+            notes=build_create_notes(overlaps),
         )
 
-    @property
-    def _checks(self) -> PlanChecks:
-        return PlanChecks(binding=self.binding, commit=self.commit, policy=self.policy, aliases=self.aliases)
-
-    async def _stale_findings(self, manifest: PlanManifest) -> list[Finding]:
-        """Whether a newer plan of the same source was applied since this one was made (design 7.7)."""
+    async def _check_staleness(self, manifest: PlanManifest) -> list[Finding]:
+        """Report a newer plan of the same source that was applied after this one was created."""
         if self.policy.allow_stale:
             return []
-        stale = await stale_plan(
+        stale = await check_staleness(
             self.ledger,
             self.binding_id,
             source=self.commit.source,
@@ -147,12 +144,12 @@ class Gate:
         )
         return [] if stale is None else list(stale.findings)
 
-    async def _overlaps(self, artifact: PlanArtifact) -> list[ForeignOverlap]:
-        """Writes to the same objects since the plan was made.
+    async def _find_overlaps(self, artifact: PlanArtifact) -> list[ForeignOverlap]:
+        """Return the writes to this plan's objects since it was created.
 
-        Newer ones of the same source make a plan stale. Where a person applies it all the same, they are named too.
+        Writes of the same source normally make the plan stale. With ``allow_stale`` they count as overlaps instead.
         """
-        found = await find_overlaps(
+        matches = await find_overlaps(
             self.ledger,
             self.binding_id,
             source="" if self.policy.allow_stale else self.commit.source,
@@ -160,8 +157,8 @@ class Gate:
             operations=artifact.operations,
             is_done=self.history.has_success,
         )
-        return [one for one in found if one.overlap.run_id != self.commit.run_id]
+        return [match for match in matches if match.overlap.run_id != self.commit.run_id]
 
-    def _overlap_findings(self, overlaps: Sequence[ForeignOverlap], schema: DestinationSchema) -> list[Finding]:
+    def _check_overlaps(self, overlaps: Sequence[ForeignOverlap], schema: DestinationSchema) -> list[Finding]:
         refuse_all = self.policy.on_overlap == "refuse"
-        return findings_of(overlap_refusals(overlaps, schema, own_source=self.commit.source, refuse_all=refuse_all))
+        return collect_findings(check_overlaps(overlaps, schema, own_source=self.commit.source, refuse_all=refuse_all))

@@ -1,7 +1,6 @@
-"""Finds writes of other sources to the same objects since a plan was made (design 7.9).
+"""Detection of other sources' writes to a plan's objects since the plan was created.
 
-Nothing is read from the destination: the stored plans and the recorded outcomes say which objects another source
-wrote after the ledger position at which this plan's destination was read.
+Overlaps are computed from the stored plans and recorded outcomes. The destination is not read.
 """
 
 from __future__ import annotations
@@ -23,11 +22,7 @@ from ledger.plan.format.describe import format_object
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import ForeignWrite
 
-_ASKED_AT_ONCE = 5000
-
-
-def _nothing(_: str) -> bool:
-    return False
+_BATCH_SIZE = 5000
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,47 +41,45 @@ async def find_overlaps(
     source: str,
     after_position: int,
     operations: Sequence[PlannedOperation],
-    is_done: Callable[[str], bool] = _nothing,
+    is_done: Callable[[str], bool] = lambda _: False,
 ) -> list[ForeignOverlap]:
-    """Every write of another source to an object that ``operations`` will write, in the order of the ledger.
-
-    Asked for some thousand objects at a time, so that nothing but the overlaps is held.
+    """Return other sources' writes to the objects of ``operations``, in ledger order.
 
     Args:
-        ledger: where outcomes and plans are.
-        binding_id: the destination.
-        source: the source whose writes are no overlap: this plan's own, or "" where a stale plan is applied on purpose.
-        after_position: writes up to this position were seen when the plan was made.
-        operations: the plan's; recorded deletes overwrite nothing and are passed over.
-        is_done: whether the operation with an identifier needs no further attempt; such ones are passed over too.
+        ledger: The ledger to query, in batches to limit memory use.
+        binding_id: The destination.
+        source: The source whose writes are ignored, or "" to include all sources.
+        after_position: The ledger position at which the plan was created.
+        operations: The plan's operations. Deletes are ignored, because they are never executed.
+        is_done: Returns true for the id of an operation that has already succeeded, which is also ignored.
     """
-    found: list[ForeignOverlap] = []
+    matches: list[ForeignOverlap] = []
     keyed = enumerate(zip(iter_operation_ids(operations), get_object_keys(operations), strict=True))
-    left = ((key, place) for place, (identifier, key) in keyed if not is_done(identifier))
-    while some := list(islice(left, _ASKED_AT_ONCE)):
-        places: dict[bytes, list[int]] = {}
-        for key, place in some:
-            places.setdefault(key, []).append(place)
+    remaining = ((key, ordinal) for ordinal, (identifier, key) in keyed if not is_done(identifier))
+    while batch := list(islice(remaining, _BATCH_SIZE)):
+        ordinals: dict[bytes, list[int]] = {}
+        for key, ordinal in batch:
+            ordinals.setdefault(key, []).append(ordinal)
         writes = await ledger.find_foreign_writes(
-            binding_id, source=source, after_position=after_position, object_keys=list(places)
+            binding_id, source=source, after_position=after_position, object_keys=list(ordinals)
         )
         for write in writes:
-            ours = (operations[place] for place in places[write.object_key])
-            found += [_overlap(operation, write) for operation in ours if operation.action != "delete"]
-    return sorted(found, key=lambda one: one.overlap.position)
+            affected = (operations[ordinal] for ordinal in ordinals[write.object_key])
+            matches += [_build_overlap(operation, write) for operation in affected if operation.action != "delete"]
+    return sorted(matches, key=lambda match: match.overlap.position)
 
 
-def _overlap(operation: PlannedOperation, write: ForeignWrite) -> ForeignOverlap:
+def _build_overlap(operation: PlannedOperation, write: ForeignWrite) -> ForeignOverlap:
     foreign: Mapping[str, Any] = json.loads(write.line)
-    ours, theirs = _values(operation.record()), _values(foreign)
-    both = (ours.keys() & theirs.keys()) - operation.identity.keys()
+    ours, theirs = _collect_values(operation.record()), _collect_values(foreign)
+    shared_fields = (ours.keys() & theirs.keys()) - operation.identity.keys()
     return ForeignOverlap(
         operation=operation,
         overlap=Overlap(
             kind=operation.kind,
             identity=operation.identity,
             operation_id=operation.operation_id,
-            fields=sorted(name for name in both if not same_bytes(ours[name], theirs[name])),
+            fields=sorted(name for name in shared_fields if not same_bytes(ours[name], theirs[name])),
             source=write.source,
             run_id=write.run_id,
             position=write.position,
@@ -95,55 +88,57 @@ def _overlap(operation: PlannedOperation, write: ForeignWrite) -> ForeignOverlap
     )
 
 
-def _values(record: Mapping[str, Any]) -> dict[str, Any]:
+def _collect_values(record: Mapping[str, Any]) -> dict[str, Any]:
     references = record.get("relationships") or ()
     return {**(record.get("payload") or {}), **{reference["field"]: reference for reference in references}}
 
 
-def notes_of_creates(overlaps: Sequence[ForeignOverlap]) -> dict[str, str]:
-    """What the outcome of each create says that meets an object which is known to be there (FF36), by operation id."""
+def build_create_notes(overlaps: Sequence[ForeignOverlap]) -> dict[str, str]:
+    """Return an outcome note for each create whose object already exists, by operation id (FF36)."""
     return {
-        found.operation.operation_id: f"it met an object that was there: run {found.overlap.run_id} of source "
-        f"{found.overlap.source} wrote it at ledger position {found.overlap.position}"
-        for found in overlaps
-        if found.operation.action == "create"
+        match.operation.operation_id: f"the object already existed: run {match.overlap.run_id} of source "
+        f"{match.overlap.source} wrote it at ledger position {match.overlap.position}"
+        for match in overlaps
+        if match.operation.action == "create"
     }
 
 
-def overlap_refusals(
+def check_overlaps(
     overlaps: Sequence[ForeignOverlap], schema: DestinationSchema, *, own_source: str, refuse_all: bool
 ) -> list[ApplyLedgerError]:
-    """Overlaps that are refused before the first write; ``refuse_all`` means those of other sources.
+    """Return an error for each overlap that blocks the run.
 
-    A create of a kind that is keyed by a constraint alone cannot converge onto the object that another source created
-    since: the server could only refuse it, in the middle of the run. It is refused whatever the policy says.
+    With ``refuse_all``, every overlap with another source blocks it. A second create of a kind that has only a
+    uniqueness constraint always does: the server cannot upsert it and would reject it in the middle of the run.
     """
-    refusals: list[ApplyLedgerError] = []
-    for found in overlaps:
-        kind = schema.node(found.operation.kind)
-        unmatched = kind is not None and kind.keyed_by_constraint_alone
-        if found.operation.action == "create" and found.foreign_action == "create" and unmatched:
-            refusals.append(_overlapping_create(found.overlap))
-        elif refuse_all and found.overlap.source != own_source:
-            refusals.append(_refused_overlap(found.overlap))
-    return refusals
+    errors: list[ApplyLedgerError] = []
+    for match in overlaps:
+        kind = schema.node(match.operation.kind)
+        cannot_upsert = kind is not None and kind.keyed_by_constraint_alone
+        if match.operation.action == "create" and match.foreign_action == "create" and cannot_upsert:
+            errors.append(_overlapping_create_error(match.overlap))
+        elif refuse_all and match.overlap.source != own_source:
+            errors.append(_overlap_error(match.overlap))
+    return errors
 
 
-def _overlapping_create(overlap: Overlap) -> OverlappingCreateError:
+def _overlapping_create_error(overlap: Overlap) -> OverlappingCreateError:
     return OverlappingCreateError(
+        f"Source '{overlap.source}' has already created {format_object(overlap.kind, overlap.identity)}.",
         checked=f"create {format_object(overlap.kind, overlap.identity)} ({overlap.operation_id})",
-        expected="an object that does not exist yet: the server cannot match this kind by a human-friendly id",
+        expected="a new object, because this kind has no human-friendly id to match on",
         found=f"source {overlap.source} created it in run {overlap.run_id} (ledger position {overlap.position})",
-        next_action="make a fresh plan; it will contain an update or nothing for this object",
+        next_action="create a new plan, which will update the object if necessary",
     )
 
 
-def _refused_overlap(overlap: Overlap) -> OverlapRefusedError:
+def _overlap_error(overlap: Overlap) -> OverlapRefusedError:
     fields = ", ".join(overlap.fields)
-    differ = f"the values differ in {fields}" if fields else "no value differs"
+    difference = f"the values differ in {fields}" if fields else "no value differs"
     return OverlapRefusedError(
+        f"Source '{overlap.source}' wrote {format_object(overlap.kind, overlap.identity)} after this plan was created.",
         checked=f"the operation on {format_object(overlap.kind, overlap.identity)} ({overlap.operation_id})",
-        expected="no write of another source to this object since the plan was made (--on-overlap refuse)",
-        found=f"source {overlap.source} wrote it in run {overlap.run_id} (position {overlap.position}): {differ}",
-        next_action="make a fresh plan and review it, or resume with --on-overlap warn",
+        expected="no write by another source since the plan was created (--on-overlap refuse)",
+        found=f"source {overlap.source} wrote it in run {overlap.run_id} (position {overlap.position}): {difference}",
+        next_action="create and review a new plan, or resume with --on-overlap warn",
     )

@@ -1,6 +1,6 @@
-"""The checks of a committed plan that need only its bytes, its commit and the destination's schema.
+"""Checks that need only a plan's bytes, its commit and the destination's schema.
 
-The gate runs them before the first write of a run, a rehearsal before it rehearses anything.
+Admission and dry runs share them.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ledger.plan.validation.validate import validate_operations
 
 @dataclass(frozen=True, slots=True)
 class PlanChecks:
-    """The checks of one committed plan. ``aliases`` are declared as other names of the destination ``binding``."""
+    """The checks of one committed plan. ``aliases`` are other declared names of ``binding``."""
 
     binding: DestinationBinding
     commit: PlanCommit
@@ -41,16 +41,17 @@ class PlanChecks:
     def run(
         self, raw: RawPlanArtifact, schema: DestinationSchema, *, write_surface_missing_on: str | None = None
     ) -> tuple[list[Finding], PlanArtifact | None]:
-        """Verify the bytes, then parse the same bytes, then check every operation.
-
-        Returns what is wrong, everything at once, and the parsed plan where it could be parsed.
+        """Verify the bytes, parse them and validate every operation.
 
         Args:
-            raw: the bytes, read once.
-            schema: of the destination.
-            write_surface_missing_on: the class of a destination that cannot be written to.
+            raw: The plan files.
+            schema: The destination's schema.
+            write_surface_missing_on: The class name of the destination, if it does not support writes.
+
+        Returns:
+            All findings, and the parsed plan or None if it cannot be parsed.
         """
-        findings = self._digest_findings(raw)
+        findings = self._check_digest(raw)
         failures = verify_plan(
             artifact=raw,
             run_id=self.commit.run_id,
@@ -61,45 +62,47 @@ class PlanChecks:
         try:
             artifact = parse_artifact(raw)
         except PlanArtifactError as exc:
-            # What does not parse was named by the verification; the parse adds what only it can see (P105).
+            # Do not repeat what verification has already reported (P105).
             known = {finding.name for finding in findings}
             if not failures or any(finding.name not in known for finding in exc.findings):
                 findings += exc.findings
             return findings, None
-        findings += findings_of(self._artifact_refusals(artifact))
+        findings += collect_findings(self._check_artifact(artifact))
         findings += validate_operations(artifact.operations, schema)
         if raw.coverage is not None and artifact.manifest.coverage is not None:
             findings += verify_coverage(raw.coverage, artifact.operations)
         return findings, artifact
 
-    def _digest_findings(self, raw: RawPlanArtifact) -> list[Finding]:
+    def _check_digest(self, raw: RawPlanArtifact) -> list[Finding]:
         if raw.artifact_digest == self.commit.artifact_digest:
             return []
-        refusal = ArtifactDigestMismatchError(
+        error = ArtifactDigestMismatchError(
+            f"The plan files of run {self.commit.run_id} changed after the commit.",
             checked="the raw bytes of manifest and operations",
             expected=f"sha256 {self.commit.artifact_digest}, as committed",
             found=f"sha256 {raw.artifact_digest}",
-            next_action="restore the files that were reviewed, or make, review and commit a fresh plan",
+            next_action="restore the reviewed files, or create, review and commit a new plan",
         )
-        return list(refusal.findings)
+        return list(error.findings)
 
-    def _artifact_refusals(self, artifact: PlanArtifact) -> list[ApplyLedgerError]:
-        refusals: list[ApplyLedgerError] = []
+    def _check_artifact(self, artifact: PlanArtifact) -> list[ApplyLedgerError]:
+        errors: list[ApplyLedgerError] = []
         try:
             require_applicable(artifact)
         except ApplyLedgerError as exc:
-            refusals.append(exc)
-        refusals += self._checksum_refusals(artifact.manifest)
-        refusals += self._contradictions(artifact)
-        refusals += self._binding_refusals(artifact.manifest)
-        refusals += _countability(artifact)
-        return refusals
+            errors.append(exc)
+        errors += self._check_checksum(artifact.manifest)
+        errors += self._check_commit_fields(artifact)
+        errors += self._check_binding(artifact.manifest)
+        errors += _check_operation_ids(artifact)
+        return errors
 
-    def _checksum_refusals(self, manifest: PlanManifest) -> list[ApplyLedgerError]:
+    def _check_checksum(self, manifest: PlanManifest) -> list[ApplyLedgerError]:
         if manifest.plan_checksum == self.commit.plan_checksum:
             return []
         return [
             CommittedChecksumMismatchError(
+                f"The plan in the directory of run {self.commit.run_id} is not the one that was committed.",
                 checked="the plan in the run directory",
                 expected=f"checksum {self.commit.plan_checksum}, as committed",
                 found=f"checksum {manifest.plan_checksum}",
@@ -107,8 +110,8 @@ class PlanChecks:
             )
         ]
 
-    def _contradictions(self, artifact: PlanArtifact) -> list[ApplyLedgerError]:
-        """What the commit repeats from the manifest must say the same; a plan made elsewhere names no source."""
+    def _check_commit_fields(self, artifact: PlanArtifact) -> list[ApplyLedgerError]:
+        """Compare the fields that the commit copies from the manifest. Plans from other tools have no source."""
         manifest = artifact.manifest
         pairs: list[tuple[str, object, object]] = [
             ("format_version", self.commit.format_version, manifest.format_version),
@@ -118,17 +121,18 @@ class PlanChecks:
             pairs.append(("source", self.commit.source, manifest.source))
         return [
             CommitContradictsManifestError(
+                f"The commit has {name} {committed}, but the manifest has {actual}.",
                 checked=f"{name} of the plan",
                 expected=f"{committed}, as committed",
-                found=f"{stated} in the manifest",
-                next_action="commit the run again with this program",
+                found=f"{actual} in the manifest",
+                next_action="commit the run again with `apply-ledger commit`",
             )
-            for name, committed, stated in pairs
-            if committed != stated
+            for name, committed, actual in pairs
+            if committed != actual
         ]
 
-    def _binding_refusals(self, manifest: PlanManifest) -> list[ApplyLedgerError]:
-        """The plan's destination against the writer's, in normal form; an old plan that names none passes (A65)."""
+    def _check_binding(self, manifest: PlanManifest) -> list[ApplyLedgerError]:
+        """Compare the plan's destination with the writer's. An old plan without a destination passes (A65)."""
         planned = manifest.destination_binding
         if planned is None or self.policy.allow_destination_change:
             return []
@@ -136,31 +140,33 @@ class PlanChecks:
             return []
         return [
             DestinationBindingMismatchError(
-                checked="the destination that the plan was made for",
+                f"The plan was created for {planned.normalised()}, not for {self.binding.normalised()}.",
+                checked="the plan's destination",
                 expected=str(self.binding.normalised()),
                 found=str(planned.normalised()),
-                next_action="make a plan for this destination, or commit with allow_destination_change",
+                next_action="create a plan for this destination, or commit with --allow-destination-change",
             )
         ]
 
 
-def _countability(artifact: PlanArtifact) -> list[ApplyLedgerError]:
-    """At the end, applied and skipped must equal the plan's identifiers; that needs each of them once (P147)."""
+def _check_operation_ids(artifact: PlanArtifact) -> list[ApplyLedgerError]:
+    """Check that operation ids are unique and match the manifest's count, so that outcomes add up (P147)."""
     numbers = new_uint64_array()
     numbers.extend(int(name[3:], 16) for name in iter_operation_ids(artifact.operations))
-    twice = sorted(f"op_{number:016x}" for number in find_duplicates(numbers))
-    if not twice and len(artifact.operations) == artifact.manifest.operations_count:
+    duplicates = sorted(f"op_{number:016x}" for number in find_duplicates(numbers))
+    if not duplicates and len(artifact.operations) == artifact.manifest.operations_count:
         return []
     return [
         UncountableOperationsError(
+            "The plan repeats an operation id or has a different number of operations than its manifest.",
             checked="the identifiers of the plan's operations",
             expected=f"{artifact.manifest.operations_count} operations, each identifier once",
-            found=f"{len(artifact.operations)} operations, twice: {', '.join(twice[:10]) or 'none'}",
-            next_action="make a fresh plan",
+            found=f"{len(artifact.operations)} operations, duplicates: {', '.join(duplicates[:10]) or 'none'}",
+            next_action="create a new plan",
         )
     ]
 
 
-def findings_of(refusals: Sequence[ApplyLedgerError]) -> list[Finding]:
-    """Everything that these refusals name."""
-    return [finding for refusal in refusals for finding in refusal.findings]
+def collect_findings(errors: Sequence[ApplyLedgerError]) -> list[Finding]:
+    """Return the findings of all errors as one list."""
+    return [finding for error in errors for finding in error.findings]

@@ -1,6 +1,6 @@
-"""Checks whether a newer plan of the same source has been applied since a plan was made (design 7.7).
+"""Detection of stale plans, shared by admission and review.
 
-The gate refuses such a plan and a review reports it beforehand; both use this module, so that they agree.
+A plan is stale if another plan of the same source was applied after it was created.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from consumers.writer.state.errors import StalePlanError
 
 
 class AppliedPlans(Protocol):
-    """What the ledger knows of plans that were applied. Contracts: :class:`ledger.store.ledger.Ledger`."""
+    """The methods of :class:`ledger.store.ledger.Ledger` that the staleness check uses."""
 
     async def find_newer_apply(  # noqa: D102 - see the class
         self, binding_id: int, *, source: str, run_id: str, after_position: int
@@ -22,52 +22,53 @@ class AppliedPlans(Protocol):
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
 
 
-async def stale_plan(
+async def check_staleness(
     ledger: AppliedPlans, binding_id: int, *, source: str, run_id: str, ledger_position: int | None, created_at: str
 ) -> StalePlanError | None:
-    """What the gate says of a stale plan, or None where it is the newest.
+    """Return an error if the plan is stale, otherwise None.
 
     Args:
-        ledger: the ledger of the destination.
-        binding_id: the destination's binding.
-        source: the source that made the plan.
-        run_id: the plan's own run, whose writes do not make it stale.
-        ledger_position: where the ledger stood when the destination was read; None where no ledger was reachable.
-        created_at: when the plan was made, ISO 8601; decides where there is no position.
+        ledger: The ledger to query.
+        binding_id: The destination.
+        source: The source that created the plan.
+        run_id: The plan's own run, whose writes do not make it stale.
+        ledger_position: The ledger's head when the destination was read, or None if the ledger was unreachable.
+        created_at: The plan's creation time in ISO 8601, used if there is no position.
     """
     if ledger_position is None:
-        return await _by_time(ledger, binding_id, source, run_id, created_at)
+        return await _check_by_time(ledger, binding_id, source, run_id, created_at)
     newer = await ledger.find_newer_apply(binding_id, source=source, run_id=run_id, after_position=ledger_position)
     if newer is None:
         return None
-    return _stale(
+    return _stale_error(
         source,
         expected=f"no operation of this source applied by another run after ledger position {ledger_position}",
         found=f"one at position {newer}",
     )
 
 
-async def _by_time(
+async def _check_by_time(
     ledger: AppliedPlans, binding_id: int, source: str, run_id: str, created_at: str
 ) -> StalePlanError | None:
-    """No ledger was reachable when the plan was made: the manifests' times decide, and the finding says so."""
+    """Compare creation times, for a plan that has no ledger position."""
     stored = await ledger.get_last_applied_manifest(binding_id, source)
     if stored is None:
         return None
     last = json.loads(stored)
     if last["run_id"] == run_id or datetime.fromisoformat(last["created_at"]) <= datetime.fromisoformat(created_at):
         return None
-    return _stale(
+    return _stale_error(
         source,
         expected="no later plan of this source applied (this plan has no ledger position, so created_at decides)",
-        found=f"run {last['run_id']} of {last['created_at']}; this plan is of {created_at}",
+        found=f"run {last['run_id']} from {last['created_at']}; this plan is from {created_at}",
     )
 
 
-def _stale(source: str, *, expected: str, found: str) -> StalePlanError:
+def _stale_error(source: str, *, expected: str, found: str) -> StalePlanError:
     return StalePlanError(
+        f"Another plan of source '{source}' was applied after this one was created.",
         checked=f"whether the plan of source {source} is still the newest",
         expected=expected,
         found=found,
-        next_action="make a fresh plan, or resume with --allow-stale to apply this one anyway",
+        next_action="create a new plan, or resume with --allow-stale to apply this one anyway",
     )

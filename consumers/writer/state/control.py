@@ -1,4 +1,4 @@
-"""Reasons to end a run early: an order to stop it, an interrupted command, or a process that must end."""
+"""Signals that end a run early: a stop command, a user interrupt or a shutdown."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import structlog
 
 from consumers.writer.state.lease import Clock, suspend_clock
-from consumers.writer.state.ports import StopOrderPort
+from consumers.writer.state.ports import StopCommandPort
 from ledger.store.db.errors import StoreError
 
 _log = structlog.get_logger(__name__)
@@ -17,7 +17,7 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class StopRequest:
-    """A request to stop this run between two operations. ``inbox_id`` is that of the order, if it is one."""
+    """A request to stop a run between operations. ``inbox_id`` is set if it came from a stop command."""
 
     by: str
     reason: str
@@ -25,86 +25,86 @@ class StopRequest:
 
 
 class RunControl:
-    """Asked between two operations. It looks into the inbox while one is under way, so that asking costs nothing."""
+    """Tracks whether a run should end. The inbox is polled in the background, so checks add no latency."""
 
     def __init__(
         self,
-        ledger: StopOrderPort,
+        ledger: StopCommandPort,
         binding_id: int,
         run_id: str,
         *,
-        leave: asyncio.Event,
+        shutdown: asyncio.Event,
         interrupt: StopRequest | None = None,
         interrupted: asyncio.Event | None = None,
         poll_interval: float = 0.0,
         clock: Clock = suspend_clock,
     ) -> None:
-        """``leave`` ends the process's work and leaves the run open.
+        """Watch one run.
 
-        ``interrupted`` stops the run as ``interrupt`` says; without an ``interrupt`` the run is somebody else's, and is
-        left open too.
+        Setting ``shutdown`` leaves the run open for the next writer. Setting ``interrupted`` stops it with the request
+        ``interrupt``. If ``interrupt`` is None, the run belongs to another user and is left open instead.
         """
         self._ledger = ledger
         self._binding_id = binding_id
         self._run_id = run_id
-        self._leave = leave
+        self._shutdown = shutdown
         self._interrupt = interrupt
         self._interrupted = interrupted
         self._poll_interval = poll_interval
         self._clock = clock
-        self._looked_at: float | None = None
-        self._look: asyncio.Task[StopRequest | None] | None = None
+        self._polled_at: float | None = None
+        self._poll: asyncio.Task[StopRequest | None] | None = None
 
     @property
-    def must_leave(self) -> bool:
-        """Whether the process must end, or its command was interrupted during the run of another command."""
+    def is_shutting_down(self) -> bool:
+        """Whether the writer should exit and leave the run open."""
         interrupted = self._interrupted is not None and self._interrupted.is_set()
-        return self._leave.is_set() or (interrupted and self._interrupt is None)
+        return self._shutdown.is_set() or (interrupted and self._interrupt is None)
 
-    def look_ahead(self) -> None:
-        """Begin to look for a stop order, where it is time to; the answer is read by :meth:`requested`."""
-        due = self._looked_at is None or self._clock() - self._looked_at >= self._poll_interval
-        if self._look is None and due:
-            self._looked_at = self._clock()
-            self._look = asyncio.create_task(self._look_for_order(), name=f"look for a stop of {self._run_id}")
+    def start_poll(self) -> None:
+        """Start polling for a stop command if a poll is due. :meth:`get_stop_request` reads the result."""
+        due = self._polled_at is None or self._clock() - self._polled_at >= self._poll_interval
+        if self._poll is None and due:
+            self._polled_at = self._clock()
+            self._poll = asyncio.create_task(self._fetch_stop_request(), name=f"stop poll for {self._run_id}")
 
-    async def requested(self) -> StopRequest | None:
-        """The request to stop this run, if there is one."""
+    async def get_stop_request(self) -> StopRequest | None:
+        """Return the request to stop this run, if there is one."""
         if self._interrupted is not None and self._interrupted.is_set():
             return self._interrupt
-        self.look_ahead()
-        if self._look is None:
+        self.start_poll()
+        if self._poll is None:
             return None
-        look, self._look = self._look, None
-        return await look
+        poll, self._poll = self._poll, None
+        return await poll
 
-    async def wait(self, seconds: float, *, over: asyncio.Future[Any] | None = None) -> None:
-        """Wait; return early when the process is told to end, the command was interrupted, or ``over`` is done."""
-        events = [self._leave] if self._interrupted is None else [self._leave, self._interrupted]
-        waits = [asyncio.create_task(event.wait()) for event in events]
-        ends = waits if over is None else [*waits, over]
+    async def wait(self, seconds: float, *, task: asyncio.Future[Any] | None = None) -> None:
+        """Sleep for ``seconds``, or until a shutdown, an interrupt or the completion of ``task``."""
+        events = [self._shutdown] if self._interrupted is None else [self._shutdown, self._interrupted]
+        waiters = [asyncio.create_task(event.wait()) for event in events]
+        awaited = waiters if task is None else [*waiters, task]
         try:
-            await asyncio.wait(ends, timeout=max(seconds, 0.0), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(awaited, timeout=max(seconds, 0.0), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for wait in waits:
-                wait.cancel()
-            await asyncio.gather(*waits, return_exceptions=True)
+            for waiter in waiters:
+                waiter.cancel()
+            await asyncio.gather(*waiters, return_exceptions=True)
 
     async def close(self) -> None:
-        """End a look that nobody waits for any more."""
-        if self._look is not None:
-            self._look.cancel()
-            await asyncio.gather(self._look, return_exceptions=True)
-            self._look = None
+        """Cancel any poll in progress."""
+        if self._poll is not None:
+            self._poll.cancel()
+            await asyncio.gather(self._poll, return_exceptions=True)
+            self._poll = None
 
-    async def _look_for_order(self) -> StopRequest | None:
+    async def _fetch_stop_request(self) -> StopRequest | None:
         try:
-            order = await self._ledger.get_pending_stop(self._binding_id, self._run_id)
+            command = await self._ledger.get_pending_stop(self._binding_id, self._run_id)
         except StoreError as exc:
-            # Not being able to look must not stop a run: the next append tells whether the ledger is there.
-            _log.warning("could not look for a stop order", run_id=self._run_id, error=str(exc))
+            # A failed poll must not stop the run. If the ledger is down, the next append fails.
+            _log.warning("could not poll for a stop command", run_id=self._run_id, error=str(exc))
             return None
-        if order is None:
+        if command is None:
             return None
-        body = order.body
-        return StopRequest(by=str(body["by"]), reason=str(body["reason"]), inbox_id=order.inbox_id)
+        body = command.body
+        return StopRequest(by=str(body["by"]), reason=str(body["reason"]), inbox_id=command.inbox_id)

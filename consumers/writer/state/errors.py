@@ -1,4 +1,7 @@
-"""Refusals of the writer. Each names one thing that is wrong and what to do next (G11)."""
+"""Errors of the writer.
+
+The codes of admission errors are stored in ``plan.refused`` events and must not change.
+"""
 
 from __future__ import annotations
 
@@ -10,145 +13,148 @@ from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 
 
-class WriterRefusal(ApplyLedgerError):
-    """Base of what the gate refuses before the first write."""
+class AdmissionError(ApplyLedgerError):
+    """The run was refused before its first write."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
-class ArtifactLocationError(WriterRefusal):
-    """The commit names a place that is not a run directory below the writer's artifact root."""
+class ArtifactLocationError(AdmissionError):
+    """The commit does not point to a run directory below the artifact root."""
 
 
-class DestinationBindingMismatchError(WriterRefusal):
-    """The plan was made for another destination than the one it is to be applied to (A64)."""
+class DestinationBindingMismatchError(AdmissionError):
+    """The plan was created for a different destination."""
 
 
-class ArtifactDigestMismatchError(WriterRefusal):
-    """The raw bytes of the artifact are not those that were committed (G1)."""
+class ArtifactDigestMismatchError(AdmissionError):
+    """The plan files changed after the commit."""
 
 
-class CommittedChecksumMismatchError(WriterRefusal):
-    """The plan in the run directory is not the plan that was committed (G1)."""
+class CommittedChecksumMismatchError(AdmissionError):
+    """The plan in the run directory is not the one that was committed."""
 
 
-class CommitContradictsManifestError(WriterRefusal):
-    """The commit says something about the plan that its manifest does not say."""
+class CommitContradictsManifestError(AdmissionError):
+    """The commit does not match the plan's manifest."""
 
 
-class UncountableOperationsError(WriterRefusal):
-    """The plan's operations cannot be accounted for: an identifier occurs twice, or their number is another (P147)."""
+class UncountableOperationsError(AdmissionError):
+    """The plan repeats an operation id or has a different number of operations than its manifest."""
 
 
-class StalePlanError(WriterRefusal):
-    """A newer plan of the same source has been applied since this plan was made (design 7.7)."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.STALE
-
-
-class OverlapRefusedError(WriterRefusal):
-    """Another source wrote the same objects since this plan was made, and the policy says ``refuse`` (design 7.9)."""
+class StalePlanError(AdmissionError):
+    """Another plan of the same source was applied after this one was created."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
 
-class OverlappingCreateError(WriterRefusal):
-    """A create of an object that another source created since, of a kind that the server cannot match (design 7.9)."""
+class OverlapRefusedError(AdmissionError):
+    """Another source wrote the same object after this plan was created."""
+
+    exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
 
-class GateDefectError(WriterRefusal):
-    """The gate itself failed; recorded so that the order is closed, while the defect propagates with its traceback."""
+class OverlappingCreateError(AdmissionError):
+    """Another source has already created an object that this plan would create."""
 
+
+class AdmissionInternalError(AdmissionError):
+    """An internal error occurred while the plan was being checked."""
+
+    code = "GateDefectError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
 class RunRefusedError(ErrorGroup):
-    """One run was refused before its first write; every finding is recorded in ``plan.refused``."""
+    """The run was refused before its first write."""
 
     def __init__(self, *, run_id: str, findings: Sequence[Finding]) -> None:
         super().__init__(
-            checked=f"run {run_id} before its first write",
+            f"Run {run_id} was refused before its first write.",
+            checked=f"run {run_id}",
             findings=findings,
-            next_action="fix the stated cause, then resume this run, or make and commit a fresh plan",
+            next_action="fix the problems and resume the run, or create and commit a new plan",
         )
         self.run_id = run_id
 
 
-class RehearsalRefusedError(ErrorGroup):
-    """The writer would refuse the plan before its first write; nothing was rehearsed."""
+class DryRunRefusedError(ErrorGroup):
+    """The dry run found that the writer would refuse the plan."""
+
+    code = "RehearsalRefusedError"
 
     def __init__(self, *, run_id: str, findings: Sequence[Finding]) -> None:
         super().__init__(
-            checked=f"run {run_id}, as the writer would check it before its first write",
+            f"Run {run_id} would be refused before its first write.",
+            checked=f"run {run_id}",
             findings=findings,
-            next_action="fix the stated cause, then make and rehearse a fresh plan; nothing was written anywhere",
+            next_action="fix the problems, then create a new plan and repeat the dry run",
         )
 
 
 class LeaseLostError(ApplyLedgerError):
-    """This process no longer holds the binding: it appends nothing more and starts no request (G2)."""
+    """This process lost its lease on the destination and has stopped writing."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class UnusableOrderError(WriterRefusal):
-    """An order of the inbox cannot be read as what its kind says."""
+class InvalidCommandError(AdmissionError):
+    """A command in the inbox is invalid."""
+
+    code = "UnusableOrderError"
 
 
-class WriterNotSetUpError(ApplyLedgerError):
-    """This process cannot open the destination: its token, address or authorities are missing or unusable.
+class WriterConfigurationError(ApplyLedgerError):
+    """The writer's token, address, certificates or timeout for the destination are missing or invalid.
 
-    That says nothing about the plan: the order stays open for a writer that is set up.
+    The plan is not at fault, so its command stays open for a correctly configured writer.
     """
 
-
-class RequestOutlivesLeaseError(WriterNotSetUpError):
-    """The destination's client may wait longer for an answer than the lease is held for it: the request that it waits
-    for could meet the next writer at the destination (G2).
-    """
+    code = "WriterNotSetUpError"
 
 
-class StoppedBeforeItsStartError(WriterRefusal):
-    """The run was stopped while it was waiting for its destination; it never started."""
+class StoppedBeforeStartError(AdmissionError):
+    """The run was stopped before it started."""
 
+    code = "StoppedBeforeItsStartError"
     exit_code: ClassVar[ExitCode] = ExitCode.INTERRUPTED
 
 
 class AliasRecordedError(ApplyLedgerError):
-    """The ledger knows a destination under a name that is declared as its alias: one server would have two writers."""
+    """An alias is already a destination in the ledger, so one server could have two writers."""
 
     def __init__(self, destination: DestinationBinding, alias: DestinationBinding) -> None:
         super().__init__(
+            f"{alias} is declared as an alias, but the ledger already records it as a destination.",
             checked=f"the declared destination {destination}",
-            expected="the one name under which the ledger keeps it",
+            expected="the name that the ledger uses",
             found=f"{alias} in the ledger, declared as an alias",
             next_action=f"declare {alias.url} as the url and {destination.url} as its alias",
         )
 
 
 class DispatchRefusedError(ApplyLedgerError):
-    """A request was not sent, because its time-out could exceed the lease (G2). Nothing was sent."""
+    """A request was not sent because it could have outlived the lease."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class KnowabilityError(Exception):
-    """A defect: at the end of a run the recorded outcomes are not those of the plan's operations (P114, G3)."""
-
-
-_STALE_NAMES = frozenset({StalePlanError.code, OverlapRefusedError.code})
+class OutcomeMismatchError(Exception):
+    """An internal error: a run's recorded outcomes do not match its plan's operations (P114, G3)."""
 
 
 class ArtifactElsewhereError(ApplyLedgerError):
-    """An earlier run has its files on another host; a command that waits for its own run does not refuse it."""
+    """The files of an earlier run in the queue are not on this host."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-def exit_code_of_refusal(findings: Sequence[Finding]) -> ExitCode:
-    """6 where being outdated is all that is wrong, 130 where somebody ended the run before its start, else 3."""
-    if findings and all(finding.name == StoppedBeforeItsStartError.code for finding in findings):
+def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
+    """Return the exit code of a refused run from the error codes of its findings."""
+    codes = {finding.name for finding in findings}
+    if codes == {StoppedBeforeStartError.code}:
         return ExitCode.INTERRUPTED
-    if findings and all(finding.name in _STALE_NAMES for finding in findings):
+    if codes and codes <= {StalePlanError.code, OverlapRefusedError.code}:
         return ExitCode.STALE
     return ExitCode.REFUSED

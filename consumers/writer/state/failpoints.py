@@ -1,7 +1,6 @@
-"""Named points of the writer at which tests may hold, freeze or kill it.
+"""Failpoints: named places at which a test can pause, freeze or kill the writer.
 
-Fault tests pass a hook; in service nothing is passed and nothing happens. The names are the vocabulary of the tests
-"killed at X" and "frozen at X". There is no way to reach a hook from the environment or from a configuration file.
+A hook can only be passed in code. Neither the environment nor a configuration file can enable one.
 """
 
 from __future__ import annotations
@@ -10,14 +9,14 @@ from enum import StrEnum
 from typing import Protocol
 
 
-class PausePoint(StrEnum):
-    """Points of a writer, in the order of a run."""
+class Failpoint(StrEnum):
+    """The writer's failpoints, in the order in which a run reaches them."""
 
     BEFORE_CLAIM = "before_claim"
     AFTER_CLAIM = "after_claim"
-    AT_TAKE_OVER = "at_take_over"
-    AFTER_TAKE_OVER = "after_take_over"
-    BEFORE_GATE = "before_gate"
+    AT_TAKEOVER = "at_takeover"
+    AFTER_TAKEOVER = "after_takeover"
+    BEFORE_ADMISSION = "before_admission"
     BEFORE_PLAN_STORED = "before_plan_stored"
     BEFORE_RUN_STARTED = "before_run_started"
     AFTER_RUN_STARTED = "after_run_started"
@@ -31,23 +30,23 @@ class PausePoint(StrEnum):
     BEFORE_RELEASE = "before_release"
 
 
-class PauseHook(Protocol):
-    """What a test puts in."""
+class FailpointHook(Protocol):
+    """Callbacks that a test installs in the writer."""
 
-    async def reached(self, point: PausePoint) -> None:
-        """Called at every point but ``AFTER_GUARD``."""
+    async def reached(self, point: Failpoint) -> None:
+        """Handle any failpoint except ``AFTER_GUARD``."""
         ...
 
     def reached_guard(self) -> None:
-        """Called at ``AFTER_GUARD``: synchronous, because nothing may run between the check and the socket write."""
+        """Handle ``AFTER_GUARD`` synchronously, because no task may run between the lease check and the send."""
         ...
 
 
-class NoPause:
-    """The hook of a writer in service."""
+class NoFailpoints:
+    """The hook used in production."""
 
-    async def reached(self, point: PausePoint) -> None:
-        """Go on."""
+    async def reached(self, point: Failpoint) -> None:
+        """Do nothing."""
 
     def reached_guard(self) -> None:
-        """Go on."""
+        """Do nothing."""

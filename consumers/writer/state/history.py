@@ -1,6 +1,6 @@
-"""What the ledger says of one run so far: a fold over its events in stored order.
+"""The state of a run, folded from its events.
 
-This is what resuming, taking over and counting attempts stand on. It reads events only; no state of a process.
+Resumption, takeover and attempt numbers depend only on this state, so they survive the death of a process.
 """
 
 from __future__ import annotations
@@ -15,13 +15,15 @@ from ledger.events.catalog import CRASH_ERRORS, OUTCOME_KINDS, TERMINAL_KINDS, N
 
 @dataclass(slots=True)
 class RunHistory:
-    """All attempts of one run.
+    """The recorded progress of one run.
 
-    ``episodes`` counts the terminal events: the number of the start or resumption that comes next, or runs now.
-    ``applied`` and ``skipped`` are the identifiers with a terminal success, in stored order. ``in_doubt`` are those
-    with an attempt that may have written and no success since: a later refusal does not prove anything about it.
-    ``refusal`` is what the last terminal event refused, where it is a refusal (as far as its body holds it).
-    ``ended_at`` is the ledger position of the last terminal event that was read; 0 without one.
+    Attributes:
+        episodes: The number of terminal events, which is also the index of the current start or resumption.
+        applied: The ids of applied operations, in stored order.
+        skipped: The ids of skipped operations, in stored order.
+        in_doubt: The ids of operations with an unknown outcome and no later success.
+        refusal: The findings of the last terminal event, if it is ``plan.refused``.
+        ended_at: The ledger position of the last stored terminal event, or 0.
     """
 
     run_id: str
@@ -42,23 +44,23 @@ class RunHistory:
     _done: set[str] = field(default_factory=set, repr=False)
 
     def has_success(self, operation_id: str) -> bool:
-        """Whether the operation needs no further attempt in this run."""
+        """Return whether the operation was applied or skipped in this run."""
         return operation_id in self._done
 
-    def take(self, event: StoredEvent | NewEvent) -> None:
-        """Fold one event of this run; events of other kinds change nothing."""
+    def fold(self, event: StoredEvent | NewEvent) -> None:
+        """Update the state with the run's next event."""
         if event.kind in OUTCOME_KINDS and event.operation_id is not None:
-            self._take_outcome(event, event.operation_id)
+            self._fold_outcome(event, event.operation_id)
         elif event.kind in ("run.started", "run.resumed"):
-            self._take_start()
+            self._fold_start()
         elif event.kind in TERMINAL_KINDS:
             self.last_terminal = event.kind
-            self.refusal = _findings(event) if event.kind == "plan.refused" else ()
+            self.refusal = _parse_findings(event) if event.kind == "plan.refused" else ()
             self.episodes += 1
             self.open = False
             self.ended_at = event.position if isinstance(event, StoredEvent) else self.ended_at
 
-    def _take_outcome(self, event: StoredEvent | NewEvent, operation_id: str) -> None:
+    def _fold_outcome(self, event: StoredEvent | NewEvent, operation_id: str) -> None:
         self.last_ordinal = event.ordinal
         self.interrupted_by_crash = False
         if event.kind == "operation.skipped":
@@ -75,14 +77,14 @@ class RunHistory:
             self.unknown_in_episode[operation_id] = self.unknown_in_episode.get(operation_id, 0) + 1
             self.interrupted_by_crash = json.loads(event.body).get("error") in CRASH_ERRORS
 
-    def _take_start(self) -> None:
+    def _fold_start(self) -> None:
         self.started = True
         self.open = True
         self.interrupted_by_crash = False
         self.unknown_in_episode.clear()
 
 
-def _findings(event: StoredEvent | NewEvent) -> tuple[Finding, ...]:
+def _parse_findings(event: StoredEvent | NewEvent) -> tuple[Finding, ...]:
     return tuple(Finding.model_validate(finding) for finding in json.loads(event.body)["findings"])
 
 
@@ -90,5 +92,5 @@ async def read_history(run_id: str, events: AsyncIterator[StoredEvent]) -> RunHi
     """Fold all events of a run, in stored order."""
     history = RunHistory(run_id=run_id)
     async for event in events:
-        history.take(event)
+        history.fold(event)
     return history

@@ -1,4 +1,4 @@
-"""Orders of the inbox as the writer reads them: which one is next, and the policy under which it is carried out."""
+"""Selection and parsing of the commands in a binding's inbox."""
 
 from __future__ import annotations
 
@@ -6,70 +6,71 @@ from collections.abc import Sequence
 
 from pydantic import ValidationError
 
-from consumers.writer.state.errors import UnusableOrderError
+from consumers.writer.state.errors import InvalidCommandError
 from consumers.writer.state.history import RunHistory
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.queries.records import RunCommand
 
 
-def next_order(orders: Sequence[RunCommand]) -> RunCommand | None:
-    """The first commit or resume, strictly in the order of arrival; a stop is obeyed by the run that it names."""
-    return next((order for order in orders if order.kind != "stop"), None)
+def select_next_command(commands: Sequence[RunCommand]) -> RunCommand | None:
+    """Return the oldest commit or resume command. Stop commands are handled by the run that they target."""
+    return next((command for command in commands if command.kind != "stop"), None)
 
 
-def moot_stops(orders: Sequence[RunCommand]) -> list[RunCommand]:
-    """Stops of runs for which nothing else is ordered: the run ended before it could obey."""
-    ordered = {order.run_id for order in orders if order.kind != "stop"}
-    return [order for order in orders if order.kind == "stop" and order.run_id not in ordered]
+def find_obsolete_stops(commands: Sequence[RunCommand]) -> list[RunCommand]:
+    """Return the stop commands whose run has already ended."""
+    active_runs = {command.run_id for command in commands if command.kind != "stop"}
+    return [command for command in commands if command.kind == "stop" and command.run_id not in active_runs]
 
 
-def policy_of(order: RunCommand, commit: PlanCommit) -> Policy:
-    """The commit's policy, or the one that an order to resume carries.
+def parse_policy(command: RunCommand, commit: PlanCommit) -> Policy:
+    """Return the policy of a commit or resume command.
 
     Raises:
-        UnusableOrderError: the order's policy cannot be read.
+        InvalidCommandError: The policy is invalid.
     """
-    if order.kind == "commit":
+    if command.kind == "commit":
         return commit.policy
     try:
-        return Policy.model_validate(order.body.get("policy", {}))
+        return Policy.model_validate(command.body.get("policy", {}))
     except ValidationError as exc:
-        raise unusable(order, "the fields of a policy", _bad_fields(exc)) from exc
+        raise build_command_error(command, "the fields of a policy", _describe_invalid_fields(exc)) from exc
 
 
-def commit_of(order: RunCommand) -> PlanCommit:
-    """The commit that an order of that kind is.
+def parse_commit(command: RunCommand) -> PlanCommit:
+    """Return the plan commit in the body of a commit command.
 
     Raises:
-        UnusableOrderError: the order cannot be read; it is refused, and the next one is carried out (G10).
+        InvalidCommandError: The body is invalid.
     """
     try:
-        return PlanCommit.model_validate(dict(order.body))
+        return PlanCommit.model_validate(dict(command.body))
     except ValidationError as exc:
-        raise unusable(order, "the fields of a plan commit", _bad_fields(exc)) from exc
+        raise build_command_error(command, "the fields of a plan commit", _describe_invalid_fields(exc)) from exc
 
 
-def unusable(order: RunCommand, expected: str, found: str) -> UnusableOrderError:
-    """The refusal of an order that does not say what its kind says."""
-    return UnusableOrderError(
-        checked=f"the order to {order.kind} run {order.run_id} ({order.command_id})",
+def build_command_error(command: RunCommand, expected: str, found: str) -> InvalidCommandError:
+    """Build the error for an invalid command."""
+    return InvalidCommandError(
+        f"The {command.kind} command for run {command.run_id} is invalid.",
+        checked=f"command {command.command_id}",
         expected=expected,
         found=found,
-        next_action="order it again with this program",
+        next_action="submit the command again with this version of apply-ledger",
     )
 
 
-def _bad_fields(exc: ValidationError) -> str:
-    """Names of the fields, never their values."""
-    return "unusable: " + ", ".join(sorted({".".join(map(str, error["loc"])) for error in exc.errors()}))
+def _describe_invalid_fields(exc: ValidationError) -> str:
+    """List the invalid fields without their values, which may be secret."""
+    return "invalid fields: " + ", ".join(sorted({".".join(map(str, error["loc"])) for error in exc.errors()}))
 
 
-def is_carried_out(order: RunCommand, history: RunHistory) -> bool:
-    """Whether nothing is left to do: the run is applied, or this commit led to an end that only a resume continues.
+def is_executed(command: RunCommand, history: RunHistory) -> bool:
+    """Return whether the command has nothing left to do, as when a commit is delivered twice (G7).
 
-    A commit delivered twice ends here (G7). A run that its writer's death interrupted is still being carried out.
+    A commit counts as executed once its run has ended, unless a crash of the writer ended it.
     """
     if history.last_terminal == "run.applied":
         return True
     ended = history.last_terminal is not None and not history.open
-    return order.kind == "commit" and ended and not history.interrupted_by_crash
+    return command.kind == "commit" and ended and not history.interrupted_by_crash

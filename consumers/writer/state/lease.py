@@ -1,10 +1,10 @@
-"""The lease of one binding as its holder sees it: renewal, the deadline, and the last check before a request (G2).
+"""The holder's side of a lease: renewal, the local deadline and the check before each request (G2).
 
-The database decides who holds the lease, by its own clock, and compares the epoch inside every append. What it cannot
-do is call back a request that is already on its way to the destination. So the holder keeps a deadline of its own:
-the moment *before* a claim or renewal was sent, plus the lease's time, on a clock that continues while the machine
-sleeps. A request whose time-out could pass that deadline is not begun. What remains is a process frozen between this
-check and the socket write; no fence can stop that one request.
+The database grants the lease by its own clock and checks the epoch in every append, but it cannot stop a request to the
+destination. The holder therefore keeps a local deadline: the time just before it sent the claim or renewal, plus the
+TTL. It never starts a request whose timeout could pass that deadline.
+
+One gap remains: a process that freezes between the check and the socket write still sends that request when it wakes.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from typing import Any, Literal, Self, TypeVar
 import structlog
 
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
-from consumers.writer.state.failpoints import NoPause, PauseHook, PausePoint
+from consumers.writer.state.failpoints import Failpoint, FailpointHook, NoFailpoints
 from consumers.writer.state.ports import WriterStorePort
-from consumers.writer.state.progress import RecordedEvents, uncounted
+from consumers.writer.state.progress import AppendObserver, ignore_events
 from consumers.writer.state.settings import WriterSettings
 from ledger.events.catalog import NewEvent
 from ledger.runtime.cancellation import run_shielded
@@ -31,21 +31,21 @@ from ledger.store.queries.records import AppendResult, CommandState, InFlight, L
 Clock = Callable[[], float]
 _T = TypeVar("_T")
 _SUSPEND_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Linux's monotonic clock stops in suspend, while a lease continues; elsewhere the monotonic clock continues too."""
+"""On Linux, ``CLOCK_MONOTONIC`` stops while the machine is suspended, but the lease keeps expiring."""
 
-_RETRY_RENEWAL_AFTER = 0.2
+_RENEWAL_RETRY_DELAY = 0.2
 _log = structlog.get_logger(__name__)
 
 
 def suspend_clock() -> float:
-    """Seconds on a clock that never goes back and continues while the machine sleeps."""
+    """Return monotonic time in seconds, including time spent suspended."""
     return time.clock_gettime(_SUSPEND_CLOCK)
 
 
-async def to_its_end(work: Coroutine[Any, Any, _T]) -> _T:
-    """Await ``work`` to its end although this task is cancelled meanwhile; the cancellation is raised afterwards.
+async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
+    """Await ``work`` and defer any cancellation until it has finished.
 
-    A cancelled append is not undone, it is only no longer known; so an append is never left half-way (G4).
+    Cancelling an append would not undo it. It would only leave its result unknown (G4).
     """
     outcome = await run_shielded(work)
     result = outcome.result()
@@ -55,7 +55,7 @@ async def to_its_end(work: Coroutine[Any, Any, _T]) -> _T:
 
 
 class LeaseKeeper:
-    """Renews a claimed lease while its block runs, and serialises everything that uses the lease's connection."""
+    """A context manager that renews a lease and serialises access to its database connection."""
 
     def __init__(
         self,
@@ -65,43 +65,46 @@ class LeaseKeeper:
         *,
         claim_sent_at: float,
         clock: Clock = suspend_clock,
-        pause: PauseHook | None = None,
-        recorded: RecordedEvents = uncounted,
+        failpoints: FailpointHook | None = None,
+        on_append: AppendObserver = ignore_events,
     ) -> None:
-        """``claim_sent_at`` is this process's clock before the claim was sent; ``recorded`` receives each append."""
+        """Wrap a claimed lease.
+
+        ``claim_sent_at`` is the ``clock`` time just before the claim. ``on_append`` receives the events of each append.
+        """
         self._store = store
         self._settings = settings
         self._clock = clock
-        self._pause = pause or NoPause()
-        self._recorded = recorded
+        self._failpoints = failpoints or NoFailpoints()
+        self._on_append = on_append
         self._connection = asyncio.Lock()
         self._renewal: asyncio.Task[None] | None = None
         self._lost: LeaseLostError | None = None
         self.lease = lease
         self.deadline = claim_sent_at + settings.lease_ttl
-        self._quiet_until = clock() + lease.settle_for
+        self._settle_until = clock() + lease.settle_for
 
     @property
     def is_lost(self) -> bool:
-        """Whether another process was seen to hold the binding, or renewal failed until the deadline."""
+        """Whether another process has claimed the binding or the lease expired without renewal."""
         return self._lost is not None
 
     async def __aenter__(self) -> Self:
-        """Start renewing at a third of the lease's time."""
+        """Start renewing the lease three times per TTL."""
         self._renewal = asyncio.create_task(self._keep_renewing(), name="lease renewal")
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, exc: BaseException | None, tb: TracebackType | None
     ) -> None:
-        """Stop renewing and give the lease back where it is still ours."""
+        """Stop renewing and release the lease if it is still held."""
         if self._renewal is not None:
             self._renewal.cancel()
             with suppress(asyncio.CancelledError):
                 await self._renewal
         if not self.is_lost:
-            await self._pause.reached(PausePoint.BEFORE_RELEASE)
-            await to_its_end(self._release())
+            await self._failpoints.reached(Failpoint.BEFORE_RELEASE)
+            await run_to_completion(self._release())
 
     async def append(
         self,
@@ -112,19 +115,18 @@ class LeaseKeeper:
         close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
     ) -> AppendResult:
-        """Append through the lease's connection. Callers run it to its end (:func:`to_its_end`).
+        """Append events under the lease. Wrap the call in :func:`run_to_completion`.
 
-        ``meanwhile`` is called when the append is on its way to the database, once for each time that it is asked.
+        The callback runs each time the statement has been sent, while the database executes it.
 
         Raises:
-            LeaseLostError: this process is known to have lost the binding; nothing was sent to the database.
-            FencedWriterError: the database says so now; nothing was appended.
-            LedgerUnavailableError: the outcome of the append is unknown.
+            LeaseLostError: The lease was already lost. Nothing was sent.
+            FencedWriterError: Another process has claimed the binding. Nothing was appended.
+            LedgerUnavailableError: The result of the append is unknown.
         """
-        if self._lost is not None:
-            raise self._lost
+        self.raise_if_lost()
         async with self._connection:
-            sent: Awaitable[AppendResult] = self._store.append(
+            pending: Awaitable[AppendResult] = self._store.append(
                 self.lease,
                 events,
                 in_flight=in_flight,
@@ -132,25 +134,25 @@ class LeaseKeeper:
                 close_commands=close_commands,
                 meanwhile=meanwhile,
             )
-            if not isinstance(self._pause, NoPause):  # only then something happens while it is under way
-                sent = asyncio.ensure_future(sent)
-                await self._pause.reached(PausePoint.INSIDE_APPEND)
+            if not isinstance(self._failpoints, NoFailpoints):  # Only tests need the extra task.
+                pending = asyncio.ensure_future(pending)
+                await self._failpoints.reached(Failpoint.INSIDE_APPEND)
             try:
-                appended = await sent
+                appended = await pending
             except FencedWriterError:
                 self._mark_lost("the append was fenced")
                 raise
-        self._recorded(events)
+        self._on_append(events)
         if settle is not None:
-            self.extend_quiet(settle)
-        await self._pause.reached(PausePoint.AFTER_APPEND)
+            self.extend_settle_period(settle)
+        await self._failpoints.reached(Failpoint.AFTER_APPEND)
         return appended
 
     async def renew(self) -> None:
-        """Renew now and move the deadline.
+        """Renew the lease and extend the deadline.
 
         Raises:
-            FencedWriterError: another process claimed the binding since.
+            FencedWriterError: Another process has claimed the binding.
         """
         async with self._connection:
             sent_at = self._clock()
@@ -162,72 +164,67 @@ class LeaseKeeper:
             self.deadline = sent_at + self._settings.lease_ttl
 
     async def close_command(self, inbox_id: int, state: CommandState = "done") -> None:
-        """Close an order that nothing is to be recorded for.
+        """Close a command without recording an event.
 
         Raises:
-            FencedWriterError: another process claimed the binding since.
+            FencedWriterError: Another process has claimed the binding.
         """
-        self.require_known_held()
+        self.raise_if_lost()
         async with self._connection:
-            await to_its_end(self._store.close_command(self.lease, inbox_id, state))
+            await run_to_completion(self._store.close_command(self.lease, inbox_id, state))
 
-    async def make_room(self) -> None:
-        """Renew where what is left of the lease is short for a request, or will be soon.
+    async def renew_if_needed(self) -> None:
+        """Renew the lease if the remaining time will soon be too short for a request.
 
         Raises:
-            LeaseLostError: the lease is gone, or could not be renewed in time.
+            LeaseLostError: The lease is lost or could not be renewed in time.
         """
-        spare = self._settings.lease_ttl - self._needed
-        if self._lost is None and self._left() < self._needed + spare / 2:
+        spare = self._settings.lease_ttl - self._request_budget
+        if self._lost is None and self._get_remaining() < self._request_budget + spare / 2:
             try:
                 await self.renew()
-            except TransientStoreError as exc:  # it may be asked for again; being fenced may not
-                if self._left() < self._needed:
+            except TransientStoreError as exc:
+                if self._get_remaining() < self._request_budget:
                     raise self._mark_lost("the lease could not be renewed in time") from exc
-        if self._lost is not None:
-            raise self._lost
+        self.raise_if_lost()
 
     @property
-    def _needed(self) -> float:
-        """Seconds that a request may take at most."""
+    def _request_budget(self) -> float:
+        """The maximum duration of a request in seconds, including the safety margin."""
         return self._settings.request_timeout + self._settings.margin
 
-    def _left(self) -> float:
+    def _get_remaining(self) -> float:
         return self.deadline - self._clock()
 
     def settle_for(self) -> float:
-        """Seconds until the destination may be written again after an unknown outcome; 0 or less: now."""
-        return self._quiet_until - self._clock()
+        """Return the seconds left in the settle period. Zero or less means that writing is allowed."""
+        return self._settle_until - self._clock()
 
-    def extend_quiet(self, seconds: float) -> None:
-        """The database, whose clock decides, says that it is not quiet yet."""
-        self._quiet_until = max(self._quiet_until, self._clock() + seconds)
+    def extend_settle_period(self, seconds: float) -> None:
+        """Make the settle period last at least ``seconds`` from now."""
+        self._settle_until = max(self._settle_until, self._clock() + seconds)
 
-    def require_known_held(self) -> None:
-        """Raise where the lease is known to be lost.
-
-        Raises:
-            LeaseLostError: it is.
-        """
+    def raise_if_lost(self) -> None:
+        """Raise :class:`LeaseLostError` if the lease is known to be lost."""
         if self._lost is not None:
             raise self._lost
 
-    def require_held(self) -> None:
-        """Raise where a request begun now could meet the next holder at the destination.
+    def require_time_for_request(self) -> None:
+        """Check that a request started now would end before the lease does.
 
         Raises:
-            LeaseLostError: known to be lost.
-            DispatchRefusedError: too little is left of it.
+            LeaseLostError: The lease is lost.
+            DispatchRefusedError: Too little time remains.
         """
-        if self._lost is not None:
-            raise self._lost
-        left = self._left()
-        if left < self._needed:
+        self.raise_if_lost()
+        remaining = self._get_remaining()
+        if remaining < self._request_budget:
             raise DispatchRefusedError(
-                checked=f"what is left of the lease on {self.lease.url} [{self.lease.branch}]",
-                expected=f"at least {self._needed:.2f} s",
-                found=f"{left:.2f} s",
-                next_action="nothing: the request was not sent, and the run continues when the lease is held again",
+                f"The request was not sent because only {max(remaining, 0):.2f} s remain on the lease.",
+                checked=f"the lease on {self.lease.url} [{self.lease.branch}]",
+                expected=f"at least {self._request_budget:.2f} s",
+                found=f"{remaining:.2f} s",
+                next_action="wait for the run to continue after the lease is renewed",
             )
 
     async def _keep_renewing(self) -> None:
@@ -240,71 +237,72 @@ class LeaseKeeper:
             except FencedWriterError:
                 return
             except StoreError as exc:
-                # Whatever it is: an idle writer whose renewals had silently ended would believe that it still holds on.
+                # Catch every store error: if this task died, an idle writer would not notice the lease expire.
                 if self._clock() >= self.deadline:
-                    self._mark_lost("the ledger could not be reached until the lease had run out")
+                    self._mark_lost("the ledger was unreachable until the lease expired")
                     return
-                _log.warning("lease not renewed, trying again", error=str(exc))
-                wait = min(wait, _RETRY_RENEWAL_AFTER)
+                _log.warning("lease renewal failed, retrying", error=str(exc))
+                wait = min(wait, _RENEWAL_RETRY_DELAY)
 
     async def _release(self) -> None:
         async with self._connection:
             try:
                 await self._store.release(self.lease)
             except StoreError as exc:
-                # The lease runs out by itself; an error here must not hide the one that ended the block.
-                _log.warning("lease not released, it will run out", error=str(exc))
+                # The lease expires anyway, and this error must not mask the one that ended the block.
+                _log.warning("could not release the lease, leaving it to expire", error=str(exc))
 
-    def _mark_lost(self, found: str) -> LeaseLostError:
+    def _mark_lost(self, reason: str) -> LeaseLostError:
         if self._lost is None:
             self._lost = LeaseLostError(
+                f"This process lost the lease on {self.lease.url} [{self.lease.branch}].",
                 checked=f"the lease on {self.lease.url} [{self.lease.branch}]",
                 expected=f"held by this process with epoch {self.lease.epoch}",
-                found=found,
-                next_action="nothing: the process that holds it now continues the run",
+                found=reason,
+                next_action="wait for the next writer to continue the run",
             )
-            _log.error("lease lost", url=self.lease.url, branch=self.lease.branch, epoch=self.lease.epoch, found=found)
+            _log.error("lease lost", url=self.lease.url, branch=self.lease.branch, epoch=self.lease.epoch, found=reason)
         return self._lost
 
 
 class LeaseGuard:
-    """The :class:`~ledger.destination.DispatchGuard` of one run: asked as the last step before each request."""
+    """The :class:`~ledger.destination.DispatchGuard` of one run, called immediately before each request."""
 
-    def __init__(self, keeper: LeaseKeeper, pause: PauseHook | None = None) -> None:
+    def __init__(self, keeper: LeaseKeeper, failpoints: FailpointHook | None = None) -> None:
         self._keeper = keeper
-        self._pause = pause or NoPause()
-        self._marked = asyncio.Event()
-        self._marked.set()
+        self._failpoints = failpoints or NoFailpoints()
+        self._marker_stored = asyncio.Event()
+        self._marker_stored.set()
         self.allowed = 0
-        """Requests let through since :meth:`begin`; 0 proves that an attempt sent nothing."""
+        """The number of requests allowed in the current attempt."""
         self.writes = 0
-        """Those among them that may write; 0 proves that an attempt wrote nothing (G5)."""
+        """The number of those that can write. Zero proves that the attempt wrote nothing (G5)."""
 
     def begin(self) -> None:
-        """An attempt at one operation starts; its mark is durable."""
+        """Start an attempt whose in-flight marker is durable."""
         self.allowed = self.writes = 0
-        self._marked.set()
+        self._marker_stored.set()
 
-    def begin_unmarked(self) -> None:
-        """An attempt starts whose mark is not known to be durable: nothing leaves before :meth:`go`."""
+    def begin_blocked(self) -> None:
+        """Start an attempt whose marker is not durable yet. Its requests wait for :meth:`unblock`."""
         self.allowed = self.writes = 0
-        self._marked.clear()
+        self._marker_stored.clear()
 
-    def go(self) -> None:
-        """The mark is durable: what waits may leave."""
-        self._marked.set()
+    def unblock(self) -> None:
+        """Let waiting requests proceed."""
+        self._marker_stored.set()
 
     async def ready(self) -> None:
-        """Wait until the attempt is marked (G4)."""
-        await self._marked.wait()
+        """Wait until the attempt's in-flight marker is durable (G4)."""
+        await self._marker_stored.wait()
 
     def before_send(self, *, write: bool = True) -> None:
-        """Let the request go, or raise.
+        """Check the lease and count the request.
 
         Raises:
-            LeaseLostError, DispatchRefusedError: see :meth:`LeaseKeeper.require_held`. Nothing was sent.
+            LeaseLostError, DispatchRefusedError: The request must not be sent.
         """
-        self._keeper.require_held()
+        self._keeper.require_time_for_request()
         self.allowed += 1
         self.writes += write
-        self._pause.reached_guard()
+        self._failpoints.reached_guard()

@@ -1,4 +1,4 @@
-"""Protocols of the ledger that the writer uses: the store of :mod:`ledger.store`, or one in memory for tests."""
+"""The writer's interfaces to the ledger, and the connector that implements them with PostgreSQL."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from ledger.store.queries.records import (
 from ledger.store.writer import WriterStore
 
 
-class StopOrderPort(Protocol):
-    """Where orders to stop a run are looked for."""
+class StopCommandPort(Protocol):
+    """A source of stop commands."""
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None: ...  # noqa: D102 - see LedgerPort
 
 
 class LedgerPort(Protocol):
-    """Reading, and storing what is next to the events. Contracts: :class:`ledger.store.ledger.Ledger`."""
+    """The methods of :class:`ledger.store.ledger.Ledger` that the writer uses. None needs the lease."""
 
     async def register_binding(self, binding: DestinationBinding) -> int: ...  # noqa: D102 - see the class
 
@@ -77,7 +77,7 @@ class LedgerPort(Protocol):
 
 
 class WriterStorePort(Protocol):
-    """Everything that needs the lease. Contracts: :class:`ledger.store.writer.WriterStore`."""
+    """The methods of :class:`ledger.store.writer.WriterStore`, which manage or need the lease."""
 
     async def claim(  # noqa: D102 - see the class
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
@@ -109,39 +109,24 @@ class StorePorts:
     writer: WriterStorePort
 
 
-class StoreConnector(Protocol):
-    """Opens both ports for a DSN and closes them at the end of the block."""
-
-    def __call__(self, dsn: str) -> AbstractAsyncContextManager[StorePorts]:
-        """Connect.
-
-        Raises:
-            LedgerUnavailableError: the database cannot be reached.
-        """
-        ...
+StoreConnector = Callable[[str], AbstractAsyncContextManager[StorePorts]]
+"""Opens both ports for a DSN and closes them at the end of the block."""
 
 
 def postgres_connector(settings: WriterSettings, *, allow_unsafe_fsync: bool = False) -> StoreConnector:
-    """Opens the ledger at a DSN, with the writer's role.
+    """Return a connector to a PostgreSQL ledger.
 
-    A call whose connection is lost is asked again for half of the lease's time at most: longer, and the answer would
-    come when another process holds the lease.
-
-    Args:
-        settings: the writer's times.
-        allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
+    A call that loses its connection is retried for at most half the lease's TTL, so that it ends before another process
+    can hold the lease. ``allow_unsafe_fsync`` lets tests use a server without fsync.
     """
     retry_for = settings.lease_ttl / 2
 
     @asynccontextmanager
-    async def connected(dsn: str) -> AsyncIterator[StorePorts]:
+    async def connect(dsn: str) -> AsyncIterator[StorePorts]:
         ledger = await Ledger.open(dsn, retry_for=retry_for, allow_unsafe_fsync=allow_unsafe_fsync)
         async with ledger:
             writer = await WriterStore.open(dsn, retry_for=retry_for, allow_unsafe_fsync=allow_unsafe_fsync)
             async with writer:
                 yield StorePorts(ledger=ledger, writer=writer)
-
-    def connect(dsn: str) -> AbstractAsyncContextManager[StorePorts]:
-        return connected(dsn)
 
     return connect

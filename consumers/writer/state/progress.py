@@ -1,10 +1,10 @@
-"""Progress of a writer, for display only; the ledger is the record."""
+"""Progress reports of a writer, for display and metrics."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Literal, Protocol
+from typing import Literal
 
 from ledger.events.catalog import NewEvent
 
@@ -27,22 +27,17 @@ class WriterProgress:
     detail: str = ""
 
 
-class WriterObserver(Protocol):
-    """Receives each step. Must return at once and must not raise."""
-
-    def __call__(self, progress: WriterProgress) -> None:
-        """Show it."""
-        ...
+WriterObserver = Callable[[WriterProgress], None]
+"""Receives progress reports. It must not block or raise."""
 
 
-def unobserved(progress: WriterProgress) -> None:
-    """An observer that does nothing."""
+def ignore_progress(progress: WriterProgress) -> None:
+    """Discard a progress report."""
 
 
-RecordedEvents = Callable[[Sequence[NewEvent]], None]
-"""Receives the events of each append that the database has committed, to count them. Must return at once and must not
-raise."""
+AppendObserver = Callable[[Sequence[NewEvent]], None]
+"""Receives the events of each committed append. It must not block or raise."""
 
 
-def uncounted(events: Sequence[NewEvent]) -> None:
-    """A counter that does nothing."""
+def ignore_events(events: Sequence[NewEvent]) -> None:
+    """Discard the events of an append."""

@@ -208,7 +208,7 @@ async def _read(reader: InfrahubReader, schema: DestinationSchema, artifact: Pla
 def _require_admitted(settings: Settings, raw: RawPlanArtifact, commit: PlanCommit, schema: DestinationSchema) -> None:
     """What the gate would say, all of it (exit code 3)."""
     from consumers.writer.admission.plan_checks import PlanChecks
-    from consumers.writer.state.errors import RehearsalRefusedError
+    from consumers.writer.state.errors import DryRunRefusedError
 
     aliases = [name for item in settings.destination if item.names(commit.binding) for name in item.other_names]
     checks = PlanChecks(
@@ -216,7 +216,7 @@ def _require_admitted(settings: Settings, raw: RawPlanArtifact, commit: PlanComm
     )
     findings, _ = checks.run(raw, schema)
     if findings:
-        raise RehearsalRefusedError(run_id=commit.run_id, findings=findings)
+        raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
 
 
 def _notes(seeded: Seeded) -> list[str]:

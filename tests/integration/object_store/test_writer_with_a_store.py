@@ -41,7 +41,7 @@ def elsewhere(real: RealWriter, store: ObjectStore) -> RealWriter:
 
 async def apply(real: RealWriter, commit: PlanCommit) -> RunOutcome:
     await real.submit(commit)
-    return await real.writer().drain(commit.run_id, by="test", interrupted=asyncio.Event(), leave=asyncio.Event())
+    return await real.writer().drain(commit.run_id, by="test", interrupted=asyncio.Event(), shutdown=asyncio.Event())
 
 
 def refusals(outcome: RunOutcome) -> set[str]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.writer.balancing import Share, SharingTimes
+from consumers.writer.balancing import BalancerSettings, LoadBalancer
 from consumers.writer.state.ports import postgres_connector
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.worker import Worker
@@ -23,7 +23,9 @@ from tests.support.waiting import until, until_true
 pytestmark = [pytest.mark.integration, pytest.mark.rules("G2")]
 
 BINDINGS = [BINDING.model_copy(update={"branch": f"b{number}"}) for number in range(4)]
-TIMES = SharingTimes(beat_interval=0.05, beat_ttl=10.0, grace=10.0)  # nobody dies here: only a slow machine is silent
+TIMES = BalancerSettings(
+    beat_interval=0.05, beat_ttl=10.0, grace=10.0
+)  # nobody dies here: only a slow machine is silent
 
 
 @pytest.fixture
@@ -33,10 +35,10 @@ async def ledger(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger
 
 
 @asynccontextmanager
-async def working(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[Share]:
+async def working(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[LoadBalancer]:
     """One worker for all bindings; at the end of the block it stops and hands over."""
     settings = short_times(root, lease_ttl=60.0)  # no lease runs out here: what is taken over was given back
-    share, stop = Share(BINDINGS, TIMES), asyncio.Event()
+    share, stop = LoadBalancer(BINDINGS, TIMES), asyncio.Event()
     writers = [_writer(dsn, binding, share, settings) for binding in BINDINGS]
     tasks = [
         asyncio.create_task(share.run_until(ledger, stop)),
@@ -49,18 +51,18 @@ async def working(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[Share]:
         await asyncio.gather(*tasks)
 
 
-def _writer(dsn: str, binding: DestinationBinding, share: Share, settings: WriterSettings) -> BindingWriter:
+def _writer(dsn: str, binding: DestinationBinding, share: LoadBalancer, settings: WriterSettings) -> BindingWriter:
     return BindingWriter(
         dsn,
         binding,
         opener_for("http://127.0.0.1:1", binding.branch, TOKEN, settings.request_timeout),
         settings,
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        turns=share,
+        balancer=share,
     )
 
 
-def held(*shares: Share) -> list[int]:
+def held(*shares: LoadBalancer) -> list[int]:
     return sorted(len(share.held) for share in shares)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.store.db import sql_files
 from ledger.store.db.errors import NewerDatabaseError, NotMigratedError
 from ledger.store.db.migrate import migrate, schema_state
@@ -42,7 +42,7 @@ def _leave_after(writer: RealWriter, outcomes: int, leave: asyncio.Event) -> Pau
         if writer.sandbox.journal.entries() and len(await writer.outcomes("run-1")) + 1 >= outcomes:
             leave.set()
 
-    return Pauses({PausePoint.AFTER_WRITE_BEFORE_APPEND: count})
+    return Pauses({Failpoint.AFTER_WRITE_BEFORE_APPEND: count})
 
 
 @pytest.mark.rules("G3", "G7")
@@ -51,7 +51,7 @@ async def test_g03_a_run_left_open_is_refused_to_the_old_program_and_finished_by
 ) -> None:
     await real.commit("run-1", OPERATIONS)
     leave = asyncio.Event()
-    old = await real.writer(pause=_leave_after(real, 1, leave)).drain("run-1", by="ada", leave=leave)
+    old = await real.writer(pause=_leave_after(real, 1, leave)).drain("run-1", by="ada", shutdown=leave)
     assert old.ending == "left_open"
     done = len(await real.outcomes("run-1"))
     assert 0 < done < len(OPERATIONS)
@@ -79,7 +79,7 @@ async def test_a_worker_that_is_connected_while_the_schema_changes_finishes_its_
         if not applied:
             applied.extend(await migrate(postgres18_admin_dsn, folder=newer_program))
 
-    pauses = Pauses({PausePoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
+    pauses = Pauses({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
     assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
     assert applied == [NEWER]
     with pytest.raises(NewerDatabaseError):

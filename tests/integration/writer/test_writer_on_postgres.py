@@ -12,7 +12,7 @@ import pytest
 
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.faults import FaultAnswer, FaultRule
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -184,7 +184,7 @@ async def test_ff26_a_connection_that_is_lost_before_an_append_costs_nothing(
             )
         assert ended
 
-    pauses.actions[PausePoint.AFTER_WRITE_BEFORE_APPEND] = end_the_backend
+    pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = end_the_backend
     assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [(e.operation_id, e.kind, e.attempt) for e in await real.events("run-1") if e.operation_id]
     assert outcomes == [(operation.operation_id, "operation.applied", 1) for operation in operations]

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
 from tests.resilience.faults.evidence import commit_mixed, require_sound
 from tests.support.harness.real_writer import RealWriter
@@ -14,23 +14,23 @@ from tests.support.harness.real_writer import RealWriter
 pytestmark = [pytest.mark.faults, pytest.mark.integration]
 
 POINTS = [
-    (PausePoint.AFTER_CLAIM, 1),
-    (PausePoint.BEFORE_GATE, 1),
-    (PausePoint.BEFORE_PLAN_STORED, 1),
-    (PausePoint.BEFORE_RUN_STARTED, 1),
-    (PausePoint.AFTER_RUN_STARTED, 1),
-    (PausePoint.BEFORE_DISPATCH, 1),
-    (PausePoint.BEFORE_DISPATCH, 3),
-    (PausePoint.AFTER_WRITE_BEFORE_APPEND, 2),
-    (PausePoint.AFTER_APPEND, 3),
-    (PausePoint.BEFORE_TERMINAL, 1),
+    (Failpoint.AFTER_CLAIM, 1),
+    (Failpoint.BEFORE_ADMISSION, 1),
+    (Failpoint.BEFORE_PLAN_STORED, 1),
+    (Failpoint.BEFORE_RUN_STARTED, 1),
+    (Failpoint.AFTER_RUN_STARTED, 1),
+    (Failpoint.BEFORE_DISPATCH, 1),
+    (Failpoint.BEFORE_DISPATCH, 3),
+    (Failpoint.AFTER_WRITE_BEFORE_APPEND, 2),
+    (Failpoint.AFTER_APPEND, 3),
+    (Failpoint.BEFORE_TERMINAL, 1),
 ]
 
 
 @pytest.mark.rules("G2", "G3", "G5", "G7")
 @pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
 async def test_g02_a_thawed_writer_appends_nothing_and_begins_no_request(
-    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: PausePoint, occurrence: int
+    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     first = start_writer("run-1", point=point, occurrence=occurrence, action="freeze", retake=False)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
 from tests.resilience.faults.evidence import commit_mixed, deaths, require_sound
 from tests.resilience.faults.writer_process import WAITING
@@ -17,31 +17,31 @@ from tests.support.waiting import until_true
 pytestmark = [pytest.mark.faults, pytest.mark.integration]
 
 POINTS = [
-    (PausePoint.BEFORE_CLAIM, 1),
-    (PausePoint.AFTER_CLAIM, 1),
-    (PausePoint.BEFORE_GATE, 1),
-    (PausePoint.BEFORE_PLAN_STORED, 1),
-    (PausePoint.BEFORE_RUN_STARTED, 1),
-    (PausePoint.AFTER_RUN_STARTED, 1),
-    (PausePoint.BEFORE_DISPATCH, 1),
-    (PausePoint.BEFORE_DISPATCH, 4),
-    (PausePoint.AFTER_GUARD, 3),
-    (PausePoint.AFTER_WRITE_BEFORE_APPEND, 1),
-    (PausePoint.AFTER_WRITE_BEFORE_APPEND, 2),
-    (PausePoint.AFTER_WRITE_BEFORE_APPEND, 4),
-    (PausePoint.INSIDE_APPEND, 3),
-    (PausePoint.INSIDE_APPEND, 6),
-    (PausePoint.AFTER_APPEND, 3),
-    (PausePoint.BEFORE_TERMINAL, 1),
-    (PausePoint.AFTER_TERMINAL, 1),
-    (PausePoint.BEFORE_RELEASE, 1),
+    (Failpoint.BEFORE_CLAIM, 1),
+    (Failpoint.AFTER_CLAIM, 1),
+    (Failpoint.BEFORE_ADMISSION, 1),
+    (Failpoint.BEFORE_PLAN_STORED, 1),
+    (Failpoint.BEFORE_RUN_STARTED, 1),
+    (Failpoint.AFTER_RUN_STARTED, 1),
+    (Failpoint.BEFORE_DISPATCH, 1),
+    (Failpoint.BEFORE_DISPATCH, 4),
+    (Failpoint.AFTER_GUARD, 3),
+    (Failpoint.AFTER_WRITE_BEFORE_APPEND, 1),
+    (Failpoint.AFTER_WRITE_BEFORE_APPEND, 2),
+    (Failpoint.AFTER_WRITE_BEFORE_APPEND, 4),
+    (Failpoint.INSIDE_APPEND, 3),
+    (Failpoint.INSIDE_APPEND, 6),
+    (Failpoint.AFTER_APPEND, 3),
+    (Failpoint.BEFORE_TERMINAL, 1),
+    (Failpoint.AFTER_TERMINAL, 1),
+    (Failpoint.BEFORE_RELEASE, 1),
 ]
 
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
 @pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
 async def test_g04_killed_at_a_named_point_the_successor_accounts_for_everything(
-    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: PausePoint, occurrence: int
+    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     killed = start_writer("run-1", point=point, occurrence=occurrence)
@@ -57,13 +57,13 @@ async def test_g04_killed_at_a_named_point_the_successor_accounts_for_everything
 @pytest.mark.rules("G3", "G4")
 @pytest.mark.parametrize(
     "point",
-    [PausePoint.AFTER_CLAIM, PausePoint.AT_TAKE_OVER, PausePoint.AFTER_TAKE_OVER, PausePoint.BEFORE_RUN_STARTED],
+    [Failpoint.AFTER_CLAIM, Failpoint.AT_TAKEOVER, Failpoint.AFTER_TAKEOVER, Failpoint.BEFORE_RUN_STARTED],
 )
 async def test_g04_killed_again_while_taking_over(
-    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: PausePoint
+    disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
-    first = start_writer("run-1", point=PausePoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2)
+    first = start_writer("run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2)
     assert (await first.ended())[0] == -signal.SIGKILL
     second = start_writer("run-1", point=point)
     assert (await second.ended())[0] == -signal.SIGKILL
@@ -104,7 +104,7 @@ async def test_g04_killed_while_the_server_holds_its_append(
     """
     operations = await commit_mixed(disturbed, "run-1")
     writer = start_writer(
-        "run-1", point=PausePoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2, action="wait", lease_ttl=90.0
+        "run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2, action="wait", lease_ttl=90.0
     )
     await writer.said(WAITING)
     async with administrator.transaction():
@@ -127,7 +127,7 @@ async def test_g04_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_o
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
-    writer = start_writer("run-1", point=PausePoint.BEFORE_DISPATCH, occurrence=2, action="wait")
+    writer = start_writer("run-1", point=Failpoint.BEFORE_DISPATCH, occurrence=2, action="wait")
     await writer.said(WAITING)
     await writer.takes(signal.SIGTERM)
     writer.go_on()

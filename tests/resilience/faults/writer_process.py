@@ -18,7 +18,7 @@ from typing import Literal
 import structlog
 
 from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.state.ports import postgres_connector
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
@@ -40,7 +40,7 @@ class Task:
     token: str
     root: str
     run_id: str
-    point: PausePoint | None = None
+    point: Failpoint | None = None
     occurrence: int = 1
     action: Action = "kill"
     retake: bool = True
@@ -55,10 +55,10 @@ class Fate:
         self._connection = connection
         self._passed = 0
 
-    async def reached(self, point: PausePoint) -> None:
+    async def reached(self, point: Failpoint) -> None:
         if not self._is_time(point):
             return
-        if point is PausePoint.INSIDE_APPEND:
+        if point is Failpoint.INSIDE_APPEND:
             # The append runs in a task of its own: a few turns of the loop, and its statement is on its way.
             for _ in range(5):
                 await asyncio.sleep(0)
@@ -69,10 +69,10 @@ class Fate:
         self._strike()
 
     def reached_guard(self) -> None:
-        if self._is_time(PausePoint.AFTER_GUARD):
+        if self._is_time(Failpoint.AFTER_GUARD):
             self._strike()
 
-    def _is_time(self, point: PausePoint) -> bool:
+    def _is_time(self, point: Failpoint) -> bool:
         if point is not self._task.point:
             return False
         self._passed += 1
@@ -98,13 +98,13 @@ async def _work(task: Task, connection: Connection) -> str:
         opener_for(task.url, task.branch, task.token, settings.request_timeout),
         settings,
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        pause=Fate(task, connection),
+        failpoints=Fate(task, connection),
     )
     leave = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leave.set)
     while True:
         try:
-            return (await writer.drain(task.run_id, by="the test", leave=leave)).ending
+            return (await writer.drain(task.run_id, by="the test", shutdown=leave)).ending
         except LeaseHeldError:
             await asyncio.sleep(0.05)
         except _LOST as lost:

@@ -9,7 +9,7 @@ import pytest
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, applied, graphql, text
@@ -159,7 +159,7 @@ async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_
     async def stop() -> None:
         gone.stop()
 
-    pauses.actions[PausePoint.AFTER_RUN_STARTED] = stop
+    pauses.actions[Failpoint.AFTER_RUN_STARTED] = stop
     outcome = await real.writer(pause=pauses).drain("run-1", by="ada")
     assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert len(gone.journal) == 0

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from consumers.sandbox import FaultRule
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.audit import verify_binding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -38,7 +38,7 @@ def start(real: RealWriter) -> Iterator[Start]:
     """Starts writer processes; none is left behind."""
     started: list[RealProcess] = []
 
-    def started_with(point: PausePoint | None = None, action: Action = "kill", occurrence: int = 2) -> RealProcess:
+    def started_with(point: Failpoint | None = None, action: Action = "kill", occurrence: int = 2) -> RealProcess:
         task = Task(
             dsn=real.dsn,
             url=real.sandbox.url,
@@ -99,7 +99,7 @@ async def require_converged(real: RealWriter) -> None:
 @pytest.mark.rules("G3", "G4", "P124")
 async def test_ff25_kill_9_after_the_write_and_before_its_record(real: RealWriter, start: Start) -> None:
     await four(real)
-    assert await start(PausePoint.AFTER_WRITE_BEFORE_APPEND).ended() == (-signal.SIGKILL, "")
+    assert await start(Failpoint.AFTER_WRITE_BEFORE_APPEND).ended() == (-signal.SIGKILL, "")
     assert len(real.sent()) == 2
     assert await real.outcomes("run-1") == [(0, "applied", 1)]
     assert await mark(real) == InFlight("run-1", 1, 1)
@@ -112,7 +112,7 @@ async def test_ff25_kill_9_after_the_write_and_before_its_record(real: RealWrite
 @pytest.mark.rules("G3", "G4", "P143")
 async def test_ff25_sigterm_in_that_moment_records_what_was_written(real: RealWriter, start: Start) -> None:
     await four(real)
-    writer = start(PausePoint.AFTER_WRITE_BEFORE_APPEND, "wait")
+    writer = start(Failpoint.AFTER_WRITE_BEFORE_APPEND, "wait")
     await writer.said(WAITING)
     await writer.takes(signal.SIGTERM)
     writer.go_on()
@@ -141,8 +141,8 @@ async def test_ff25_what_is_in_flight_is_durable_before_its_request_arrives(real
 
 @pytest.mark.rules("G3", "G4", "P143")
 @pytest.mark.parametrize("on_crash", ["resume", "stop"])
-@pytest.mark.parametrize("point", [PausePoint.AFTER_WRITE_BEFORE_APPEND, "answer under way"], ids=str)
-async def test_ff25_a_cancelled_writer_leaves_a_trace(real: RealWriter, point: PausePoint | str, on_crash: str) -> None:
+@pytest.mark.parametrize("point", [Failpoint.AFTER_WRITE_BEFORE_APPEND, "answer under way"], ids=str)
+async def test_ff25_a_cancelled_writer_leaves_a_trace(real: RealWriter, point: Failpoint | str, on_crash: str) -> None:
     """``except Exception`` does not see a cancellation; here it is recorded before it goes on."""
     await four(real, on_crash=on_crash)
     drained = await _cancelled(real, point)
@@ -160,16 +160,16 @@ async def test_ff25_a_cancelled_writer_leaves_a_trace(real: RealWriter, point: P
     await require_converged(real)
 
 
-async def _cancelled(real: RealWriter, point: PausePoint | str) -> asyncio.Task[object]:
+async def _cancelled(real: RealWriter, point: Failpoint | str) -> asyncio.Task[object]:
     """A writer that was cancelled at its second operation."""
     pauses, reached = Pauses(), asyncio.Event()
 
     async def hold() -> None:
-        if pauses.seen.count(PausePoint.AFTER_WRITE_BEFORE_APPEND) == 2:
+        if pauses.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 2:
             reached.set()
             await asyncio.Event().wait()
 
-    if isinstance(point, PausePoint):
+    if isinstance(point, Failpoint):
         pauses.actions[point] = hold
         draining: asyncio.Task[object] = asyncio.create_task(real.writer(pause=pauses).drain("run-1", by="ada"))
         await reached.wait()

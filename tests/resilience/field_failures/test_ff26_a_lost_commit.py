@@ -133,7 +133,7 @@ async def test_ff26_the_ledger_stays_away_for_longer_than_the_lease(
     stop, trouble = asyncio.Event(), None
     async with relay_to(real.dsn) as (relay, dsn), connection_to(postgres18_ledger_dsns["admin"]) as admin:
         held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
-        serving = asyncio.create_task(Worker([real.writer(dsn=dsn)], pause_after_defect=0.05).run_until(stop))
+        serving = asyncio.create_task(Worker([real.writer(dsn=dsn)], restart_delay=0.05).run_until(stop))
         assert await asyncio.to_thread(held.wait_reached, 30.0)
         trouble = asyncio.create_task(_away(relay))
         held.release()

@@ -13,7 +13,7 @@ import pytest
 from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.sandbox import FaultRule
 from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.state.lease import suspend_clock
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
@@ -99,7 +99,7 @@ async def test_ff32_the_lease_does_not_go_with_the_sessions_of_its_holder(
             )
         assert ended
 
-    pauses.actions[PausePoint.BEFORE_DISPATCH] = end_all
+    pauses.actions[Failpoint.BEFORE_DISPATCH] = end_all
     assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
     assert await real.outcomes("run-1") == [(ordinal, "applied", 1) for ordinal in range(3)]
     assert (await claims(real), len(real.sent())) == (1, 3)
@@ -115,7 +115,7 @@ async def test_ff32_a_holder_that_was_frozen_appends_nothing_and_sends_nothing(r
         token=TOKEN,
         root=str(real.root),
         run_id="run-1",
-        point=PausePoint.AFTER_WRITE_BEFORE_APPEND,
+        point=Failpoint.AFTER_WRITE_BEFORE_APPEND,
         occurrence=2,
         action="freeze",
         retake=False,
@@ -158,14 +158,14 @@ async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
     pauses, slept = Pauses(), [0.0]
 
     async def sleep_and_lose() -> None:
-        if pauses.seen.count(PausePoint.BEFORE_DISPATCH) < 2:
+        if pauses.seen.count(Failpoint.BEFORE_DISPATCH) < 2:
             return
         slept[0] = 1000.0
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
             await let_lease_run_out(admin, await real.binding_id())
         assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
 
-    pauses.actions[PausePoint.BEFORE_DISPATCH] = sleep_and_lose
+    pauses.actions[Failpoint.BEFORE_DISPATCH] = sleep_and_lose
     writer = real.writer(pause=pauses, clock=lambda: suspend_clock() + slept[0])
     with pytest.raises((FencedWriterError, LeaseLostError)):
         await writer.drain("run-1", by="ada")
@@ -241,13 +241,13 @@ async def test_ff32_a_check_at_the_start_is_not_what_protects(
     seen: dict[str, Any] = {}
 
     async def lose() -> None:
-        if pauses.seen.count(PausePoint.AFTER_WRITE_BEFORE_APPEND) == 1:
+        if pauses.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 1:
             async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
                 await let_lease_run_out(admin, await real.binding_id())
             assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
             seen.update(position=await real.head(), requests=len(real.sent()))
 
-    pauses.actions[PausePoint.AFTER_WRITE_BEFORE_APPEND] = lose
+    pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = lose
     with pytest.raises(FencedWriterError):
         await real.writer(pause=pauses).drain("run-1", by="ada")
     assert {"position": await real.head(), "requests": len(real.sent())} == seen

@@ -15,7 +15,7 @@ import pytest
 
 from consumers.sandbox import FaultRule
 from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.store.db.connect import Limits
@@ -126,8 +126,8 @@ async def _away(relay: PostgresRelay) -> None:
 
 
 @pytest.mark.rules("G4", "G5")
-@pytest.mark.parametrize("point", [PausePoint.AFTER_RUN_STARTED, PausePoint.BEFORE_GATE], ids=str)
-async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: RealWriter, point: PausePoint) -> None:
+@pytest.mark.parametrize("point", [Failpoint.AFTER_RUN_STARTED, Failpoint.BEFORE_ADMISSION], ids=str)
+async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: RealWriter, point: Failpoint) -> None:
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     pauses, trouble = Pauses(), []
     async with relay_to(real.dsn) as (relay, dsn):

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consumers.sandbox import RunningSandbox
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.audit import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store import writer as store_writer
@@ -60,7 +60,7 @@ async def _assert_applied_once(real: RealWriter, count: int) -> None:
     assert len(real.content()) == len({str(entry) for entry in real.content()})
 
 
-def _run_at(point: PausePoint, occurrence: int, action: Callable[[], Awaitable[None]]) -> Pauses:
+def _run_at(point: Failpoint, occurrence: int, action: Callable[[], Awaitable[None]]) -> Pauses:
     """Return failpoints that run ``action`` at the given occurrence of ``point``."""
     passed = iter(range(1, 10_000))
 
@@ -84,7 +84,7 @@ async def test_g04_full_database_disk_leaves_at_most_one_unknown(
         if panic:
             await database.use_up_the_log()
 
-    pauses = _run_at(PausePoint.BEFORE_DISPATCH, 3, run_out)
+    pauses = _run_at(Failpoint.BEFORE_DISPATCH, 3, run_out)
     stop = asyncio.Event()
     with capture_logs() as logs:
         serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
@@ -158,7 +158,7 @@ async def test_g04_no_writes_while_database_is_paused(small: RealWriter, databas
             pause.enter_context(database.paused())
             frozen.set()
 
-        pauses = _run_at(PausePoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
+        pauses = _run_at(Failpoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
         serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
         await frozen.wait()
         frozen_until = loop.time() + (small.settings.lease_ttl + 0.3 if longer else 0.2)

@@ -13,8 +13,8 @@ import asyncpg
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.outcomes import defect_verdict
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.outcomes import classify_exception
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.cli.main import main
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -119,9 +119,9 @@ async def test_g03_worker_restarts_writer_after_resource_error(bench: Bench) -> 
         bench.pauses.actions.clear()
         raise OSError(12, "Cannot allocate memory")
 
-    bench.pauses.actions[PausePoint.AFTER_RUN_STARTED] = fail
+    bench.pauses.actions[Failpoint.AFTER_RUN_STARTED] = fail
     with capture_logs() as logs:
-        serving = asyncio.create_task(Worker([bench.writer()], pause_after_defect=0.001).run_until(stop))
+        serving = asyncio.create_task(Worker([bench.writer()], restart_delay=0.001).run_until(stop))
         await until(lambda: "run.applied" in bench.ledger.kinds("run-1"))
         stop.set()
         await serving
@@ -254,4 +254,4 @@ def test_g11_connection_error_distinguishes_local_limits(
 def test_other_exceptions_are_not_resource_errors(error: Exception) -> None:
     assert find_resource_error(error) is None
     if not isinstance(error, ApplyLedgerError):
-        assert "defect of the program" in str(defect_verdict(error, sent=True).body)
+        assert "defect of the program" in str(classify_exception(error, sent=True).body)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.state.progress import WriterProgress
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
@@ -26,11 +26,11 @@ from tests.support.plans.committed import BINDING, commit_of, in_order, save
 class Pauses:
     """A hook that does, at a named point, what a test wants, and remembers all points."""
 
-    actions: dict[PausePoint, Callable[[], Awaitable[None]]] = field(default_factory=dict)
+    actions: dict[Failpoint, Callable[[], Awaitable[None]]] = field(default_factory=dict)
     at_guard: Callable[[], None] | None = None
-    seen: list[PausePoint] = field(default_factory=list)
+    seen: list[Failpoint] = field(default_factory=list)
 
-    async def reached(self, point: PausePoint) -> None:
+    async def reached(self, point: Failpoint) -> None:
         self.seen.append(point)
         action = self.actions.get(point)
         if action is not None:
@@ -98,9 +98,9 @@ class Bench:
             self.settings,
             aliases=self.aliases,
             connect=self.ledger,
-            pause=self.pauses,
+            failpoints=self.pauses,
             observe=self._observe,
-            recorded=self.recorded.extend,
+            on_append=self.recorded.extend,
             clock=self.ledger.clock,
         )
 

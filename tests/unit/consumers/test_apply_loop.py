@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.apply import RunApplication
+from consumers.writer.apply import ApplyLoop
 from consumers.writer.outcomes import OPERATIONAL_FAILURES
 from consumers.writer.state.control import RunControl
-from consumers.writer.state.errors import KnowabilityError
+from consumers.writer.state.errors import OutcomeMismatchError
 from consumers.writer.state.history import RunHistory
 from consumers.writer.state.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.state.recorder import RunRecorder
@@ -281,16 +281,16 @@ async def test_g03_a_completed_run_whose_records_do_not_add_up_is_never_called_a
     )
     # What no path of the program does: a success of an operation that the plan does not hold.
     history = RunHistory("run-1", started=True, open=True, applied=["op_" + "0" * 16])
-    application = RunApplication(
+    application = ApplyLoop(
         operations=operations,
         destination=bench.destination,
         recorder=RunRecorder(keeper, history, operations_count=1),
         guard=LeaseGuard(keeper),
-        control=RunControl(bench.ledger, 1, "run-1", leave=asyncio.Event()),
+        control=RunControl(bench.ledger, 1, "run-1", shutdown=asyncio.Event()),
         policy=Policy(),
         settings=bench.settings,
     )
-    with pytest.raises(KnowabilityError, match="differ by 1"):
+    with pytest.raises(OutcomeMismatchError, match="differ by 1"):
         await application.run()
     assert bench.ledger.kinds("run-1") == ["operation.applied", "run.stopped"]
 

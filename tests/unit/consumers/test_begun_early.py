@@ -30,18 +30,18 @@ async def _guard(bench: Bench) -> LeaseGuard:
 @pytest.mark.rules("G4")
 async def test_g04_what_was_begun_without_a_mark_waits_until_it_may_go(bench: Bench) -> None:
     guard = await _guard(bench)
-    guard.begin_unmarked()
+    guard.begin_blocked()
     waiting = asyncio.create_task(guard.ready())
     for _ in range(5):
         await asyncio.sleep(0)
     assert not waiting.done()
-    guard.go()
+    guard.unblock()
     await waiting
 
 
 async def test_g04_an_attempt_whose_mark_is_durable_does_not_wait(bench: Bench) -> None:
     guard = await _guard(bench)
-    guard.begin_unmarked()
+    guard.begin_blocked()
     guard.begin()
     await asyncio.wait_for(guard.ready(), timeout=5)
 

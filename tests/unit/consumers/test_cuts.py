@@ -21,7 +21,7 @@ FINDINGS = [
 @pytest.mark.rules("G11")
 async def test_g11_a_list_that_does_not_fit_an_event_stands_whole_beside_it() -> None:
     ledger = MemoryLedger()
-    kept, cut = await cuts.fit(ledger, FINDINGS)
+    kept, cut = await cuts.truncate_list(ledger, FINDINGS)
     assert cut is not None
     assert 0 < len(kept) < cut.total == 3000
     whole = canonical_json_bytes([finding.model_dump(mode="json") for finding in FINDINGS])
@@ -35,7 +35,7 @@ async def test_g10_a_list_that_nothing_can_hold_is_cut_and_its_length_is_told(mo
     limit = 300_000
     monkeypatch.setattr(cuts, "MAX_DETAIL_BYTES", limit)
     ledger = MemoryLedger()
-    _, cut = await cuts.fit(ledger, FINDINGS)
+    _, cut = await cuts.truncate_list(ledger, FINDINGS)
     assert cut is not None
     assert cut.total == 3000
     (stored,) = ledger.details.values()
@@ -46,6 +46,6 @@ async def test_g10_a_list_that_nothing_can_hold_is_cut_and_its_length_is_told(mo
 
 async def test_a_list_that_fits_is_not_stored_twice() -> None:
     ledger = MemoryLedger()
-    assert await cuts.fit(ledger, FINDINGS[:3]) == (FINDINGS[:3], None)
-    assert await cuts.fit(ledger, []) == ([], None)
+    assert await cuts.truncate_list(ledger, FINDINGS[:3]) == (FINDINGS[:3], None)
+    assert await cuts.truncate_list(ledger, []) == ([], None)
     assert ledger.details == {}

@@ -12,7 +12,7 @@ import pytest
 
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.writer.runs import RunOutcome
-from consumers.writer.state.errors import DispatchRefusedError, exit_code_of_refusal
+from consumers.writer.state.errors import DispatchRefusedError, get_refusal_exit_code
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import Attribute, DestinationSchema
@@ -393,5 +393,5 @@ def test_only_staleness_alone_has_the_exit_code_of_staleness() -> None:
 
     stale = Finding(name="StalePlanError", checked="a", expected="b", found="c", next_action="d")
     other = stale.model_copy(update={"name": "config_version"})
-    assert exit_code_of_refusal([stale]) is ExitCode.STALE
-    assert exit_code_of_refusal([stale, other]) is ExitCode.REFUSED
+    assert get_refusal_exit_code([stale]) is ExitCode.STALE
+    assert get_refusal_exit_code([stale, other]) is ExitCode.REFUSED

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
-from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, suspend_clock, to_its_end
+from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, run_to_completion, suspend_clock
 from consumers.writer.state.settings import WriterSettings
 from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
 from tests.support.fakes.memory_ledger import MemoryLedger
@@ -116,7 +116,7 @@ async def test_g02_after_a_fenced_append_nothing_more_is_sent_to_the_ledger(benc
     with pytest.raises(LeaseLostError):
         await keeper.append([], in_flight=None)
     with pytest.raises(LeaseLostError):
-        await keeper.make_room()
+        await keeper.renew_if_needed()
 
 
 async def test_a_failed_release_does_not_hide_what_ended_the_block(bench: Bench) -> None:
@@ -132,10 +132,10 @@ async def test_g02_room_is_made_before_it_is_needed(bench: Bench) -> None:
     """60 s of lease, 25 s for a request: with less than 42.5 s left it is renewed, long before a request would wait."""
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.clock.now += 17
-    await keeper.make_room()
+    await keeper.renew_if_needed()
     assert bench.ledger.renewals == 0
     bench.ledger.clock.now += 1
-    await keeper.make_room()
+    await keeper.renew_if_needed()
     assert bench.ledger.renewals == 1
 
 
@@ -143,10 +143,10 @@ async def test_a_renewal_that_fails_early_costs_nothing(bench: Bench) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.fail_renewals = _gone()
     bench.ledger.clock.now += 20
-    await keeper.make_room()
+    await keeper.renew_if_needed()
     bench.ledger.clock.now += 16
     with pytest.raises(LeaseLostError):
-        await keeper.make_room()
+        await keeper.renew_if_needed()
 
 
 def test_the_clock_goes_on() -> None:
@@ -169,7 +169,7 @@ async def test_work_is_done_to_its_end_although_its_task_is_cancelled_twice() ->
         done.append("done")
         return "answer"
 
-    task = asyncio.create_task(to_its_end(work()))
+    task = asyncio.create_task(run_to_completion(work()))
     await asyncio.sleep(0)
     task.cancel()
     await asyncio.sleep(0)
@@ -187,7 +187,7 @@ async def test_the_failure_of_the_work_itself_is_raised() -> None:
         raise KeyError("x")
 
     with pytest.raises(KeyError):
-        await to_its_end(work())
+        await run_to_completion(work())
 
 
 @pytest.mark.rules("G2")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
-from consumers.writer.state.errors import RequestOutlivesLeaseError, WriterNotSetUpError
+from consumers.writer.state.errors import WriterConfigurationError
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
 from tests.support.harness.memory_writer import Bench
 from tests.support.plans.committed import tag
@@ -15,9 +15,9 @@ from tests.support.plans.committed import tag
 async def test_g02_a_destination_whose_requests_may_outlast_the_lease_is_not_written_to(bench: Bench) -> None:
     bench.commit([tag("a")])
     bench.destination.longest_request = bench.settings.request_timeout + 0.5
-    with pytest.raises(RequestOutlivesLeaseError, match="same time-out") as caught:
+    with pytest.raises(match="same time-out") as caught:
         await bench.drain()
-    assert isinstance(caught.value, WriterNotSetUpError), "a fault of this process: the order waits"
+    assert isinstance(caught.value, WriterConfigurationError), "a fault of this process: the order waits"
     assert ("20 s" in caught.value.expected, "20.5 s" in caught.value.found) == (True, True)
     assert (bench.destination.received, [order.state for order in bench.ledger.orders]) == ([], ["open"])
     bench.destination.longest_request = bench.settings.request_timeout

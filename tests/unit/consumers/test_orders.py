@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_destination import refused, unknown
@@ -242,19 +242,19 @@ async def test_progress_is_shown_for_each_operation(bench: Bench) -> None:
 async def test_the_points_of_a_run_are_passed_in_order(bench: Bench) -> None:
     bench.commit([tag("a")])
     await bench.drain()
-    seen = [p for p in bench.pauses.seen if p not in (PausePoint.INSIDE_APPEND, PausePoint.AFTER_APPEND)]
+    seen = [p for p in bench.pauses.seen if p not in (Failpoint.INSIDE_APPEND, Failpoint.AFTER_APPEND)]
     assert seen == [
-        PausePoint.BEFORE_CLAIM,
-        PausePoint.AFTER_CLAIM,
-        PausePoint.BEFORE_GATE,
-        PausePoint.BEFORE_PLAN_STORED,
-        PausePoint.BEFORE_RUN_STARTED,
-        PausePoint.AFTER_RUN_STARTED,
-        PausePoint.BEFORE_DISPATCH,
-        PausePoint.AFTER_WRITE_BEFORE_APPEND,
-        PausePoint.BEFORE_TERMINAL,
-        PausePoint.AFTER_TERMINAL,
-        PausePoint.BEFORE_RELEASE,
+        Failpoint.BEFORE_CLAIM,
+        Failpoint.AFTER_CLAIM,
+        Failpoint.BEFORE_ADMISSION,
+        Failpoint.BEFORE_PLAN_STORED,
+        Failpoint.BEFORE_RUN_STARTED,
+        Failpoint.AFTER_RUN_STARTED,
+        Failpoint.BEFORE_DISPATCH,
+        Failpoint.AFTER_WRITE_BEFORE_APPEND,
+        Failpoint.BEFORE_TERMINAL,
+        Failpoint.AFTER_TERMINAL,
+        Failpoint.BEFORE_RELEASE,
     ]
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import RunCommand
@@ -73,7 +73,7 @@ async def test_a_resumption_that_had_not_begun_is_still_its_orderers(bench: Benc
         bench.ledger.epoch += 1
         raise Died
 
-    bench.pauses.actions[PausePoint.BEFORE_RUN_STARTED] = die
+    bench.pauses.actions[Failpoint.BEFORE_RUN_STARTED] = die
     with pytest.raises(Died):
         await bench.drain()
     bench.ledger.expire()

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.writer.state.errors import WriterNotSetUpError
+from consumers.writer.state.errors import WriterConfigurationError
 from consumers.writer.worker import Worker
 from ledger.core.errors import ConfigurationError
 from ledger.plan.format.model import PlannedOperation
@@ -114,7 +114,7 @@ async def test_a_defect_ends_one_run_and_the_service_goes_on_with_the_next(bench
     bench.destination.answers = {operations[0].operation_id: [TypeError("a defect")]}
     stop = asyncio.Event()
     with capture_logs() as logs:
-        task = asyncio.create_task(Worker([bench.writer()], pause_after_defect=0.0).run_until(stop))
+        task = asyncio.create_task(Worker([bench.writer()], restart_delay=0.0).run_until(stop))
         await until(lambda: "run.applied" in bench.ledger.kinds("run-2"))
         stop.set()
         await task
@@ -187,7 +187,7 @@ async def test_g10_a_command_that_is_not_set_up_leaves_the_orders_open(bench: Be
     bench.commit([tag("a")], run_id="theirs")
     bench.commit([tag("b")], run_id="ours")
     bench.destination.before_open = _not_set_up
-    with pytest.raises(WriterNotSetUpError, match="export it"):
+    with pytest.raises(WriterConfigurationError, match="export it"):
         await bench.drain("ours")
     assert [order.state for order in bench.ledger.orders] == ["open", "open"]
     assert bench.ledger.owner is None

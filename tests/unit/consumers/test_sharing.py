@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from consumers.writer.balancing import Share, SharingTimes
+from consumers.writer.balancing import BalancerSettings, LoadBalancer
 from ledger.core.binding import DestinationBinding
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.queries.records import BindingRow
@@ -16,7 +16,7 @@ from ledger.store.queries.workers import OtherWorker
 from tests.support.waiting import until
 
 BINDINGS = [DestinationBinding(url="http://infrahub.example:8000", branch=f"b{number}") for number in range(4)]
-TIMES = SharingTimes(beat_interval=1.0, beat_ttl=5.0, grace=4.0, keep_returned=300.0)
+TIMES = BalancerSettings(beat_interval=1.0, beat_ttl=5.0, grace=4.0, keep_returned=300.0)
 
 
 class Clock:
@@ -27,8 +27,8 @@ class Clock:
         return self.now
 
 
-def share(clock: Clock | None = None) -> Share:
-    return Share(BINDINGS, TIMES, clock=clock or Clock())
+def share(clock: Clock | None = None) -> LoadBalancer:
+    return LoadBalancer(BINDINGS, TIMES, clock=clock or Clock())
 
 
 def other(held: int, *serves: DestinationBinding) -> OtherWorker:
@@ -36,7 +36,7 @@ def other(held: int, *serves: DestinationBinding) -> OtherWorker:
 
 
 @contextmanager
-def holding(mine: Share, count: int) -> Iterator[None]:
+def holding(mine: LoadBalancer, count: int) -> Iterator[None]:
     with ExitStack() as stack:
         for binding in BINDINGS[:count]:
             stack.enter_context(mine.holding(binding))
@@ -46,7 +46,7 @@ def holding(mine: Share, count: int) -> Iterator[None]:
 def test_nothing_is_claimed_before_the_others_were_asked_for() -> None:
     mine = share()
     assert not mine.may_claim(BINDINGS[0])
-    mine.hear([])
+    mine.update([])
     assert mine.may_claim(BINDINGS[0])
 
 
@@ -54,15 +54,15 @@ def test_a_free_binding_is_left_to_whoever_holds_fewer_and_then_taken_by_any() -
     clock = Clock()
     mine = share(clock)
     with holding(mine, 2):
-        mine.hear([other(1)])
+        mine.update([other(1)])
         assert not mine.may_claim(BINDINGS[3])
         clock.now += TIMES.grace - 0.1
         assert not mine.may_claim(BINDINGS[3])
         clock.now += 0.2
         assert mine.may_claim(BINDINGS[3])
-        mine.hear([other(2)])
+        mine.update([other(2)])
         assert mine.may_claim(BINDINGS[2])
-        mine.hear([other(0, BINDINGS[0])])
+        mine.update([other(0, BINDINGS[0])])
         assert mine.may_claim(BINDINGS[2]), "one that does not serve it is no reason to wait"
 
 
@@ -70,16 +70,16 @@ def test_a_free_binding_is_left_to_whoever_holds_fewer_and_then_taken_by_any() -
 def test_a_binding_is_given_up_only_for_one_that_holds_two_fewer(held: int, others: int, yields: bool) -> None:
     mine = share()
     with holding(mine, held):
-        mine.hear([other(others)])
+        mine.update([other(others)])
         assert mine.must_yield(BINDINGS[0]) is yields
 
 
 def test_one_binding_is_given_up_between_two_words_of_the_others() -> None:
     mine = share()
     with holding(mine, 4):
-        mine.hear([other(0)])
+        mine.update([other(0)])
         assert [mine.must_yield(binding) for binding in BINDINGS] == [True, False, False, False]
-        mine.hear([other(0)])
+        mine.update([other(0)])
         assert mine.must_yield(BINDINGS[1])
 
 
@@ -87,13 +87,13 @@ def test_a_binding_that_nobody_took_is_kept_so_that_it_does_not_change_hands_wit
     clock = Clock()
     mine = share(clock)
     with holding(mine, 2):
-        mine.hear([other(0)])
+        mine.update([other(0)])
         assert mine.must_yield(BINDINGS[0])
     with holding(mine, 2):  # it came back
-        mine.hear([other(0)])
+        mine.update([other(0)])
         assert not mine.must_yield(BINDINGS[0])
         clock.now += TIMES.keep_returned + 1
-        mine.hear([other(0)])
+        mine.update([other(0)])
         assert mine.must_yield(BINDINGS[0])
 
 
@@ -114,13 +114,13 @@ def test_a_lease_that_was_heard_of_is_not_tried_for_until_it_has_run_out_or_was_
         in_flight=None,
         settle_for=0.0,
     )
-    mine.hear([], [row])
+    mine.update([], [row])
     assert (mine.may_claim(BINDINGS[0]), mine.may_claim(BINDINGS[1])) == (False, True)
     clock.now += 60.0
     assert mine.may_claim(BINDINGS[0])
-    mine.hear([], [row])
+    mine.update([], [row])
     assert not mine.may_claim(BINDINGS[0])
-    mine.hear([], [])
+    mine.update([], [])
     assert mine.may_claim(BINDINGS[0])
 
 
@@ -139,10 +139,10 @@ async def test_a_ledger_that_is_away_costs_evenness_and_nothing_else() -> None:
             raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
 
     register, stop = Away(), asyncio.Event()
-    mine = Share(BINDINGS, TIMES.model_copy(update={"beat_interval": 0.001}))
+    mine = LoadBalancer(BINDINGS, TIMES.model_copy(update={"beat_interval": 0.001}))
     task = asyncio.create_task(mine.run_until(register, stop))
     await until(lambda: register.beats > 1)
-    assert mine.heard_at is None
+    assert mine.last_heartbeat is None
     with holding(mine, 2):
         assert mine.may_claim(BINDINGS[2])
         assert not mine.must_yield(BINDINGS[0])

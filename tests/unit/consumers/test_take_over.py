@@ -8,8 +8,8 @@ import json
 import pytest
 
 from consumers.writer.state.errors import LeaseLostError
-from consumers.writer.state.failpoints import PausePoint
-from consumers.writer.takeover import UnknownMarkError
+from consumers.writer.state.failpoints import Failpoint
+from consumers.writer.takeover import UnknownMarkerError
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
@@ -91,8 +91,8 @@ async def test_on_crash_stop_leaves_the_run_interrupted_and_closes_its_order(ben
 
 
 @pytest.mark.rules("G4")
-@pytest.mark.parametrize("point", [PausePoint.AT_TAKE_OVER, PausePoint.AFTER_TAKE_OVER, PausePoint.BEFORE_RUN_STARTED])
-async def test_g04_a_second_death_while_taking_over_changes_nothing(bench: Bench, point: PausePoint) -> None:
+@pytest.mark.parametrize("point", [Failpoint.AT_TAKEOVER, Failpoint.AFTER_TAKEOVER, Failpoint.BEFORE_RUN_STARTED])
+async def test_g04_a_second_death_while_taking_over_changes_nothing(bench: Bench, point: Failpoint) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     await _die_while_writing(bench, operations[0])
 
@@ -116,7 +116,7 @@ async def test_an_open_run_without_an_operation_in_flight_just_goes_on(bench: Be
     async def die() -> None:
         raise Died
 
-    bench.pauses.actions[PausePoint.AFTER_RUN_STARTED] = die
+    bench.pauses.actions[Failpoint.AFTER_RUN_STARTED] = die
     with pytest.raises(Died):
         await bench.drain()
     bench.ledger.expire()
@@ -155,7 +155,7 @@ async def test_g02_a_thawed_writer_is_held_back_by_the_guard_before_it_sends(ben
         await bench.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
         at_thaw.append(len(bench.ledger.log))
 
-    bench.pauses.actions[PausePoint.BEFORE_DISPATCH] = freeze
+    bench.pauses.actions[Failpoint.BEFORE_DISPATCH] = freeze
     with pytest.raises(FencedWriterError):
         await bench.drain()
     assert bench.destination.received == []
@@ -170,7 +170,7 @@ async def test_g02_a_request_that_could_outlive_the_lease_waits_for_a_renewal(be
     async def dawdle() -> None:
         bench.ledger.clock.now += 50  # of 60; a request may take 20 and needs 5 more
 
-    bench.pauses.actions[PausePoint.BEFORE_DISPATCH] = dawdle
+    bench.pauses.actions[Failpoint.BEFORE_DISPATCH] = dawdle
     assert (await bench.drain()).ending == "run.applied"
     assert bench.ledger.renewals >= 1
     assert bench.destination.received == [operations[0].operation_id]
@@ -261,7 +261,7 @@ async def test_g02_no_request_is_begun_when_the_lease_cannot_be_renewed_in_time(
             checked="the ledger", expected="an answer", found="none", next_action="wait"
         )
 
-    bench.pauses.actions[PausePoint.BEFORE_DISPATCH] = ledger_goes_away
+    bench.pauses.actions[Failpoint.BEFORE_DISPATCH] = ledger_goes_away
     with pytest.raises(LeaseLostError):
         await bench.drain()
     assert bench.destination.received == []
@@ -317,7 +317,7 @@ async def test_a_writer_cancelled_before_its_request_says_that_nothing_was_sent(
         reached.set()
         await asyncio.Event().wait()
 
-    bench.pauses.actions[PausePoint.BEFORE_DISPATCH] = wait_for_ever
+    bench.pauses.actions[Failpoint.BEFORE_DISPATCH] = wait_for_ever
     task = asyncio.create_task(bench.drain())
     await reached.wait()
     task.cancel()
@@ -335,11 +335,11 @@ async def test_cancelled_in_the_middle_of_an_append_the_append_is_finished(bench
     release = asyncio.Event()
 
     async def hold() -> None:
-        if bench.pauses.seen.count(PausePoint.INSIDE_APPEND) == 3:  # started, mark, outcome with the end
+        if bench.pauses.seen.count(Failpoint.INSIDE_APPEND) == 3:  # started, mark, outcome with the end
             reached.set()
             await release.wait()
 
-    bench.pauses.actions[PausePoint.INSIDE_APPEND] = hold
+    bench.pauses.actions[Failpoint.INSIDE_APPEND] = hold
     task = asyncio.create_task(bench.drain())
     await reached.wait()
     task.cancel()
@@ -353,7 +353,7 @@ async def test_cancelled_in_the_middle_of_an_append_the_append_is_finished(bench
 async def test_a_mark_that_names_nothing_known_is_an_alarm(bench: Bench) -> None:
     bench.commit([tag("a")])
     bench.ledger.in_flight = InFlight("no-such-run", 0, 1)
-    with pytest.raises(UnknownMarkError):
+    with pytest.raises(UnknownMarkerError):
         await bench.drain()
 
 

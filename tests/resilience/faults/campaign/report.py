@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 
-_IN_FLIGHT = frozenset({"mutation sent", PausePoint.AFTER_GUARD})
+_IN_FLIGHT = frozenset({"mutation sent", Failpoint.AFTER_GUARD})
 _MARKED = frozenset(
-    {PausePoint.BEFORE_DISPATCH, PausePoint.AFTER_WRITE_BEFORE_APPEND, "mutation answered", "mutation unanswered"}
+    {Failpoint.BEFORE_DISPATCH, Failpoint.AFTER_WRITE_BEFORE_APPEND, "mutation answered", "mutation unanswered"}
 )
-_APPENDING = frozenset({"append sent", PausePoint.INSIDE_APPEND})
+_APPENDING = frozenset({"append sent", Failpoint.INSIDE_APPEND})
 
 
 @dataclass

@@ -80,5 +80,5 @@ def _writer(dsn: str, url: str, stand: Stand, settings: WriterSettings) -> Bindi
         InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
         settings,
         connect=noting_connector(settings, stand),
-        pause=stand,
+        failpoints=stand,
     )

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from consumers.sandbox import FaultAnswer, FaultRule
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from ledger.events.commit import Policy
 from tests.resilience.faults.campaign.trail import Action, Strike
 from tests.support.servers.postgres import Version
@@ -17,16 +17,16 @@ Doom = Literal["stale id", "missing peer"]
 OnDatabase = Literal["kill postmaster", "kill all", "restart", "lose answer", "lose request", "hold", "cut"]
 
 _NAMED: Sequence[tuple[str, int]] = (
-    *((str(point), 2) for point in PausePoint),
+    *((str(point), 2) for point in Failpoint),
     ("claimed", 1),
     ("read sent", 2),
     ("mutation sent", 14),
     ("mutation answered", 4),
     ("append sent", 6),
     ("acknowledged", 3),
-    (PausePoint.BEFORE_DISPATCH, 4),
-    (PausePoint.AFTER_GUARD, 4),
-    (PausePoint.INSIDE_APPEND, 4),
+    (Failpoint.BEFORE_DISPATCH, 4),
+    (Failpoint.AFTER_GUARD, 4),
+    (Failpoint.INSIDE_APPEND, 4),
 )
 """Steps of a trail at which a writer may be struck, with their weight: where a write is under way is where it hurts."""
 
@@ -167,8 +167,15 @@ def _writer(rng: random.Random, operations: int, lasts: float, times: dict[str, 
         return WriterScript(Strike(action, nth=rng.randint(1, 8 * operations)), None, frozen_for)
     names, weights = zip(*_NAMED, strict=True)
     (at,) = rng.choices(names, weights)
-    often = at not in ("before_claim", "claimed", "after_claim", "before_gate", "before_run_started", "before_release")
-    delay = rng.uniform(0, 0.012) if at.endswith("sent") or at == PausePoint.INSIDE_APPEND else 0.0
+    often = at not in (
+        "before_claim",
+        "claimed",
+        "after_claim",
+        "before_admission",
+        "before_run_started",
+        "before_release",
+    )
+    delay = rng.uniform(0, 0.012) if at.endswith("sent") or at == Failpoint.INSIDE_APPEND else 0.0
     nth = rng.randint(1, max(2, operations // 3)) if often and rng.random() < 0.7 else 1
     strike = Strike(action, at=at, nth=nth, delay=delay)
     return WriterScript(strike, None, frozen_for)

@@ -25,7 +25,7 @@ from pydantic import SecretStr
 from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.infrahub.client.transport import KEEPALIVE_SECONDS
 from consumers.sandbox.journal import SENDER_HEADER
-from consumers.writer.state.failpoints import PausePoint
+from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.state.ports import StoreConnector, StorePorts, WriterStorePort, postgres_connector
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.worker import Worker
@@ -63,14 +63,14 @@ class Stand:
     mark: InFlight | None = None
     guarded_at: float = 0.0
 
-    async def reached(self, point: PausePoint) -> None:
+    async def reached(self, point: Failpoint) -> None:
         """The pause hook."""
         self.trail.step(point, self.branch)
 
     def reached_guard(self) -> None:
         """The pause hook between the last check and the request."""
         self.guarded_at = time.time()
-        self.trail.step(PausePoint.AFTER_GUARD, self.branch)
+        self.trail.step(Failpoint.AFTER_GUARD, self.branch)
 
     def sender(self) -> str:
         """The header of a request."""
@@ -183,7 +183,7 @@ async def _serve(task: WriterTask) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     trail.step("started")
     writers = [_writer(task, Stand(task.name, branch, trail)) for branch in task.branches]
-    await Worker(writers, pause_after_defect=0.2).run_until(stop)
+    await Worker(writers, restart_delay=0.2).run_until(stop)
     trail.step("ended")
 
 
@@ -203,7 +203,7 @@ def _writer(task: WriterTask, stand: Stand) -> BindingWriter:
         InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
         settings,
         connect=noting_connector(settings, stand),
-        pause=stand,
+        failpoints=stand,
     )
 
 

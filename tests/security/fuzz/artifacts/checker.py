@@ -18,8 +18,8 @@ from typing import Any
 
 from rich.console import Console
 
-from consumers.writer.admission.admit import Gate, read_committed
-from consumers.writer.state.errors import RunRefusedError, exit_code_of_refusal
+from consumers.writer.admission.admit import Admission, read_committed_plan
+from consumers.writer.state.errors import RunRefusedError, get_refusal_exit_code
 from consumers.writer.state.history import RunHistory
 from ledger.cli.terminal.output import document_text, show_refusal
 from ledger.core.binding import DestinationBinding
@@ -118,12 +118,12 @@ class Judge:
     def judge(self, commit: PlanCommit) -> Verdict:
         """The writer's way: read, verify, parse, check against the schema. Nothing is written."""
         try:
-            raw = read_committed(self.root, commit)
-            gate = Gate(self.ledger, 1, BINDING, commit, Policy(), RunHistory(RUN_ID))
+            raw = read_committed_plan(self.root, commit)
+            gate = Admission(self.ledger, 1, BINDING, commit, Policy(), RunHistory(RUN_ID))
             opened = OpenDestination(writes=self.destination, schema=self.destination.schema, longest_request=0.0)
             self._loop.run_until_complete(gate.admit(raw, opened))
         except RunRefusedError as refusal:
-            return Verdict(type(refusal).__name__, refusal.findings, exit_code_of_refusal(refusal.findings))
+            return Verdict(type(refusal).__name__, refusal.findings, get_refusal_exit_code(refusal.findings))
         except ApplyLedgerError as refusal:
             return Verdict(type(refusal).__name__, refusal.findings, refusal.exit_code)
         return Verdict("", ())

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.redaction import MASK, MAX_TEXT, Redactor
-from consumers.writer.state.recorder import MAX_MESSAGE_CHARACTERS, recordable
+from consumers.writer.state.recorder import MAX_MESSAGE_CHARACTERS, sanitize_event_text
 from ledger.destination import OutcomeUnknownError
 from tests.security.fuzz.responses.leaks import leaks
 from tests.support.fakes.scripted_infrahub import (
@@ -146,10 +146,10 @@ def test_no_text_makes_the_search_endless(unit: str) -> None:
 
 
 def test_a_recorded_message_keeps_the_mark_of_its_cut() -> None:
-    long = recordable("x" * 5000)
+    long = sanitize_event_text("x" * 5000)
     assert len(long) <= MAX_MESSAGE_CHARACTERS
     assert long.endswith(f"… (5000 characters, sha256 {hashlib.sha256(b'x' * 5000).hexdigest()})")
-    assert recordable("a\x00\ud800b") == "a\\u0000\\ud800b"
+    assert sanitize_event_text("a\x00\ud800b") == "a\\u0000\\ud800b"
 
 
 @pytest.mark.parametrize(
