@@ -11,10 +11,10 @@ import pytest
 
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live import inventories
+from tests.e2e.live.dry_run_comparison import compare_with_dry_run
 from tests.e2e.live.infrahub import LiveInfrahub
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.reading import BranchContent, ObjectKey, key_of, totals_of
-from tests.e2e.live.rehearsing import compare_with_dry_run
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 """A whole inventory takes half an hour; what hangs is ended by the server's and the program's own limits."""
