@@ -140,7 +140,7 @@ def _checkpoints(settings: Settings) -> CheckpointPolicy | None:
     """When this service publishes checkpoints; a missing key is told now, and not after the first thousand events.
 
     Raises:
-        NoSigningKeyError, KeyUnreadableError: it is to sign, and cannot.
+        CannotSignError, KeyUnreadableError: it is to sign, and cannot.
     """
     if settings.checkpoint_events is None and settings.checkpoint_seconds is None:
         return None

@@ -29,12 +29,12 @@ from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.store.db import errors as store
 
 _BY_CLASS: Mapping[type[ApplyLedgerError], int] = {
-    audit.UnknownBindingToVerifyError: 404,
+    audit.BindingNotFoundError: 404,
     audit.OperationNotProvableError: 404,
     audit.NoCheckpointForProofError: 409,
     audit.NoTrustedKeyError: 409,
     audit.NoteNotTrustedError: 409,
-    audit.CheckpointOfNoBindingError: 409,
+    audit.CheckpointBindingError: 409,
     store.UnknownBindingError: 404,
     store.UnknownRunError: 404,
     store.PlanNotStoredError: 404,

@@ -22,7 +22,7 @@ from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.audit.checkpoints.published import RecordedCheckpoint, decode_checkpoint, list_checkpoints
 from ledger.audit.checkpoints.signed_note import VerifyingKey, parse_verifying_key
 from ledger.audit.history.window import parse_bound, resolve_upper_bound
-from ledger.audit.model.errors import KeyUnreadableError, NoteUnreadableError
+from ledger.audit.model.errors import InvalidAuditFileError, KeyUnreadableError
 from ledger.core.errors import UsageError
 from ledger.store.queries.records import BindingRow
 
@@ -68,7 +68,7 @@ class AuditReader:
             InvalidEvidenceError: a note or a key is none.
             NoTrustedKeyError: there is no key to check them with.
             NoteNotTrustedError: none of the keys signed one.
-            CheckpointOfNoBindingError: one is of another binding.
+            CheckpointBindingError: one is of another binding.
             KeyUnreadableError: a key of this installation is none.
         """
         keys = self._keys(order.keys)
@@ -128,7 +128,7 @@ class AuditReader:
 def _trusted(text: str, name: str, keys: Sequence[VerifyingKey]) -> TrustedCheckpoint:
     try:
         trusted = load_trusted_checkpoint(text.encode("utf-8", "surrogatepass"), name, keys)
-    except NoteUnreadableError as exc:
+    except InvalidAuditFileError as exc:
         raise _no_evidence(f"the note in {name}", exc.expected) from None
     require_signed(trusted, keys)
     return trusted

@@ -1,9 +1,8 @@
-"""Checkpoints: a head of a binding's log, signed, to be kept where whoever owns the database cannot rewrite it.
+"""The checkpoint format: a signed head of a binding's log, meant to be stored outside the database.
 
-The text is that of C2SP ``tlog-checkpoint``: origin, size, root, then lines of our own. The tree is RFC 6962's over the
-hashes of the events; the head of the hash chain and the time stand below it. A checkpoint says of every event up to its
-position what it was; about the events behind it, about events that were never appended, and about the truth of what
-was recorded it says nothing.
+The text follows C2SP ``tlog-checkpoint`` (origin, size, RFC 6962 root over the event hashes) and adds the chain head
+and the signing time. A checkpoint fixes every event up to its position. It proves nothing about later events, or about
+whether the recorded facts are true.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from typing import NamedTuple
 
 from ledger.audit.checkpoints.merkle import Frontier
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey, parse_note, sign_note
-from ledger.audit.model.errors import NoteUnreadableError
+from ledger.audit.model.errors import InvalidAuditFileError
 from ledger.audit.model.records import try_parse_json
 from ledger.events.catalog import CheckpointPublished
 from ledger.events.commit import format_utc
@@ -30,15 +29,13 @@ _TIME = "time "
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """What is signed.
+    """The signed content of a checkpoint.
 
     Attributes:
-        url: of the binding.
-        branch: of the binding.
-        position: of the last event that is covered; also the size of the tree.
-        tree_root: RFC 6962 root over the hashes of the events 1 to ``position``.
-        head_hash: hash of the event at ``position``.
-        signed_at: by the signer's clock, UTC.
+        position: The last event covered, which is also the size of the tree.
+        tree_root: The RFC 6962 root over the hashes of events 1 to ``position``.
+        head_hash: The hash of the event at ``position``.
+        signed_at: The time on the signer's clock, in UTC.
     """
 
     url: str
@@ -49,7 +46,7 @@ class Checkpoint:
     signed_at: datetime
 
     def to_text(self) -> str:
-        """The lines that are signed."""
+        """Return the text to sign."""
         return (
             f"{_ORIGIN}{canonical_json_text([self.url, self.branch])}\n"
             f"{self.position}\n"
@@ -59,27 +56,27 @@ class Checkpoint:
         )
 
     def sign(self, keys: list[SigningKey]) -> str:
-        """The signed note."""
+        """Return the checkpoint as a note signed by all ``keys``."""
         return sign_note(self.to_text(), keys)
 
 
 @dataclass(frozen=True, slots=True)
 class SignedCheckpoint:
-    """A checkpoint as read from a note, and who signed it; nothing of it is proven by itself."""
+    """A parsed checkpoint with its signatures, which are not verified yet."""
 
     checkpoint: Checkpoint
     note: SignedNote
 
     def find_signers(self, keys: list[VerifyingKey]) -> list[str]:
-        """The names of those keys that signed it."""
+        """Return the names of the ``keys`` that signed this checkpoint."""
         return [key.name for key in self.note.find_signers(keys)]
 
 
 def parse_checkpoint(data: bytes) -> SignedCheckpoint:
-    """Read a note that holds a checkpoint.
+    """Parse a signed note that contains a checkpoint.
 
     Raises:
-        NoteUnreadableError: it is no note, or its text is no checkpoint of this program.
+        InvalidAuditFileError: ``data`` is not a signed apply-ledger checkpoint.
     """
     note = parse_note(data)
     lines = note.text.decode().split("\n")[:-1]
@@ -90,41 +87,42 @@ def parse_checkpoint(data: bytes) -> SignedCheckpoint:
             url=str(names[0]),
             branch=str(names[1]),
             position=int(size),
-            tree_root=_hash(root),
-            head_hash=_hash(head.removeprefix(_HEAD)),
+            tree_root=_decode_hash(root),
+            head_hash=_decode_hash(head.removeprefix(_HEAD)),
             signed_at=datetime.fromisoformat(time.removeprefix(_TIME)),
         )
     except (ValueError, TypeError, IndexError, KeyError, binascii.Error):
-        raise _no_checkpoint(lines) from None
+        raise _build_format_error(lines) from None
     if checkpoint.position < 0 or checkpoint.signed_at.tzinfo is None or checkpoint.to_text().encode() != note.text:
-        raise _no_checkpoint(lines)
+        raise _build_format_error(lines)
     return SignedCheckpoint(checkpoint, note)
 
 
-def new_checkpoint(url: str, branch: str, position: int, *, root: bytes, head: bytes) -> Checkpoint:
-    """A checkpoint of now."""
+def create_checkpoint(url: str, branch: str, position: int, *, root: bytes, head: bytes) -> Checkpoint:
+    """Create a checkpoint with the current time."""
     return Checkpoint(url, branch, position, root, head, datetime.now(UTC))
 
 
-def _hash(text: str) -> bytes:
+def _decode_hash(text: str) -> bytes:
     data = base64.b64decode(text, validate=True)
     if len(data) != 32:
-        raise ValueError("no hash of 32 bytes")
+        raise ValueError("a hash must have 32 bytes")
     return data
 
 
-def _no_checkpoint(lines: list[str]) -> NoteUnreadableError:
+def _build_format_error(lines: list[str]) -> InvalidAuditFileError:
     first = lines[0][:100] if lines else "nothing"
-    return NoteUnreadableError(
+    return InvalidAuditFileError(
+        "The signed note does not contain an apply-ledger checkpoint.",
         checked="the text of a signed note",
         expected=f"a checkpoint: '{_ORIGIN}[url,branch]', position, root, head, time",
         found=f"{len(lines)} lines that begin with {first!r}",
-        next_action="name a file that `apply-ledger checkpoint publish` wrote, unchanged",
+        next_action="pass an unmodified file written by `apply-ledger checkpoint publish`",
     )
 
 
 class Seal(NamedTuple):
-    """What the log seals of a plan: how many lines it has, and the root of their tree. One for each plan is kept."""
+    """The line count and Merkle root that ``plan.sealed`` records for a plan."""
 
     operations_count: int
     lines_root: str
@@ -132,35 +130,35 @@ class Seal(NamedTuple):
 
 @dataclass(slots=True)
 class RecordedNotes:
-    """The signed heads that the log knows of."""
+    """Statistics about the checkpoints recorded in the log itself."""
 
     count: int = 0
     signed: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """By name of a known key: how many it signed, and the last position."""
+    """The number of checkpoints and the last position signed, by name of a known key."""
     events: dict[int, int] = field(default_factory=dict)
-    """By signed position: where the first event is that records it."""
+    """The position of the first event that records a checkpoint, by signed position."""
 
-    def take(self, position: int, event_position: int, signers: Sequence[str]) -> None:
-        """Take one: of which position, in which event, signed by which known keys."""
+    def add(self, position: int, event_position: int, signers: Sequence[str]) -> None:
+        """Count a checkpoint of ``position``, recorded at ``event_position``."""
         self.count += 1
         self.events.setdefault(position, event_position)
         for name in signers:
             count, last = self.signed.get(name, (0, 0))
             self.signed[name] = (count + 1, max(last, position))
 
-    def told(self) -> str:
-        """In words."""
-        named = "; ".join(
-            f"{count:,} by {name}, the last of event {last:,}" for name, (count, last) in sorted(self.signed.items())
+    def describe(self) -> str:
+        """Return a summary for the verification report."""
+        signers = "; ".join(
+            f"{count:,} by {name}, up to event {last:,}" for name, (count, last) in sorted(self.signed.items())
         )
         return (
-            f"the log records {self.count:,} signed heads of its own (signed with a key that is known here:"
-            f" {named or 'none'}): whoever rewrites a log takes them out, so they prove nothing by themselves"
+            f"checkpoints recorded in the log: {self.count:,} (signed with a known key: {signers or 'none'});"
+            " they prove nothing by themselves, because a rewritten log could omit them"
         )
 
 
 def parse_checkpoint_body(data: bytes) -> CheckpointPublished | None:
-    """The body of a recorded checkpoint, where it is one whose hashes are hashes."""
+    """Parse the body of a ``checkpoint.published`` event, or return None if it is malformed."""
     try:
         body = CheckpointPublished.model_validate_json(data)
         hashes = [bytes.fromhex(text) for text in (body.head_hash, body.tree_root, *body.frontier)]
@@ -170,19 +168,19 @@ def parse_checkpoint_body(data: bytes) -> CheckpointPublished | None:
 
 
 def parse_recorded_note(url: str, branch: str, body: CheckpointPublished) -> SignedCheckpoint | None:
-    """The note in a recorded checkpoint, where it says what the body says."""
+    """Parse the note in a checkpoint event, or return None if it does not match the rest of the event."""
     try:
-        read = parse_checkpoint(body.note.encode())
-    except (NoteUnreadableError, UnicodeEncodeError):
+        signed = parse_checkpoint(body.note.encode())
+    except (InvalidAuditFileError, UnicodeEncodeError):
         return None
-    said = read.checkpoint
-    same = (said.url, said.branch, said.position) == (url, branch, body.position)
-    hashes = (said.head_hash.hex(), said.tree_root.hex()) == (body.head_hash, body.tree_root)
-    return read if same and hashes else None
+    checkpoint = signed.checkpoint
+    same_position = (checkpoint.url, checkpoint.branch, checkpoint.position) == (url, branch, body.position)
+    same_hashes = (checkpoint.head_hash.hex(), checkpoint.tree_root.hex()) == (body.head_hash, body.tree_root)
+    return signed if same_position and same_hashes else None
 
 
 def restore_frontier(body: CheckpointPublished, root: bytes) -> Frontier | None:
-    """The tree at a trusted checkpoint, where the log's account of it leads to the root that was signed."""
+    """Restore the Merkle tree recorded with a checkpoint, or return None if its root is not ``root``."""
     try:
         frontier = Frontier(body.position, [bytes.fromhex(text) for text in body.frontier])
     except ValueError:

@@ -1,8 +1,7 @@
-"""The folder of keys: what checkpoints are signed with, and what they are checked with.
+"""The folder of checkpoint keys.
 
-``NAME.key`` holds a private key (PKCS 8, PEM, for its owner alone), ``NAME.pub`` the public one in the spelling of
-C2SP. Every private key in the folder signs each checkpoint. So a key is replaced without a gap: make the new one, have
-both sign for as long as auditors need to learn it, then retire the old one, whose public key stays.
+``NAME.key`` is a private key (PKCS 8 PEM, mode 0600) and ``NAME.pub`` its public key in C2SP format. Every private key
+signs each checkpoint. To rotate keys, create a new one, let both sign until auditors have it, then retire the old one.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_verifying_key, validate_key_name
-from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError
+from ledger.audit.model.errors import AlreadyExistsError, CannotSignError, KeyUnreadableError
 from ledger.plan.storage.files import sync_directory, translate_write_errors, write_durably
 
 _PRIVATE, _PUBLIC = ".key", ".pub"
@@ -26,7 +25,7 @@ _MAX_KEY_BYTES = 16 * 1024
 
 @dataclass(frozen=True, slots=True)
 class KnownKey:
-    """A key of the folder. ``signs`` is False for one that was retired, or that is somebody else's."""
+    """A public key. ``signs`` is True if the folder also contains its private key."""
 
     key: VerifyingKey
     signs: bool
@@ -34,108 +33,110 @@ class KnownKey:
 
 @dataclass(frozen=True, slots=True)
 class KeyFolder:
-    """The keys below one folder, which is made at the first key."""
+    """A folder of keys, created together with the first key."""
 
     path: Path
 
     def create(self, name: str) -> VerifyingKey:
-        """Make a key.
+        """Generate a key pair and return its public key.
 
         Raises:
-            KeyExistsError: there is one of this name; a name stands for one key for good.
-            KeyUnreadableError: no key can have this name.
-            PlanWriteFailedError: the files cannot be written.
+            AlreadyExistsError: The name is in use. Names are never reused.
+            KeyUnreadableError: The name is invalid.
+            PlanWriteFailedError: The files cannot be written.
         """
         validate_key_name(name)
         with translate_write_errors(self.path):
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if self._file(name, _PUBLIC).exists() or self._file(name, _PRIVATE).exists():
-            raise KeyExistsError(
+        if self._get_path(name, _PUBLIC).exists() or self._get_path(name, _PRIVATE).exists():
+            raise AlreadyExistsError(
+                f"A key named {name!r} already exists in {self.path}.",
                 checked=f"the key {name!r} in {self.path}",
-                expected="none of this name",
-                found="one, or the public part of one that was retired",
-                next_action="take another name, for example one with the year",
+                expected="an unused name",
+                found="an active or retired key",
+                next_action="choose another name, for example one that includes the year",
             )
         key = SigningKey(name, Ed25519PrivateKey.generate())
         pem = key.private.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         self._write_private(name, pem)
-        write_durably(self._file(name, _PUBLIC), f"{key.public.to_text()}\n".encode(), replace=False)
+        write_durably(self._get_path(name, _PUBLIC), f"{key.public.to_text()}\n".encode(), replace=False)
         return key.public
 
     def list_keys(self) -> list[KnownKey]:
-        """All keys, by name.
+        """Return all keys, sorted by name.
 
         Raises:
-            KeyUnreadableError: a file is no key.
+            KeyUnreadableError: A key file is invalid.
         """
-        names = sorted(path.name.removesuffix(_PUBLIC) for path in self._entries() if path.name.endswith(_PUBLIC))
-        return [KnownKey(self.load_public_key(name), self._file(name, _PRIVATE).exists()) for name in names]
+        names = sorted(path.name.removesuffix(_PUBLIC) for path in self._list_files() if path.name.endswith(_PUBLIC))
+        return [KnownKey(self.load_public_key(name), self._get_path(name, _PRIVATE).exists()) for name in names]
 
     def load_public_key(self, name: str) -> VerifyingKey:
-        """One public key.
+        """Return one public key.
 
         Raises:
-            KeyUnreadableError: there is none of this name, or its file is no key.
+            KeyUnreadableError: Its file is missing or invalid.
         """
         return parse_verifying_key(self._read(validate_key_name(name), _PUBLIC).decode("utf-8", errors="replace"))
 
     def load_public_keys(self) -> list[VerifyingKey]:
-        """Every public key of the folder, also of keys that sign no more; raises as :meth:`known`."""
-        return [known.key for known in self.list_keys()]
+        """Return all public keys, including retired ones."""
+        return [entry.key for entry in self.list_keys()]
 
     def load_signing_keys(self) -> list[SigningKey]:
-        """Every key that signs.
+        """Return all private keys.
 
         Raises:
-            NoSigningKeyError: there is none.
-            KeyUnreadableError: a file is no key, is not the one whose public key stands beside it, or is not private.
+            CannotSignError: The folder has no private key.
+            KeyUnreadableError: A key is invalid, does not match its public key, or is accessible to other users.
         """
-        keys = [self._signing(known.key) for known in self.list_keys() if known.signs]
+        keys = [self._load_private_key(entry.key) for entry in self.list_keys() if entry.signs]
         if not keys:
-            raise NoSigningKeyError(
+            raise CannotSignError(
+                f"There is no signing key in {self.path}.",
                 checked=f"the private keys in {self.path}",
-                expected="one to sign with",
+                expected="at least one key",
                 found="none",
-                next_action="make one: apply-ledger checkpoint key new NAME",
+                next_action="create one with `apply-ledger checkpoint key new NAME`",
             )
         return keys
 
     def retire(self, name: str) -> VerifyingKey:
-        """Remove a private key; the public one stays, so that what it signed can still be checked.
+        """Delete a private key. Its public key is kept, so that old checkpoints can still be verified.
 
         Raises:
-            KeyUnreadableError: there is no private key of this name.
+            KeyUnreadableError: There is no private key with this name.
         """
         key = self.load_public_key(name)
         self._read(name, _PRIVATE)
         with translate_write_errors(self.path):
-            self._file(name, _PRIVATE).unlink()
+            self._get_path(name, _PRIVATE).unlink()
             sync_directory(self.path)
         return key
 
-    def _signing(self, public: VerifyingKey) -> SigningKey:
-        path = self._file(public.name, _PRIVATE)
+    def _load_private_key(self, public: VerifyingKey) -> SigningKey:
+        path = self._get_path(public.name, _PRIVATE)
         if path.stat().st_mode & 0o077:
-            raise _unusable(
-                path, "a file that its owner alone may read", "one that others may read", f"chmod 600 {path}"
-            )
+            raise _build_key_error(path, "mode 0600", "other users can access the file", f"run `chmod 600 {path}`")
         try:
             private = serialization.load_pem_private_key(self._read(public.name, _PRIVATE), password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise _unusable(path, "a private key in PEM, without a password", "something else") from None
+            raise _build_key_error(
+                path, "an unencrypted private key in PEM format", "it is malformed or encrypted"
+            ) from None
         if not isinstance(private, Ed25519PrivateKey):
-            raise _unusable(path, "an Ed25519 key", "a key of another kind")
+            raise _build_key_error(path, "an Ed25519 key", "it is not an Ed25519 key")
         key = SigningKey(public.name, private)
         if key.public != public:
-            raise _unusable(path, "the private key of the public one beside it", "another key's")
+            raise _build_key_error(path, "a matching key pair", "it does not match its public key")
         return key
 
     def _write_private(self, name: str, pem: bytes) -> None:
-        path = self._file(name, _PRIVATE)
+        path = self._get_path(name, _PRIVATE)
         with translate_write_errors(path):
-            # Never readable for others, not even for a moment.
+            # Set the mode on creation, so that the key is never readable by other users.
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             with os.fdopen(descriptor, "wb") as file:
                 file.write(pem)
@@ -143,54 +144,54 @@ class KeyFolder:
                 os.fsync(file.fileno())
             sync_directory(self.path)
 
-    def _entries(self) -> list[Path]:
+    def _list_files(self) -> list[Path]:
         try:
             return sorted(self.path.iterdir())
         except FileNotFoundError:
             return []
         except OSError as exc:
-            raise _unusable(self.path, "a folder that can be listed", exc.strerror or type(exc).__name__) from exc
+            raise _build_key_error(
+                self.path, "a folder that can be listed", exc.strerror or type(exc).__name__
+            ) from exc
 
     def _read(self, name: str, suffix: str) -> bytes:
-        path = self._file(name, suffix)
+        path = self._get_path(name, suffix)
         try:
             with path.open("rb") as file:
                 return file.read(_MAX_KEY_BYTES)
         except OSError as exc:
-            raise _unusable(path, "a readable key", exc.strerror or type(exc).__name__) from exc
+            raise _build_key_error(path, "a readable key", exc.strerror or type(exc).__name__) from exc
 
-    def _file(self, name: str, suffix: str) -> Path:
+    def _get_path(self, name: str, suffix: str) -> Path:
         return self.path / f"{name}{suffix}"
 
 
-def load_trusted_keys(given: Sequence[str], folder: KeyFolder) -> list[VerifyingKey]:
-    """The public keys that were named, else those of the folder.
-
-    Args:
-        given: public keys as text, or names of files that hold one each.
-        folder: asked only where nothing was given.
+def load_trusted_keys(values: Sequence[str], folder: KeyFolder) -> list[VerifyingKey]:
+    """Load the keys in ``values`` (public keys or paths of key files), or those in ``folder`` if there are none.
 
     Raises:
-        KeyUnreadableError: one of them is no key.
+        KeyUnreadableError: A key cannot be read.
     """
-    if not given:
-        return [known.key for known in folder.list_keys()]
+    if not values:
+        return folder.load_public_keys()
     keys = []
-    for text in given:
+    for text in values:
         if "+" in text and not Path(text).is_file():
             keys.append(parse_verifying_key(text))
             continue
         try:
             keys.append(parse_verifying_key(Path(text).read_text(encoding="utf-8")[:_MAX_KEY_BYTES]))
         except (OSError, UnicodeDecodeError) as exc:
-            raise _unusable(Path(text), "a public key, or a file that holds one", type(exc).__name__) from exc
+            reason = getattr(exc, "strerror", None) or "it is not a text file"
+            raise _build_key_error(Path(text), "a public key or a key file", reason) from exc
     return keys
 
 
-def _unusable(path: Path, expected: str, found: str, next_action: str = "") -> KeyUnreadableError:
+def _build_key_error(path: Path, expected: str, found: str, next_action: str = "") -> KeyUnreadableError:
     return KeyUnreadableError(
+        f"Cannot use the key in {path}: {found}.",
         checked=f"the key in {path}",
         expected=expected,
         found=found,
-        next_action=next_action or "`apply-ledger checkpoint key list` shows the keys that there are",
+        next_action=next_action or "list the available keys with `apply-ledger checkpoint key list`",
     )

@@ -1,169 +1,148 @@
-"""Merkle trees as RFC 6962 (section 2.1) has them, over leaves that come one after the other, in bounded memory.
+"""Streaming Merkle trees (RFC 6962, section 2.1).
 
-A tree of any size is kept as its frontier: the roots of the whole subtrees that it consists of, from the left, some
-twenty of them for a million leaves. A proof of one leaf is computed in one pass over all of them.
+A tree is stored as its frontier: the roots of its complete subtrees, about twenty hashes for a million leaves.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
-_sha256, _LEAF, _NODE = hashlib.sha256, b"\x00", b"\x01"
 EMPTY_ROOT = hashlib.sha256(b"").digest()
 
 
-def leaf_hash(data: bytes) -> bytes:
-    """The hash of a leaf; the byte before it keeps a leaf from passing for an inner node."""
+def hash_leaf(data: bytes) -> bytes:
+    """Hash a leaf. The prefix distinguishes leaves from inner nodes."""
     return hashlib.sha256(b"\x00" + data).digest()
 
 
-def node_hash(left: bytes, right: bytes) -> bytes:
-    """The hash of an inner node."""
+def hash_node(left: bytes, right: bytes) -> bytes:
+    """Hash an inner node."""
     return hashlib.sha256(b"\x01" + left + right).digest()
 
 
 class Frontier:
-    """A tree that grows to the right.
+    """An append-only Merkle tree.
 
     Args:
-        size: how many leaves it has already.
-        roots: those of its whole subtrees, from the left; as many as ``size`` has bits that are set.
+        size: The number of existing leaves.
+        roots: The roots of the complete subtrees from left to right, one per set bit of ``size``.
 
     Raises:
-        ValueError: another number of roots, or roots that are no hashes.
+        ValueError: ``roots`` does not fit ``size``.
     """
 
     __slots__ = ("_roots", "size")
 
     def __init__(self, size: int = 0, roots: Sequence[bytes] = ()) -> None:
         if size < 0 or len(roots) != size.bit_count() or any(len(root) != 32 for root in roots):
-            raise ValueError(f"{len(roots)} roots are no tree of {size} leaves")
+            raise ValueError(f"{len(roots)} roots do not form a tree of {size} leaves")
         self.size = size
         self._roots = list(roots)
 
     @property
     def roots(self) -> tuple[bytes, ...]:
-        """Of the whole subtrees, from the left."""
+        """The roots of the complete subtrees, from left to right."""
         return tuple(self._roots)
 
     def append(self, data: bytes) -> None:
         """Add a leaf."""
-        root = leaf_hash(data)
+        root = hash_leaf(data)
         size = self.size
         while size & 1:
-            root = node_hash(self._roots.pop(), root)
+            root = hash_node(self._roots.pop(), root)
             size >>= 1
         self._roots.append(root)
         self.size += 1
 
     def extend(self, leaves: Iterable[bytes]) -> None:
-        """Add leaves, level by level: much less work for each of many than :meth:`append`."""
-        level = [_sha256(_LEAF + data).digest() for data in leaves]
-        count, left, whole = len(level), self.size, []
-        while level:
-            if left & 1:
-                level.insert(0, self._roots.pop())
-            if len(level) & 1:
-                whole.append(level.pop())
-            level = [_sha256(_NODE + one + other).digest() for one, other in zip(level[::2], level[1::2], strict=True)]
-            left >>= 1
-        self._roots += reversed(whole)
-        self.size += count
+        """Add several leaves."""
+        for leaf in leaves:
+            self.append(leaf)
 
     def root(self) -> bytes:
-        """The root of the whole tree."""
+        """Return the root hash."""
         if not self._roots:
             return EMPTY_ROOT
         *others, root = self._roots
         for left in reversed(others):
-            root = node_hash(left, root)
+            root = hash_node(left, root)
         return root
 
 
 class InclusionProof:
-    """The path of one leaf, computed while the leaves go by.
+    """Computes the audit path of one leaf in a single pass over all leaves.
 
-    The path consists of the roots of runs of leaves beside the one that is proven; which runs those are follows from
-    the index and the size alone.
+    The path consists of the roots of sibling subtrees, whose leaf ranges follow from ``index`` and ``size``.
 
     Args:
-        index: of the leaf, from 0.
-        size: of the tree.
+        index: The zero-based index of the leaf.
+        size: The number of leaves in the tree.
 
     Raises:
-        ValueError: the tree has no such leaf.
+        ValueError: ``index`` is out of range.
     """
 
     def __init__(self, index: int, size: int) -> None:
         if not 0 <= index < size:
-            raise ValueError(f"a tree of {size} leaves has none at {index}")
-        # Siblings from the leaf upwards; each a run [start, end) of leaves.
-        self._runs = list(_siblings(index, 0, size))
+            raise ValueError(f"a tree of {size} leaves has no leaf {index}")
+        self._ranges = list(_iter_sibling_ranges(index, 0, size))
         self._roots: dict[tuple[int, int], bytes] = {}
-        self._left = iter(sorted(self._runs))
-        self._current = next(self._left, None)
+        self._remaining = iter(sorted(self._ranges))
+        self._current = next(self._remaining, None)
         self._tree = Frontier()
         self._next = 0
 
     def feed(self, data: bytes) -> None:
-        """Take the next leaf."""
-        run = self._current
-        if run is not None and run[0] <= self._next:
+        """Process the next leaf."""
+        leaf_range = self._current
+        if leaf_range is not None and leaf_range[0] <= self._next:
             self._tree.append(data)
-            if self._next + 1 == run[1]:
-                self._roots[run] = self._tree.root()
+            if self._next + 1 == leaf_range[1]:
+                self._roots[leaf_range] = self._tree.root()
                 self._tree = Frontier()
-                self._current = next(self._left, None)
+                self._current = next(self._remaining, None)
         self._next += 1
 
     @property
     def path(self) -> list[bytes]:
-        """From the leaf upwards.
+        """The audit path, from the leaf up.
 
         Raises:
-            ValueError: not all leaves were seen.
+            ValueError: Some leaves have not been processed yet.
         """
-        if len(self._roots) != len(self._runs):
+        if len(self._roots) != len(self._ranges):
             raise ValueError(f"only {self._next} leaves were seen")
-        return [self._roots[run] for run in self._runs]
+        return [self._roots[leaf_range] for leaf_range in self._ranges]
 
 
-async def inclusion_path(leaves: AsyncIterator[bytes], index: int, size: int) -> list[bytes]:
-    """The path of one leaf in one pass over all."""
-    proof = InclusionProof(index, size)
-    async for leaf in leaves:
-        proof.feed(leaf)
-    return proof.path
-
-
-def root_from_path(leaf: bytes, index: int, size: int, path: Iterable[bytes]) -> bytes | None:
-    """The root that a leaf, its place and its path lead to; None where the path is of another length (RFC 9162)."""
+def compute_root(leaf: bytes, index: int, size: int, path: Iterable[bytes]) -> bytes | None:
+    """Compute the root from a leaf and its audit path (RFC 9162), or return None if the path has the wrong length."""
     if not 0 <= index < size:
         return None
-    at, last, root = index, size - 1, leaf_hash(leaf)
+    node, last, root = index, size - 1, hash_leaf(leaf)
     for sibling in path:
         if last == 0:
             return None
-        if at & 1 or at == last:
-            root = node_hash(sibling, root)
-            while not at & 1 and at:
-                at, last = at >> 1, last >> 1
+        if node & 1 or node == last:
+            root = hash_node(sibling, root)
+            while not node & 1 and node:
+                node, last = node >> 1, last >> 1
         else:
-            root = node_hash(root, sibling)
-        at, last = at >> 1, last >> 1
+            root = hash_node(root, sibling)
+        node, last = node >> 1, last >> 1
     return root if last == 0 else None
 
 
-def _siblings(index: int, start: int, end: int) -> Iterator[tuple[int, int]]:
-    """The runs beside a leaf, the nearest first."""
+def _iter_sibling_ranges(index: int, start: int, end: int) -> Iterator[tuple[int, int]]:
+    """Yield the leaf range ``[start, end)`` of each sibling subtree, nearest first."""
     if end - start == 1:
         return
     half = 1 << ((end - start - 1).bit_length() - 1)
     middle = start + half
     if start + index < middle:
-        yield from _siblings(index, start, middle)
+        yield from _iter_sibling_ranges(index, start, middle)
         yield (middle, end)
     else:
-        yield from _siblings(index - half, middle, end)
+        yield from _iter_sibling_ranges(index - half, middle, end)
         yield (start, middle)

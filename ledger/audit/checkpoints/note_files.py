@@ -1,4 +1,4 @@
-"""Signed notes as files: a folder for each binding, a file for each head. They are evidence: none is ever replaced."""
+"""Checkpoint files: one folder per binding and one file per checkpoint. Files are never overwritten."""
 
 from __future__ import annotations
 
@@ -6,13 +6,14 @@ import asyncio
 import hashlib
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from ledger.audit.checkpoints.checkpoint import parse_checkpoint
 from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint, require_no_forgery
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, SigningKey, VerifyingKey
-from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NoteUnreadableError
+from ledger.audit.model.errors import CheckpointRefusedError, InvalidAuditFileError
 from ledger.plan.format.errors import PlanAlreadyWrittenError
 from ledger.plan.storage.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger
@@ -24,107 +25,94 @@ _NAME = re.compile(r"^([0-9]{12,19})(?:-[0-9a-f]{8})?\.note$")
 async def publish_and_save(
     ledger: Ledger, row: BindingRow, keys: Sequence[SigningKey], folder: Path, *, known: Sequence[VerifyingKey] = ()
 ) -> tuple[PublishedCheckpoint, Path]:
-    """Publish a checkpoint that extends the newest one below ``folder``, and write it there; returns where.
+    """Publish a checkpoint that extends the latest one in ``folder``, save it, and return it with its path.
 
-    Args:
-        ledger: open, with a role that may append control events.
-        row: the binding.
-        keys: every one of them signs.
-        folder: where the notes of all bindings are.
-        known: public keys whose signatures are ours as well, such as retired ones.
+    See :func:`publish_checkpoint` for the other arguments and errors.
 
     Raises:
-        CheckpointRefusedError: the log does not extend what was signed, or a note was changed.
-        NothingToSignError: the log is empty.
-        NoteContradictsError: another note of this position is there.
-        PlanWriteFailedError: the folder cannot be read, or the file cannot be written.
-        StoreError: the database.
+        CheckpointRefusedError: A saved checkpoint was modified or conflicts with the log.
+        PlanWriteFailedError: The folder cannot be read or written.
     """
-    ours = [*(key.public for key in keys), *known]
-    kept = await asyncio.to_thread(find_latest_note, folder, row, ours)
-    done = await publish_checkpoint(ledger, row, keys, known=known, kept=kept)
-    return done, await asyncio.to_thread(write_note, folder, done)
+    public_keys = [*(key.public for key in keys), *known]
+    previous = await asyncio.to_thread(find_latest_note, folder, row, public_keys)
+    published = await publish_checkpoint(ledger, row, keys, known=known, previous=previous)
+    return published, await asyncio.to_thread(write_note, folder, published)
 
 
 def find_latest_note(folder: Path, row: BindingRow, known: Sequence[VerifyingKey]) -> TrustedCheckpoint | None:
-    """The newest note of a binding below ``folder`` that a known key signed; those of other keys are passed over.
+    """Return the binding's latest checkpoint file that was signed with a known key.
 
     Raises:
-        CheckpointRefusedError: a file on the way to it is no note of its name's position, or names a known key that did
-            not sign it.
-        PlanWriteFailedError: the folder cannot be read.
+        CheckpointRefusedError: A file is malformed, does not match its name, or has a forged signature.
+        PlanWriteFailedError: The folder cannot be read.
     """
-    place = folder / format_folder_name(row.url, row.branch)
-    with translate_write_errors(place):
-        names = sorted((path.name for path in place.iterdir()), reverse=True) if place.is_dir() else []
-    for name, number in ((name, found[1]) for name in names if (found := _NAME.fullmatch(name))):
-        data = _read(place / name)
+    directory = folder / format_folder_name(row.url, row.branch)
+    with translate_write_errors(directory):
+        names = sorted((path.name for path in directory.iterdir()), reverse=True) if directory.is_dir() else []
+    for name, number in ((name, match[1]) for name in names if (match := _NAME.fullmatch(name))):
+        data = _read(directory / name)
         try:
-            read = parse_checkpoint(data)
-        except NoteUnreadableError as exc:
-            raise _changed(place / name, exc.expected, exc.found) from exc
-        said = read.checkpoint
-        if (said.url, said.branch, said.position) != (row.url, row.branch, int(number)):
-            raise _changed(place / name, f"a note of {row.binding} at {int(number)}", f"one at {said.position}")
-        require_no_forgery(row, str(place / name), read.note, known)
-        if signers := read.find_signers(list(known)):
-            return TrustedCheckpoint(said, str(place / name), tuple(signers))
+            signed = parse_checkpoint(data)
+        except InvalidAuditFileError as exc:
+            raise _build_modified_error(directory / name, exc.expected, exc.found) from exc
+        checkpoint = signed.checkpoint
+        if (checkpoint.url, checkpoint.branch, checkpoint.position) != (row.url, row.branch, int(number)):
+            raise _build_modified_error(
+                directory / name, f"a note of {row.binding} at {int(number)}", f"one at {checkpoint.position}"
+            )
+        require_no_forgery(row, str(directory / name), signed.note, known)
+        if signers := signed.find_signers(list(known)):
+            return TrustedCheckpoint(checkpoint, str(directory / name), tuple(signers))
     return None
 
 
-def write_note(folder: Path, done: PublishedCheckpoint) -> Path:
-    """Write a published checkpoint below ``folder``; returns where. Writing the same one again changes nothing.
+def write_note(folder: Path, published: PublishedCheckpoint) -> Path:
+    """Save a checkpoint under ``folder`` and return its path. Saving it again has no effect.
 
-    Two notes of one head, signed at another time or by other keys, both stay.
+    If the same head was already signed at another time or with other keys, both files are kept.
 
     Raises:
-        NoteContradictsError: there is a note of this position that says something else.
-        PlanWriteFailedError: the file cannot be written.
+        CheckpointRefusedError: An existing file has a different head at this position.
+        PlanWriteFailedError: The file cannot be written.
     """
-    place = folder / format_folder_name(done.url, done.branch)
-    with translate_write_errors(place):
-        place.mkdir(parents=True, exist_ok=True)
-    path, data = place / f"{done.position:012}.note", done.note.encode()
+    directory = folder / format_folder_name(published.url, published.branch)
+    with translate_write_errors(directory):
+        directory.mkdir(parents=True, exist_ok=True)
+    path, data = directory / f"{published.position:012}.note", published.note.encode()
     try:
         write_durably(path, data, replace=False)
     except PlanAlreadyWrittenError:
-        standing = _read(path)
-        if standing == data:
+        existing = _read(path)
+        if existing == data:
             return path
-        _require_same_head(path, standing, data)
-        path = place / f"{done.position:012}-{hashlib.sha256(data).hexdigest()[:8]}.note"
+        _require_same_head(path, existing, data)
+        path = directory / f"{published.position:012}-{hashlib.sha256(data).hexdigest()[:8]}.note"
         write_durably(path, data)
     return path
 
 
-def _require_same_head(path: Path, standing: bytes, data: bytes) -> None:
+def _require_same_head(path: Path, existing: bytes, data: bytes) -> None:
     new = parse_checkpoint(data).checkpoint
-    expected = f"head {new.head_hash.hex()} at {new.position}, as it was signed now"
+    expected = f"head {new.head_hash.hex()} at {new.position}"
     try:
-        old = parse_checkpoint(standing).checkpoint
-    except NoteUnreadableError as exc:
+        old = parse_checkpoint(existing).checkpoint
+    except InvalidAuditFileError as exc:
         found = exc.found
     else:
-        if (old.url, old.branch, old.position, old.head_hash, old.tree_root) == (
-            new.url,
-            new.branch,
-            new.position,
-            new.head_hash,
-            new.tree_root,
-        ):
+        if replace(old, signed_at=new.signed_at) == new:
             return
         found = f"head {old.head_hash.hex()} at {old.position}"
-    raise NoteContradictsError(
-        checked=f"the note {path}, before another one is written",
+    raise CheckpointRefusedError(
+        f"The saved checkpoint {path} conflicts with the one just signed for event {new.position:,}.",
+        checked=f"the existing note {path}",
         expected=expected,
         found=found,
-        next_action="keep this file and the note in the event: together they prove that two histories were signed; then"
-        " run `apply-ledger verify --checkpoint` with this file",
+        next_action="keep the file as evidence, and pass it to `apply-ledger verify --checkpoint`",
     )
 
 
 def format_folder_name(url: str, branch: str) -> str:
-    """A name for the files of one binding: readable, and never that of another one."""
+    """Return a readable, unique folder name for a binding."""
     readable = re.sub(r"[^a-z0-9]+", "-", f"{url.split('://')[-1]}-{branch}".lower()).strip("-")[:60]
     return f"{readable}-{hashlib.sha256(f'{url} {branch}'.encode()).hexdigest()[:8]}"
 
@@ -134,10 +122,11 @@ def _read(path: Path) -> bytes:
         return file.read(MAX_NOTE_BYTES + 1)
 
 
-def _changed(path: Path, expected: str, found: str) -> CheckpointRefusedError:
+def _build_modified_error(path: Path, expected: str, found: str) -> CheckpointRefusedError:
     return CheckpointRefusedError(
-        checked=f"the kept note {path}, before the next one is signed",
+        f"The saved checkpoint {path} was modified, so no new checkpoint was signed.",
+        checked=f"the saved note {path}",
         expected=expected,
         found=found,
-        next_action="find out who changed the file, and put a copy of it back that was kept elsewhere",
+        next_action="find out who changed the file, then restore it from another copy",
     )

@@ -1,4 +1,4 @@
-"""Checking a proof: from the file and a public key alone."""
+"""Offline verification of a proof, using only the file and a public key."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from uuid import UUID
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
-from ledger.audit.checkpoints.merkle import root_from_path
+from ledger.audit.checkpoints.merkle import compute_root
 from ledger.audit.checkpoints.signed_note import VerifyingKey
-from ledger.audit.model.errors import LedgerTamperedError, NoteUnreadableError, NoTrustedKeyError, ProofUnreadableError
+from ledger.audit.model.errors import InvalidAuditFileError, LedgerTamperedError, NoTrustedKeyError
 from ledger.core.errors import Finding
 from ledger.events.catalog import (
     BODIES,
@@ -32,20 +32,21 @@ from ledger.events.commit import PlanCommit
 
 _KINDS = OUTCOME_KINDS | {"plan.committed", "run.started", "run.resumed", "plan.sealed"}
 MAX_PROOF_BYTES = 64 * 1024 * 1024
+_NEXT_ACTION = "request a new proof from a ledger that passes `apply-ledger verify`"
 
 NOT_PROVEN = (
-    "that there is no other event about this operation: that needs every event (apply-ledger export)",
-    "that the plan's checksum is of these lines: the seal says so, and `apply-ledger verify` checks it in the ledger",
-    "who had a run begin that had been refused before, if its start names other objects: that event is left out",
-    "that what was recorded is true",
+    "that the log has no other event about this operation (use `apply-ledger export` for that)",
+    "that the sealed lines match the plan's checksum (`apply-ledger verify` checks that in the ledger)",
+    "who resumed a refused run, if its start event lists other objects and was therefore omitted",
+    "that the recorded facts are true",
 )
 
 
-class _Closed(BaseModel):
+class _StrictModel(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 
 
-class _About(_Closed):
+class _About(_StrictModel):
     url: str
     branch: str
     run_id: str
@@ -54,8 +55,8 @@ class _About(_Closed):
     events: int
 
 
-class ProvenEvent(_Closed):
-    """An event as the file has it, with the way of its hash to the root of the checkpoint."""
+class ProvenEvent(_StrictModel):
+    """An event in a proof, with its Merkle path to the checkpoint's root."""
 
     url: str
     branch: str
@@ -74,11 +75,11 @@ class ProvenEvent(_Closed):
     body: str
     path: list[str] = Field(max_length=64)
 
-    def event(self) -> StoredEvent:
-        """The event that it says.
+    def to_event(self) -> StoredEvent:
+        """Convert to a stored event.
 
         Raises:
-            ValueError: a hash is none.
+            ValueError: A hash is not hexadecimal.
         """
         values = {name: getattr(self, name) for name in StoredEvent._fields}
         values |= {
@@ -89,7 +90,7 @@ class ProvenEvent(_Closed):
         return StoredEvent(**values)
 
 
-class _ProvenLine(_Closed):
+class _ProvenLine(_StrictModel):
     ordinal: int
     line: str
     plan_size: int
@@ -97,7 +98,7 @@ class _ProvenLine(_Closed):
 
 
 class OperationLine(BaseModel):
-    """What a line of a plan is sure to say; the rest of it stays as it is."""
+    """The required keys of a plan line. Other keys are preserved."""
 
     model_config = ConfigDict(extra="allow", frozen=True, strict=True)
 
@@ -108,17 +109,17 @@ class OperationLine(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class _Shown:
-    """What is shown, where there was nothing to find."""
+class _ProofContents:
+    """The parts of a proof that are reported if it is valid."""
 
     commit: PlanCommit
     line: OperationLine
-    outcomes: Sequence[_Held]
-    resumptions: Sequence[_Held]
+    outcomes: Sequence[_VerifiedEvent]
+    resumptions: Sequence[_VerifiedEvent]
 
 
-class Proof(_Closed):
-    """The file."""
+class Proof(_StrictModel):
+    """The proof file."""
 
     format: Literal["apply-ledger-proof"]
     version: Literal[1]
@@ -130,61 +131,57 @@ class Proof(_Closed):
 
 @dataclass(slots=True)
 class ProofReport:
-    """What a proof shows.
+    """The result of verifying a proof.
 
     Attributes:
-        findings: what does not hold; where there is any, nothing is shown.
-        facts: what is shown, for machines.
+        findings: The failed checks.
+        facts: What the proof establishes, as a JSON object. Empty if there are findings.
     """
 
     findings: list[Finding] = field(default_factory=list)
     facts: dict[str, Any] = field(default_factory=dict)
 
     def require_intact(self) -> None:
-        """Raise where something does not hold.
-
-        Raises:
-            LedgerTamperedError: with every finding.
-        """
+        """Raise :class:`LedgerTamperedError` if there are findings."""
         if self.findings:
-            raise LedgerTamperedError(checked="the proof", findings=self.findings, next_action=_NEXT)
+            raise LedgerTamperedError(
+                "The proof is not valid.", checked="the proof", findings=self.findings, next_action=_NEXT_ACTION
+            )
 
-    def wrong(self, name: str, checked: str, expected: str, found: str) -> None:
-        """Note what does not hold."""
-        self.findings.append(Finding(name=name, checked=checked, expected=expected, found=found, next_action=_NEXT))
-
-
-_NEXT = "ask for another proof, made from a ledger that `apply-ledger verify` holds to be whole"
+    def add(self, name: str, message: str, checked: str, expected: str, found: str) -> None:
+        """Record a failed check."""
+        self.findings.append(
+            Finding(
+                name=name, message=message, checked=checked, expected=expected, found=found, next_action=_NEXT_ACTION
+            )
+        )
 
 
 def check_proof(data: bytes, keys: Sequence[VerifyingKey]) -> ProofReport:
-    """Check a proof.
-
-    Args:
-        data: the file.
-        keys: public keys that are trusted.
+    """Verify the content of a proof file against trusted public keys.
 
     Raises:
-        NoTrustedKeyError: no key was given.
-        ProofUnreadableError: the file is no proof.
+        NoTrustedKeyError: ``keys`` is empty.
+        InvalidAuditFileError: ``data`` is not a proof.
     """
-    proof = _read(data)
+    proof = _parse_proof(data)
     if not keys:
         raise NoTrustedKeyError(
+            "No public key is available to verify the proof.",
             checked="the signature of the proof's checkpoint",
-            expected="a public key that is known to be genuine",
+            expected="a trusted public key",
             found="none",
-            next_action="name the key with --key, as whoever publishes the checkpoints gave it to you",
+            next_action="pass the publisher's public key with --key",
         )
-    checked = ProofReport()
-    checkpoint, signers = _signed(proof, keys, checked)
-    shown = _shown(proof, _events(proof, checkpoint, checked), checkpoint, checked)
-    if shown is not None and not checked.findings:
-        checked.facts = _facts(shown, checkpoint, signers)
-    return checked
+    report = ProofReport()
+    checkpoint, signers = _check_signature(proof, keys, report)
+    contents = _check_links(proof, _check_events(proof, checkpoint, report), checkpoint, report)
+    if contents is not None and not report.findings:
+        report.facts = _collect_facts(contents, checkpoint, signers)
+    return report
 
 
-def _read(data: bytes) -> Proof:
+def _parse_proof(data: bytes) -> Proof:
     try:
         if len(data) > MAX_PROOF_BYTES:
             raise ValueError(f"more than {MAX_PROOF_BYTES:,} bytes")
@@ -193,68 +190,80 @@ def _read(data: bytes) -> Proof:
         found = "; ".join(f"{'.'.join(map(str, error['loc']))}: {error['msg']}" for error in exc.errors()[:3])
     except ValueError as exc:
         found = str(exc)
-    raise ProofUnreadableError(
-        checked="the form of the proof",
-        expected="a file that `apply-ledger prove` wrote",
+    raise InvalidAuditFileError(
+        "The file is not an apply-ledger proof.",
+        checked="the format of the proof",
+        expected="a file written by `apply-ledger prove`",
         found=found,
-        next_action="name such a file, unchanged",
+        next_action="pass an unmodified proof file",
     )
 
 
-def _signed(proof: Proof, keys: Sequence[VerifyingKey], checked: ProofReport) -> tuple[Checkpoint, list[str]]:
+def _check_signature(proof: Proof, keys: Sequence[VerifyingKey], report: ProofReport) -> tuple[Checkpoint, list[str]]:
     try:
-        read = parse_checkpoint(proof.checkpoint.encode())
-    except NoteUnreadableError as exc:
-        raise ProofUnreadableError(
-            checked="the proof's checkpoint", expected=exc.expected, found=exc.found, next_action=exc.next_action
+        signed = parse_checkpoint(proof.checkpoint.encode())
+    except InvalidAuditFileError as exc:
+        raise InvalidAuditFileError(
+            "The checkpoint in the proof is malformed.",
+            checked="the proof's checkpoint",
+            expected=exc.expected,
+            found=exc.found,
+            next_action=exc.next_action,
         ) from exc
-    signers = read.find_signers(list(keys))
+    signers = signed.find_signers(list(keys))
     if not signers:
-        checked.wrong("CheckpointNotSigned", "the signature of the checkpoint", "one by a key that is trusted", "none")
-    return read.checkpoint, signers
+        message = "The checkpoint in the proof is not signed with a trusted key."
+        report.add("CheckpointNotSigned", message, "the checkpoint", "a signature by a trusted key", "none")
+    return signed.checkpoint, signers
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
-    """An event that the checkpoint covers, with its body as one of its kind."""
+class _VerifiedEvent:
+    """An event that the checkpoint covers, with its parsed body."""
 
     event: StoredEvent
     body: Body
 
 
-def _events(proof: Proof, checkpoint: Checkpoint, checked: ProofReport) -> list[_Held]:
-    """The events that hold; what is said of them by other parts of the proof is compared with these alone."""
-    held: list[_Held] = []
+def _check_events(proof: Proof, checkpoint: Checkpoint, report: ProofReport) -> list[_VerifiedEvent]:
+    """Check each event against the checkpoint and return the valid ones."""
+    verified: list[_VerifiedEvent] = []
     last = 0
     for proven in proof.events:
-        before, where = len(checked.findings), f"event {proven.position}"
+        findings_before, label = len(report.findings), f"event {proven.position}"
         if proven.position <= last:
-            checked.wrong("ProofEventOutOfOrder", where, f"a position above {last}", str(proven.position))
+            message = f"Event {proven.position} is out of order in the proof."
+            report.add("ProofEventOutOfOrder", message, label, f"a position above {last}", str(proven.position))
         last = proven.position
         try:
-            event, path = proven.event(), [base64.b64decode(text, validate=True) for text in proven.path]
+            event, path = proven.to_event(), [base64.b64decode(text, validate=True) for text in proven.path]
             computed = event_hash(event)
         except (ValueError, binascii.Error) as exc:
-            checked.wrong("ProofEventInvalid", where, "fields that can be hashed", type(exc).__name__)
+            message = f"Event {proven.position} in the proof is malformed."
+            report.add("ProofEventInvalid", message, label, "fields that can be hashed", type(exc).__name__)
             continue
         if computed != event.hash:
-            checked.wrong("ProofEventChanged", f"the hash of {where}", computed.hex(), event.hash.hex())
+            message = f"Event {event.position} in the proof does not match its hash."
+            report.add("ProofEventChanged", message, f"the hash of {label}", computed.hex(), event.hash.hex())
         if (event.url, event.branch) != (checkpoint.url, checkpoint.branch):
-            checked.wrong("ProofEventElsewhere", where, "an event of the checkpoint's binding", "one of another")
-        root = root_from_path(event.hash, event.position - 1, checkpoint.position, path)
+            message = f"Event {event.position} and the checkpoint belong to different bindings."
+            expected, found = f"{checkpoint.url} [{checkpoint.branch}]", f"{event.url} [{event.branch}]"
+            report.add("ProofBindingMismatch", message, label, expected, found)
+        root = compute_root(event.hash, event.position - 1, checkpoint.position, path)
         if root != checkpoint.tree_root:
-            found = "a path of another length" if root is None else root.hex()
-            checked.wrong("ProofEventNotCovered", f"the path of {where}", checkpoint.tree_root.hex(), found)
-        body = _body(event)
+            message = f"Event {event.position} is not covered by the checkpoint."
+            found = "a path of the wrong length" if root is None else root.hex()
+            report.add("ProofEventNotCovered", message, f"the path of {label}", checkpoint.tree_root.hex(), found)
+        body = _parse_body(event)
         if body is None:
-            kinds = "a commit, a resumption, an outcome or a seal, with a body of that kind"
-            checked.wrong("ProofEventInvalid", where, kinds, f"{event.kind} with another body")
-        elif len(checked.findings) == before:
-            held.append(_Held(event, body))
-    return held
+            message = f"Event {event.position} in the proof has an unexpected kind or an invalid body."
+            report.add("ProofEventInvalid", message, label, "a valid commit, resumption, outcome or seal", event.kind)
+        elif len(report.findings) == findings_before:
+            verified.append(_VerifiedEvent(event, body))
+    return verified
 
 
-def _body(event: StoredEvent) -> Body | None:
+def _parse_body(event: StoredEvent) -> Body | None:
     model = BODIES[event.kind] if event.kind in _KINDS else None
     try:
         return None if model is None else model.model_validate_json(event.body)
@@ -262,29 +271,36 @@ def _body(event: StoredEvent) -> Body | None:
         return None
 
 
-def _shown(proof: Proof, held: Sequence[_Held], checkpoint: Checkpoint, checked: ProofReport) -> _Shown | None:
-    """The line leads to the seal, the seal is of the plan that was committed, and the outcomes are of that line."""
-    commits = [item.body.commit for item in held if isinstance(item.body, PlanCommitted)]
-    seals = [item.body for item in held if isinstance(item.body, PlanSealed)]
-    outcomes = [item for item in held if item.event.kind in OUTCOME_KINDS]
+def _check_links(
+    proof: Proof, verified: Sequence[_VerifiedEvent], checkpoint: Checkpoint, report: ProofReport
+) -> _ProofContents | None:
+    """Check that the line, the seal, the commit and the outcomes all refer to each other."""
+    commits = [item.body.commit for item in verified if isinstance(item.body, PlanCommitted)]
+    seals = [item.body for item in verified if isinstance(item.body, PlanSealed)]
+    outcomes = [item for item in verified if item.event.kind in OUTCOME_KINDS]
     if len(commits) != 1 or len(seals) != 1 or not outcomes:
         found = f"{len(commits)} commits, {len(seals)} seals, {len(outcomes)} outcomes"
-        checked.wrong("ProofNotWhole", "the events", "one commit, one seal of its plan, and outcomes", found)
+        message = "The proof lacks a valid commit, plan seal or outcome."
+        report.add("ProofIncomplete", message, "the events", "one commit, one seal and at least one outcome", found)
         return None
-    commit, seal, root = commits[0], seals[0], _sealed_root(proof.operation)
+    commit, seal, root = commits[0], seals[0], _compute_plan_root(proof.operation)
     if root != seal.lines_root or seal.operations_count != proof.operation.plan_size:
-        checked.wrong("ProofLineNotSealed", "the path of the line", seal.lines_root, root)
+        message = "The operation in the proof is not part of the sealed plan."
+        report.add("ProofLineNotSealed", message, "the path of the line", seal.lines_root, root)
     if seal.plan_checksum != commit.plan_checksum:
-        checked.wrong("ProofOfAnotherPlan", "the plan", commit.plan_checksum, seal.plan_checksum)
+        message = "The sealed plan is not the plan that was committed."
+        report.add("ProofPlanMismatch", message, "the plan", commit.plan_checksum, seal.plan_checksum)
     try:
         line = OperationLine.model_validate_json(proof.operation.line)
     except ValueError:
-        checked.wrong("ProofLineInvalid", "the line", "one of an operation", "another text")
+        message = "The plan line in the proof is malformed."
+        report.add("ProofLineInvalid", message, "the line", "an operation", "an invalid record")
         return None
-    for event in [item.event for item in held if not isinstance(item.body, PlanSealed)]:
+    for event in [item.event for item in verified if not isinstance(item.body, PlanSealed)]:
         if event.run_id != commit.run_id:
-            checked.wrong("ProofOfAnotherRun", f"event {event.position}", f"one of {commit.run_id}", str(event.run_id))
-    _compare_outcomes(outcomes, line, proof.operation.ordinal, checked)
+            message = f"Event {event.position} does not belong to run {commit.run_id}."
+            report.add("ProofRunMismatch", message, f"event {event.position}", commit.run_id, str(event.run_id))
+    _compare_outcomes(outcomes, line, proof.operation.ordinal, report)
     proven = _About(
         url=checkpoint.url,
         branch=checkpoint.branch,
@@ -294,35 +310,39 @@ def _shown(proof: Proof, held: Sequence[_Held], checkpoint: Checkpoint, checked:
         events=len(proof.events),
     )
     if proof.about != proven:
-        checked.wrong("ProofOfSomethingElse", "what the proof says it is about", str(proven), str(proof.about))
-    resumptions = [item for item in held if isinstance(item.body, RunResumed | RunStarted)]
-    return _Shown(commit, line, outcomes, resumptions)
+        message = "The 'about' section of the proof does not match its contents."
+        report.add("ProofHeaderMismatch", message, "the 'about' section", str(proven), str(proof.about))
+    resumptions = [item for item in verified if isinstance(item.body, RunResumed | RunStarted)]
+    return _ProofContents(commit, line, outcomes, resumptions)
 
 
-def _compare_outcomes(outcomes: Sequence[_Held], line: OperationLine, ordinal: int, checked: ProofReport) -> None:
+def _compare_outcomes(
+    outcomes: Sequence[_VerifiedEvent], line: OperationLine, ordinal: int, report: ProofReport
+) -> None:
     for item in outcomes:
         event = item.event
         if (event.operation_id, event.ordinal) != (line.operation_id, ordinal):
-            checked.wrong(
-                "ProofOfAnotherOperation",
+            report.add(
+                "ProofOperationMismatch",
+                f"Event {event.position} is not an outcome of operation {line.operation_id}.",
                 f"the outcome at {event.position}",
-                f"one of {line.operation_id}, operation {ordinal}",
+                f"{line.operation_id}, operation {ordinal}",
                 f"{event.operation_id}, operation {event.ordinal}",
             )
 
 
-def _sealed_root(line: _ProvenLine) -> str:
-    """The root that the line's path leads to."""
+def _compute_plan_root(line: _ProvenLine) -> str:
+    """Return the root that the line's path leads to, in hex, or a description of what is wrong with the path."""
     try:
         path = [base64.b64decode(text, validate=True) for text in line.path]
     except (ValueError, binascii.Error):
-        return "a path that is none"
-    root = root_from_path(line.line.encode(), line.ordinal, line.plan_size, path)
-    return "a path of another length" if root is None else root.hex()
+        return "a malformed path"
+    root = compute_root(line.line.encode(), line.ordinal, line.plan_size, path)
+    return "a path of the wrong length" if root is None else root.hex()
 
 
-def _facts(shown: _Shown, checkpoint: Checkpoint, signers: Sequence[str]) -> dict[str, Any]:
-    commit = shown.commit
+def _collect_facts(contents: _ProofContents, checkpoint: Checkpoint, signers: Sequence[str]) -> dict[str, Any]:
+    commit = contents.commit
     return {
         "url": checkpoint.url,
         "branch": checkpoint.branch,
@@ -336,10 +356,10 @@ def _facts(shown: _Shown, checkpoint: Checkpoint, signers: Sequence[str]) -> dic
         "reason": commit.reason,
         "resumptions": [
             {"position": item.event.position, "by": item.body.by, "reason": item.body.reason}
-            for item in shown.resumptions
+            for item in contents.resumptions
             if isinstance(item.body, RunResumed | RunStarted)
         ],
-        "operation": shown.line.model_dump(mode="json", exclude_unset=True),
+        "operation": contents.line.model_dump(mode="json", exclude_unset=True),
         "outcomes": [
             {
                 "position": item.event.position,
@@ -349,7 +369,7 @@ def _facts(shown: _Shown, checkpoint: Checkpoint, signers: Sequence[str]) -> dic
                 "writer_epoch": item.event.writer_epoch,
                 **item.body.model_dump(mode="json"),
             }
-            for item in shown.outcomes
+            for item in contents.outcomes
         ],
         "not_proven": list(NOT_PROVEN),
     }

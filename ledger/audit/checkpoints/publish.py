@@ -1,4 +1,4 @@
-"""Publishing a checkpoint: seal the plans, look at what is new, sign the head, record the note."""
+"""Checkpoint publication: seal new plans, verify new events, sign the head and record the note."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ledger.audit.checkpoints.checkpoint import (
     Checkpoint,
-    new_checkpoint,
+    create_checkpoint,
     parse_checkpoint_body,
     parse_recorded_note,
     restore_frontier,
@@ -16,27 +16,27 @@ from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.merkle import Frontier
 from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey
-from ledger.audit.model.errors import CheckpointRefusedError, NothingToSignError
+from ledger.audit.model.errors import CannotSignError, CheckpointRefusedError
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import Body, CheckpointPublished, NewEvent, PlanSealed, new_event
 from ledger.events.chain import GENESIS, ChainVerifier
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
-_BATCH = 100
+_BATCH_SIZE = 100
 
 
 @dataclass(frozen=True, slots=True)
 class PublishedCheckpoint:
-    """A checkpoint that is recorded.
+    """The result of publishing a checkpoint.
 
     Attributes:
-        position: of the head that it covers.
-        event_position: of its event.
-        note: the signed text.
-        keys: the names of the keys that signed it.
-        sealed: how many plans were sealed for it.
-        new: False where nothing had happened since the last one, which is this.
+        position: The last event covered.
+        event_position: The event that records the checkpoint.
+        note: The signed text.
+        keys: The names of the signing keys.
+        sealed: The number of plans sealed.
+        new: False if the log had not changed and the previous checkpoint was returned.
     """
 
     url: str
@@ -50,7 +50,7 @@ class PublishedCheckpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class _Own:
+class _LastCheckpoint:
     """A recorded checkpoint that a known key signed."""
 
     event_position: int
@@ -58,8 +58,8 @@ class _Own:
 
 
 @dataclass(frozen=True, slots=True)
-class _Start:
-    """Where the last checkpoint ended."""
+class _LogState:
+    """The state of the log at the previous checkpoint."""
 
     position: int
     head: bytes
@@ -72,29 +72,28 @@ async def publish_checkpoint(
     keys: Sequence[SigningKey],
     *,
     known: Sequence[VerifyingKey] = (),
-    kept: TrustedCheckpoint | None = None,
+    previous: TrustedCheckpoint | None = None,
 ) -> PublishedCheckpoint:
-    """Sign the head of a binding and record it.
+    """Sign the head of a binding and record the checkpoint in its log.
 
-    What is signed extends what was signed before: the log has to chain from the last checkpoint of a known key to its
-    head, and to hold the event of the one that was kept. Only what was appended since is read.
+    The log must extend the last checkpoint signed with a known key. Only events after that checkpoint are read.
 
     Args:
-        ledger: open, with a role that may append control events.
-        row: the binding.
-        keys: every one of them signs.
-        known: public keys whose signatures are ours as well, such as retired ones; those of ``keys`` always are.
-        kept: the newest checkpoint that was kept outside the database.
+        ledger: A ledger whose role may append control events.
+        row: The binding.
+        keys: The keys to sign with.
+        known: Additional trusted public keys, such as retired ones.
+        previous: The latest checkpoint stored outside the database, which the log must also extend.
 
     Raises:
-        CheckpointRefusedError: the log does not extend what was signed, or a recorded checkpoint is none.
-        NothingToSignError: the log is empty.
-        StoreError: the database.
+        CheckpointRefusedError: The log does not extend an earlier checkpoint, or a recorded checkpoint is invalid.
+        CannotSignError: The log is empty.
+        StoreError: The database is unavailable.
     """
-    last = await _last_own(ledger, row, [*(key.public for key in keys), *known])
-    row = await _fresh(ledger, row)
+    last = await _find_last_checkpoint(ledger, row, [*(key.public for key in keys), *known])
+    row = await _reload_binding(ledger, row)
     _require_events(row)
-    await _require_extended(ledger, row, kept)
+    await _require_extended(ledger, row, previous)
     if last is not None and not count_events_after_checkpoint(
         row.head_position, last.body.position, last.event_position
     ):
@@ -103,71 +102,75 @@ async def publish_checkpoint(
             row.url, row.branch, last.body.position, last.event_position, note, names, 0, new=False
         )
     sealed = await _seal_plans(ledger, row)
-    row = await _fresh(ledger, row)
-    frontier = await _checked(ledger, row, _start(row, last))
-    checkpoint = new_checkpoint(row.url, row.branch, row.head_position, root=frontier.root(), head=row.head_hash)
+    row = await _reload_binding(ledger, row)
+    frontier = await _verify_new_events(ledger, row, _restore_state(row, last))
+    checkpoint = create_checkpoint(row.url, row.branch, row.head_position, root=frontier.root(), head=row.head_hash)
     note = checkpoint.sign(list(keys))
-    appended = await ledger.append_control(row.id, [_published_event(row, checkpoint, frontier, note, keys)])
+    appended = await ledger.append_control(row.id, [_build_checkpoint_event(row, checkpoint, frontier, note, keys)])
     names = tuple(key.name for key in keys)
     return PublishedCheckpoint(
         row.url, row.branch, row.head_position, appended.last_position, note, names, sealed, new=True
     )
 
 
-async def _last_own(ledger: Ledger, row: BindingRow, known: Sequence[VerifyingKey]) -> _Own | None:
-    """The newest recorded checkpoint that a known key signed.
-
-    Others may be true, but who signed them is not known here, so nothing is built on them.
-    """
+async def _find_last_checkpoint(
+    ledger: Ledger, row: BindingRow, known: Sequence[VerifyingKey]
+) -> _LastCheckpoint | None:
+    """Return the latest recorded checkpoint that was signed with a known key."""
     before: int | None = None
-    while marks := await ledger.list_checkpoints(row.id, before=before, limit=1 if before is None else _BATCH):
-        for mark in marks:
-            body = parse_checkpoint_body(mark.body)
+    while entries := await ledger.list_checkpoints(row.id, before=before, limit=1 if before is None else _BATCH_SIZE):
+        for entry in entries:
+            body = parse_checkpoint_body(entry.body)
             if body is None:
-                raise _refused(row, f"the checkpoint of event {mark.position}", "a body of that kind", "another one")
-            read = parse_recorded_note(row.url, row.branch, body)
-            if read is None:
-                raise _refused(row, f"the checkpoint of event {mark.position}", "a note that says the same", "another")
-            require_no_forgery(row, f"the note in event {mark.position}", read.note, known)
-            if read.find_signers(list(known)):
-                return _Own(mark.position, body)
-        before = marks[-1].position
+                raise _build_refusal(
+                    row, f"the checkpoint of event {entry.position}", "a valid body", "an invalid body"
+                )
+            signed = parse_recorded_note(row.url, row.branch, body)
+            if signed is None:
+                raise _build_refusal(
+                    row, f"the checkpoint of event {entry.position}", "a matching note", "a different note"
+                )
+            require_no_forgery(row, f"the note in event {entry.position}", signed.note, known)
+            if signed.find_signers(list(known)):
+                return _LastCheckpoint(entry.position, body)
+        before = entries[-1].position
     return None
 
 
-def require_no_forgery(row: BindingRow, what: str, note: SignedNote, known: Sequence[VerifyingKey]) -> None:
-    """A note may be of keys that nobody here knows; one that names a known key must be signed by it.
+def require_no_forgery(row: BindingRow, subject: str, note: SignedNote, known: Sequence[VerifyingKey]) -> None:
+    """Check every signature that names a known key. Signatures of unknown keys are ignored.
 
     Raises:
-        CheckpointRefusedError: it is not.
+        CheckpointRefusedError: A signature is invalid.
     """
     for name in note.find_forged(known):
-        raise _refused(row, f"the signature of {name} on {what}", "one over this text", "another one")
+        raise _build_refusal(row, f"the signature of {name} on {subject}", "a valid signature", "an invalid signature")
 
 
 def _require_events(row: BindingRow) -> None:
     if row.head_position == 0:
-        raise NothingToSignError(
+        raise CannotSignError(
+            f"The log of {row.url} [{row.branch}] is empty, so there is nothing to sign.",
             checked=f"the log of {row.url} [{row.branch}]",
-            expected="an event that could be signed",
+            expected="at least one event",
             found="none",
-            next_action="publish once something was committed",
+            next_action="commit a plan first",
         )
 
 
-async def _require_extended(ledger: Ledger, row: BindingRow, kept: TrustedCheckpoint | None) -> None:
-    """What was signed and kept outside the database is still there; else a rewritten log would be signed as well."""
-    if kept is None:
+async def _require_extended(ledger: Ledger, row: BindingRow, previous: TrustedCheckpoint | None) -> None:
+    """Check that the log still contains the previously signed event, so that a rewritten log is never signed."""
+    if previous is None:
         return
-    found = "no such event" if kept.position else GENESIS.hex()
-    async for event in ledger.iter_events(row.id, after=max(kept.position - 1, 0), until=kept.position):
+    found = "no such event" if previous.position else GENESIS.hex()
+    async for event in ledger.iter_events(row.id, after=max(previous.position - 1, 0), until=previous.position):
         found = event.hash.hex()
-    if found != kept.head_hash.hex():
-        what = f"event {kept.position}, which {kept.name} was signed for,"
-        raise _refused(row, what, f"hash {kept.head_hash.hex()}", found)
+    if found != previous.head_hash.hex():
+        subject = f"event {previous.position} (covered by {previous.name})"
+        raise _build_refusal(row, subject, f"hash {previous.head_hash.hex()}", found)
 
 
-def _published_event(
+def _build_checkpoint_event(
     row: BindingRow, checkpoint: Checkpoint, frontier: Frontier, note: str, keys: Sequence[SigningKey]
 ) -> NewEvent:
     body = CheckpointPublished(
@@ -179,58 +182,62 @@ def _published_event(
         keys=[key.name for key in keys],
         note=note,
     )
-    # Two that publish at once sign two notes of one head: both are facts, each with an id of its own.
-    return _event(row, "checkpoint.published", body, f"{checkpoint.position} {body.signed_at}")
+    # Concurrent publishers can sign the same head. The time gives each event its own id.
+    return _build_event(row, "checkpoint.published", body, f"{checkpoint.position} {body.signed_at}")
 
 
-def _start(row: BindingRow, last: _Own | None) -> _Start:
-    """The last own checkpoint; without one everything is read from the first event."""
+def _restore_state(row: BindingRow, last: _LastCheckpoint | None) -> _LogState:
+    """Return the state at the last trusted checkpoint, or that of an empty log if there is none."""
     if last is None:
-        return _Start(0, GENESIS, Frontier())
+        return _LogState(0, GENESIS, Frontier())
     frontier = restore_frontier(last.body, bytes.fromhex(last.body.tree_root))
     if frontier is None:
-        raise _refused(row, f"the checkpoint of event {last.event_position}", "the roots of its tree", "others")
-    return _Start(last.body.position, bytes.fromhex(last.body.head_hash), frontier)
+        raise _build_refusal(
+            row, f"the checkpoint of event {last.event_position}", "the signed tree", "a different tree"
+        )
+    return _LogState(last.body.position, bytes.fromhex(last.body.head_hash), frontier)
 
 
-async def _checked(ledger: Ledger, row: BindingRow, start: _Start) -> Frontier:
-    """The frontier at the head, over events that chain to the last checkpoint."""
+async def _verify_new_events(ledger: Ledger, row: BindingRow, start: _LogState) -> Frontier:
+    """Verify the chain from ``start`` to the head and return the resulting Merkle tree."""
     verifier = ChainVerifier(row.url, row.branch, start.position, start.head)
     frontier = start.frontier
     async for event in ledger.iter_events(row.id, after=start.position, until=row.head_position):
-        for found in verifier.feed(event):
-            raise _refused(row, f"the {found.kind} of event {found.position}", found.expected, found.found)
+        for chain_break in verifier.feed(event):
+            raise _build_refusal(
+                row, f"the {chain_break.kind} of event {chain_break.position}", chain_break.expected, chain_break.found
+            )
         frontier.append(event.hash)
     if (verifier.position, verifier.head) != (row.head_position, row.head_hash):
         expected = f"position {row.head_position}, hash {row.head_hash.hex()}"
-        raise _refused(
+        raise _build_refusal(
             row, "the head of the binding", expected, f"position {verifier.position}, hash {verifier.head.hex()}"
         )
     return frontier
 
 
 async def _seal_plans(ledger: Ledger, row: BindingRow) -> int:
-    """Seal every plan of the binding that is not sealed yet; returns how many."""
+    """Seal the binding's unsealed plans and return their number."""
     sealed = {
-        str((try_parse_object(mark.body) or {}).get("plan_checksum"))
-        async for mark in ledger.iter_checkpoint_events(row.id, until=row.head_position)
-        if mark.kind == "plan.sealed"
+        str((try_parse_object(entry.body) or {}).get("plan_checksum"))
+        async for entry in ledger.iter_checkpoint_events(row.id, until=row.head_position)
+        if entry.kind == "plan.sealed"
     }
-    wanted = [checksum for checksum in await ledger.list_verified_plans(row.id) if checksum not in sealed]
-    for first in range(0, len(wanted), _BATCH):
+    unsealed = [checksum for checksum in await ledger.list_verified_plans(row.id) if checksum not in sealed]
+    for first in range(0, len(unsealed), _BATCH_SIZE):
         events = [
-            _event(row, "plan.sealed", await compute_seal(ledger, checksum), checksum)
-            for checksum in wanted[first : first + _BATCH]
+            _build_event(row, "plan.sealed", await compute_seal(ledger, checksum), checksum)
+            for checksum in unsealed[first : first + _BATCH_SIZE]
         ]
         await ledger.append_control(row.id, events)
-    return len(wanted)
+    return len(unsealed)
 
 
 async def compute_seal(ledger: Ledger, checksum: str) -> PlanSealed:
-    """The seal of a stored plan: the root over its lines, each with its newline.
+    """Compute the Merkle root over a stored plan's lines, including their newlines.
 
     Raises:
-        PlanNotStoredError: no plan has this checksum.
+        PlanNotStoredError: No plan has this checksum.
     """
     tree = Frontier()
     async for line in ledger.iter_plan_lines(checksum):
@@ -238,18 +245,19 @@ async def compute_seal(ledger: Ledger, checksum: str) -> PlanSealed:
     return PlanSealed(plan_checksum=checksum, operations_count=tree.size, lines_root=tree.root().hex())
 
 
-async def _fresh(ledger: Ledger, row: BindingRow) -> BindingRow:
+async def _reload_binding(ledger: Ledger, row: BindingRow) -> BindingRow:
     return await ledger.get_binding_by_id(row.id) or row
 
 
-def _event(row: BindingRow, kind: str, body: Body, n: str) -> NewEvent:
-    return new_event(kind, body, url=row.url, branch=row.branch, n=n)
+def _build_event(row: BindingRow, kind: str, body: Body, discriminator: str) -> NewEvent:
+    return new_event(kind, body, url=row.url, branch=row.branch, n=discriminator)
 
 
-def _refused(row: BindingRow, what: str, expected: str, found: str) -> CheckpointRefusedError:
+def _build_refusal(row: BindingRow, subject: str, expected: str, found: str) -> CheckpointRefusedError:
     return CheckpointRefusedError(
-        checked=f"{what} of {row.url} [{row.branch}], before it is signed",
+        f"No checkpoint was signed for {row.url} [{row.branch}], because {subject} failed verification.",
+        checked=subject,
         expected=expected,
         found=found,
-        next_action="run 'apply-ledger verify' and compare with a checkpoint that is kept elsewhere",
+        next_action="run `apply-ledger verify` with a checkpoint stored outside the database",
     )

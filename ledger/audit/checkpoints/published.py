@@ -1,4 +1,4 @@
-"""The checkpoints that a log knows of: what it says of each, and its signed note. ``verify`` says whether it agrees."""
+"""Queries about the checkpoints recorded in a log. Nothing here verifies them."""
 
 from __future__ import annotations
 
@@ -12,18 +12,16 @@ from ledger.store.ledger import Ledger
 from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
-_PAGE = 500
+_PAGE_SIZE = 500
 
 
 @dataclass(frozen=True, slots=True)
 class RecordedCheckpoint:
-    """A checkpoint as its event has it; nothing of it is proven by that.
+    """A ``checkpoint.published`` event.
 
     Attributes:
-        event_position: of its event.
-        recorded_at: when that was recorded.
-        said: the body as it is stored.
-        body: the same as one of ours; None where it is none.
+        raw_body: The body as stored.
+        body: The validated body, or None if it is malformed.
     """
 
     event_position: int
@@ -32,61 +30,51 @@ class RecordedCheckpoint:
     body: CheckpointPublished | None
 
 
-def decode_checkpoint(mark: CheckpointEvent) -> RecordedCheckpoint:
-    """What an event of the kind ``checkpoint.published`` says."""
-    said = try_parse_object(mark.body) or {}
+def decode_checkpoint(entry: CheckpointEvent) -> RecordedCheckpoint:
+    """Decode a ``checkpoint.published`` event."""
+    raw_body = try_parse_object(entry.body) or {}
     try:
-        body: CheckpointPublished | None = CheckpointPublished.model_validate(said)
+        body: CheckpointPublished | None = CheckpointPublished.model_validate(raw_body)
     except ValueError:
-        body = None  # shown as it is; a verification says what is wrong with it
-    return RecordedCheckpoint(mark.position, mark.recorded_at, said, body)
+        body = None  # Reported by verify.
+    return RecordedCheckpoint(entry.position, entry.recorded_at, raw_body, body)
 
 
 async def list_checkpoints(
     ledger: Ledger, row: BindingRow, *, before: int | None = None, limit: int
 ) -> list[RecordedCheckpoint]:
-    """Checkpoints of a binding, newest first.
-
-    Args:
-        ledger: open, with any role that may read.
-        row: the binding.
-        before: those whose event is in front of this position; None begins at the head.
-        limit: how many at most.
-
-    Raises:
-        StoreError: the database cannot be read.
-    """
-    return [decode_checkpoint(mark) for mark in await ledger.list_checkpoints(row.id, before=before, limit=limit)]
+    """Return up to ``limit`` checkpoints recorded before position ``before``, newest first."""
+    return [decode_checkpoint(entry) for entry in await ledger.list_checkpoints(row.id, before=before, limit=limit)]
 
 
 async def list_all_checkpoints(ledger: Ledger, row: BindingRow) -> list[RecordedCheckpoint]:
-    """Every checkpoint of a binding, newest first; raises as :func:`list_checkpoints`."""
-    found: list[RecordedCheckpoint] = []
+    """Return all checkpoints of a binding, newest first."""
+    checkpoints: list[RecordedCheckpoint] = []
     while True:
-        before = found[-1].event_position if found else None
-        page = await list_checkpoints(ledger, row, before=before, limit=_PAGE)
-        found += page
-        if len(page) < _PAGE:
-            return found
+        before = checkpoints[-1].event_position if checkpoints else None
+        page = await list_checkpoints(ledger, row, before=before, limit=_PAGE_SIZE)
+        checkpoints += page
+        if len(page) < _PAGE_SIZE:
+            return checkpoints
 
 
 def count_events_after_checkpoint(head_position: int, signed_position: int, event_position: int | None) -> int:
-    """How many events up to the head a signed head does not cover.
+    """Count the events that a checkpoint does not cover.
 
-    What is appended while a head is signed stands between it and the event that records it, and is covered by neither;
-    only an event that stands right behind the signed position says nothing that needs another signature.
+    The checkpoint's own event is not counted if it directly follows the signed position. Otherwise an idle log would
+    need a new checkpoint after every checkpoint.
 
     Args:
-        head_position: of the last event.
-        signed_position: of the last event that is covered.
-        event_position: of the event that records the signed head; None where there is none.
+        head_position: The last event in the log.
+        signed_position: The last event covered.
+        event_position: The event that records the checkpoint, if any.
     """
-    own = event_position == signed_position + 1
-    return max(0, head_position - signed_position - (1 if own else 0))
+    is_adjacent = event_position == signed_position + 1
+    return max(0, head_position - signed_position - (1 if is_adjacent else 0))
 
 
 def count_uncovered_events(head_position: int, last: CheckpointEvent | None) -> int:
-    """How many events up to the head the last checkpoint of a log does not cover; all, where it is none of ours."""
+    """Count the events that the last checkpoint does not cover. A missing or malformed checkpoint covers none."""
     if last is None:
         return head_position
     body = decode_checkpoint(last).body

@@ -1,1 +1,1 @@
-"""Exports of a ledger: files that an auditor reads and proves without its database and without this service."""
+"""Ledger exports, which can be queried and verified without the database."""

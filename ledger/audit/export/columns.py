@@ -1,4 +1,4 @@
-"""The tables of an export: names and types of their columns. They are a format: a change is a new version of it."""
+"""The schemas of the export tables. Any change requires a new version of the export format."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ EVENTS = pa.schema(
         pa.field("hash", pa.binary(), nullable=False),
     ]
 )
-"""One row for each event, in order: everything that is hashed, ``body`` as the very text."""
+"""One row per event, in order, with all hashed fields. ``body`` is the exact hashed text."""
 
 RUNS = pa.schema(
     [
@@ -46,7 +46,7 @@ RUNS = pa.schema(
         pa.field("manifest", pa.binary()),
     ]
 )
-"""One row for each committed run. ``stored_...`` and ``manifest`` are empty where its plan was never verified."""
+"""One row per committed run. ``stored_*`` and ``manifest`` are null if its plan was never admitted."""
 
 OPERATIONS = pa.schema(
     [
@@ -63,4 +63,12 @@ OPERATIONS = pa.schema(
         pa.field("new_value", pa.string()),
     ]
 )
-"""One row for each operation of each plan, in order; ``identity``, ``old_value`` and ``new_value`` are JSON."""
+"""One row per planned operation, in order. ``identity``, ``old_value`` and ``new_value`` are JSON."""
+
+
+def to_int64(value: object) -> int | None:
+    """Return ``value`` if it fits an int64 column, otherwise None.
+
+    Plans and commits allow larger integers. Their JSON is exported too and keeps the exact value.
+    """
+    return value if type(value) is int and -(2**63) <= value < 2**63 else None

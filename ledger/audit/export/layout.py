@@ -1,4 +1,4 @@
-"""Where things are in an export, and the manifest that lists them."""
+"""The file layout and manifest of an export."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from ledger.audit.model.errors import ExportUnreadableError
+from ledger.audit.model.errors import InvalidAuditFileError
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import Sha256Hex
 from ledger.plan.storage.files import write_durably
@@ -30,11 +30,11 @@ PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE = "body.json", "operations.jsonl", "co
 PLAN_FILES = (PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE, "plan.parquet")
 FORMAT, VERSION = "apply-ledger-export", 1
 EVENT_ROW_GROUP_SIZE = 50_000
-"""Events in a row group of the Parquet file, unless told otherwise."""
+"""The default number of events per Parquet row group."""
 
-_CHUNK = 1 << 20
+_CHUNK_SIZE = 1 << 20
 _DIGEST = re.compile(r"[0-9a-f]{64}")
-_MAX_MANIFEST = 64 * 1024 * 1024
+_MAX_MANIFEST_BYTES = 64 * 1024 * 1024
 
 
 class ExportedFile(BaseModel):
@@ -48,7 +48,7 @@ class ExportedFile(BaseModel):
 
 
 class ExportManifest(BaseModel):
-    """What an export is of, and its files."""
+    """The exported binding, its head and the list of files."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -67,27 +67,27 @@ class ExportManifest(BaseModel):
 
 
 def describe_file(root: Path, path: Path) -> ExportedFile:
-    """Size and digest of a file of an export."""
+    """Return the manifest entry for a file."""
     digest, size = hashlib.sha256(), 0
     with path.open("rb") as file:
-        while chunk := file.read(_CHUNK):
+        while chunk := file.read(_CHUNK_SIZE):
             digest.update(chunk)
             size += len(chunk)
     return ExportedFile(path=path.relative_to(root).as_posix(), bytes=size, sha256=digest.hexdigest())
 
 
 def list_files(root: Path) -> Iterable[Path]:
-    """Every file of an export but its manifest, by name; what is no file, or is a link, is none."""
-    return [path for path, regular in entries_below(root) if regular and path != root / MANIFEST]
+    """Return the sorted regular files of an export, except the manifest."""
+    return [path for path, regular in list_entries(root) if regular and path != root / MANIFEST]
 
 
-def entries_below(root: Path) -> list[tuple[Path, bool]]:
-    """Whatever stands below a folder and is no folder, by name, and whether it is a regular file; no link is followed.
+def list_entries(root: Path) -> list[tuple[Path, bool]]:
+    """Return sorted ``(path, is regular file)`` pairs for all non-directories under ``root``, without following links.
 
     Raises:
-        ExportUnreadableError: a folder cannot be read.
+        InvalidAuditFileError: A folder cannot be read.
     """
-    found: list[tuple[Path, bool]] = []
+    entries: list[tuple[Path, bool]] = []
     folders = [root]
     try:
         while folders:
@@ -95,20 +95,17 @@ def entries_below(root: Path) -> list[tuple[Path, bool]]:
                 if entry.is_dir(follow_symlinks=False):
                     folders.append(Path(entry.path))
                 else:
-                    found.append((Path(entry.path), entry.is_file(follow_symlinks=False)))
+                    entries.append((Path(entry.path), entry.is_file(follow_symlinks=False)))
     except OSError as exc:
-        raise unreadable_export(root, "folders that can be read", exc.strerror or type(exc).__name__) from exc
-    return sorted(found)
+        raise build_export_error(root, "the folder", "a readable folder", exc.strerror or type(exc).__name__) from exc
+    return sorted(entries)
 
 
-def regular_file(root: Path, *parts: str) -> Path | None:
-    """A file of an export; None where there is none, or something else, or a link on the way to it.
+def find_file(root: Path, *parts: str) -> Path | None:
+    """Return the path of a regular file under ``root``, or None if it is missing or reached through a link.
 
-    An export comes from somebody else: a link leads out of it, and a pipe would never end.
-
-    Args:
-        root: the folder of the export.
-        parts: names below it; a digest that stands in a file becomes one by :func:`digest_name` alone.
+    An export is untrusted input: a link could lead outside it, and reading a pipe could block forever. Pass any digest
+    in ``parts`` through :func:`sanitize_digest` first.
     """
     path = root
     for number, part in enumerate(parts, 1):
@@ -122,50 +119,51 @@ def regular_file(root: Path, *parts: str) -> Path | None:
     return path
 
 
-def digest_name(text: str) -> str:
-    """A digest out of a file as the name of a file or folder; a name that no export has, where it is no digest."""
+def sanitize_digest(text: str) -> str:
+    """Return ``text`` if it is a SHA-256 digest, otherwise a safe file name that no export contains."""
     return text if _DIGEST.fullmatch(text) else "none"
 
 
 def measure_size(root: Path) -> int:
-    """Bytes of all files of an export, also while it is being written."""
+    """Return the total size in bytes of an export, which may still be in progress."""
     total = 0
     for path in root.rglob("*"):
-        with suppress(FileNotFoundError):  # a file that was written beside its place is there now
+        with suppress(FileNotFoundError):  # A temporary file was renamed in the meantime.
             total += path.stat().st_size if path.is_file() else 0
     return total
 
 
 def write_manifest(root: Path, manifest: ExportManifest) -> None:
-    """The last file that is written: an export without it is none."""
+    """Write the manifest, which marks the export as complete."""
     write_durably(root / MANIFEST, canonical_json_bytes(manifest.model_dump(mode="json")) + b"\n")
 
 
 def read_manifest(root: Path) -> ExportManifest:
-    """The manifest of an export.
+    """Read the manifest of an export.
 
     Raises:
-        ExportUnreadableError: there is none, or it is of another format.
+        InvalidAuditFileError: The manifest is missing or invalid.
     """
-    path = regular_file(root, MANIFEST)
+    path = find_file(root, MANIFEST)
     if path is None:
-        raise unreadable_export(root, "a readable manifest.json", "no such file")
+        raise build_export_error(root, MANIFEST, "a readable file", "no such file")
     try:
         with path.open("rb") as file:
-            data = file.read(_MAX_MANIFEST + 1)
+            data = file.read(_MAX_MANIFEST_BYTES + 1)
         return ExportManifest.model_validate_json(data)
     except OSError as exc:
-        raise unreadable_export(root, "a readable manifest.json", exc.strerror or type(exc).__name__) from exc
+        raise build_export_error(root, MANIFEST, "a readable file", exc.strerror or type(exc).__name__) from exc
     except ValidationError as exc:
-        faults = "; ".join(f"{'.'.join(map(str, error['loc']))}: {error['msg']}" for error in exc.errors()[:3])
-        raise unreadable_export(root, f"a manifest of {FORMAT} {VERSION}", faults) from None
+        problems = "; ".join(f"{'.'.join(map(str, error['loc']))}: {error['msg']}" for error in exc.errors()[:3])
+        raise build_export_error(root, MANIFEST, f"a manifest of {FORMAT} {VERSION}", problems) from None
 
 
-def unreadable_export(root: Path, expected: str, found: str) -> ExportUnreadableError:
-    """A part of an export cannot be read at all, so that nothing can be said about it."""
-    return ExportUnreadableError(
+def build_export_error(root: Path, part: str, expected: str, found: str) -> InvalidAuditFileError:
+    """Return the error for a part of an export that cannot be read."""
+    return InvalidAuditFileError(
+        f"Cannot read {part} of the export in {root}.",
         checked=f"the export in {root}",
         expected=expected,
         found=found,
-        next_action="name a folder that `apply-ledger export` wrote to its end, or export again",
+        next_action="pass a folder that `apply-ledger export` finished writing, or export again",
     )

@@ -1,4 +1,4 @@
-"""Tables of an export, read as files of somebody else: by batches, whatever their own words say of their size."""
+"""Reading of untrusted Parquet files in bounded memory."""
 
 from __future__ import annotations
 
@@ -9,85 +9,75 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.audit.export.layout import regular_file, unreadable_export
-from ledger.audit.model.errors import ExportUnreadableError
+from ledger.audit.export.layout import build_export_error, find_file
+from ledger.audit.model.errors import InvalidAuditFileError
 
-BATCH = 5_000
+_BATCH_SIZE = 5_000
 _ARROW_ERRORS = (pa.ArrowException, OSError)
 
 
 class Table:
-    """An open table.
+    """An open Parquet file of an export.
 
     Args:
-        root: the folder of the export.
-        name: of the file.
-        columns: that it must have.
-        group: rows that a row group has at most.
+        root: The export folder.
+        name: The file's path relative to ``root``.
+        columns: The required schema.
+        max_group_size: The maximum number of rows in a row group.
 
     Raises:
-        ExportUnreadableError: it is missing, no such table, or has a larger row group than an export is written in.
+        InvalidAuditFileError: The file is missing, has another schema, or has an oversized row group.
     """
 
-    def __init__(self, root: Path, name: str, columns: pa.Schema, *, group: int) -> None:
+    def __init__(self, root: Path, name: str, columns: pa.Schema, *, max_group_size: int) -> None:
         self._root, self._name, self._columns = root, name, columns
-        path = regular_file(root, *name.split("/"))
+        path = find_file(root, *name.split("/"))
         if path is None:
-            raise self._unreadable("a table in", "no such file")
+            raise self._build_error("a table in", "no such file")
         try:
             self._file = pq.ParquetFile(path)
         except _ARROW_ERRORS as exc:
-            raise self._unreadable("a table in", str(exc)) from exc
+            raise self._build_error("a table in", str(exc)) from exc
         try:
-            self._require_shape(group)
+            self._validate(max_group_size)
         except BaseException:
             self.close()
             raise
 
     @property
-    def rows(self) -> int:
-        """How many rows it has."""
-        return int(self._file.metadata.num_rows)
-
-    @property
-    def groups(self) -> int:
-        """How many row groups it has."""
+    def group_count(self) -> int:
+        """The number of row groups."""
         return int(self._file.num_row_groups)
 
-    def batches(
-        self, groups: Sequence[int] | None = None, *, columns: Sequence[str] | None = None, size: int = BATCH
+    def iter_batches(
+        self, groups: Sequence[int] | None = None, *, columns: Sequence[str] | None = None, size: int = _BATCH_SIZE
     ) -> Iterator[pa.RecordBatch]:
-        """Rows in the order in which they stand, some at a time.
-
-        Args:
-            groups: only these row groups.
-            columns: only these columns.
-            size: rows at a time, at most.
+        """Yield batches of up to ``size`` rows, optionally only from some row ``groups`` and ``columns``.
 
         Raises:
-            ExportUnreadableError: they cannot be read.
+            InvalidAuditFileError: The file is corrupt.
         """
         names = None if columns is None else list(columns)
         try:
             yield from self._file.iter_batches(size, row_groups=groups, columns=names)
         except _ARROW_ERRORS as exc:
-            raise self._unreadable("rows of", str(exc)) from exc
+            raise self._build_error("rows of", str(exc)) from exc
 
-    def records(self) -> Iterator[Mapping[str, Any]]:
-        """Every row; raises as :meth:`batches`."""
-        for batch in self.batches():
+    def iter_rows(self) -> Iterator[Mapping[str, Any]]:
+        """Yield each row as a mapping."""
+        for batch in self.iter_batches():
             yield from batch.to_pylist()
 
     def close(self) -> None:
         """Close the file."""
         self._file.close()
 
-    def _require_shape(self, group: int) -> None:
+    def _validate(self, max_group_size: int) -> None:
         if not self._file.schema_arrow.equals(self._columns):
-            raise self._unreadable("the columns of", "other columns")
-        largest = max((self._file.metadata.row_group(at).num_rows for at in range(self.groups)), default=0)
-        if largest > group:
-            raise self._unreadable(f"at most {group:,} rows in a row group of", f"{largest:,}")
+            raise self._build_error("the columns of", "a different schema")
+        largest = max((self._file.metadata.row_group(index).num_rows for index in range(self.group_count)), default=0)
+        if largest > max_group_size:
+            raise self._build_error(f"at most {max_group_size:,} rows in a row group of", f"{largest:,}")
 
-    def _unreadable(self, expected: str, found: str) -> ExportUnreadableError:
-        return unreadable_export(self._root, f"{expected} {self._name}", found)
+    def _build_error(self, expected: str, found: str) -> InvalidAuditFileError:
+        return build_export_error(self._root, self._name, f"{expected} {self._name}", found)

@@ -1,4 +1,7 @@
-"""An export as an audit reads it: the same questions as to a ledger, answered from files (``AuditSource``)."""
+"""An ``AuditSource`` that reads from an export."""
+
+# The protocol has parameters that an export does not need: it has one binding and no projections.
+# ruff: noqa: ARG002
 
 from __future__ import annotations
 
@@ -7,7 +10,6 @@ from collections.abc import AsyncIterator, Collection, Iterator, Sequence
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 from uuid import UUID
 
 import pyarrow as pa
@@ -15,71 +17,59 @@ import pyarrow.compute as pc
 
 from ledger.audit.export import layout
 from ledger.audit.export.columns import EVENTS, OPERATIONS
-from ledger.audit.export.layout import digest_name, read_manifest, regular_file
+from ledger.audit.export.layout import find_file, read_manifest, sanitize_digest
 from ledger.audit.export.parquet import Table
 from ledger.audit.export.runs_table import RunsTable
-from ledger.audit.export.tables import OPERATIONS_IN_A_GROUP, plan_file, plan_lines
+from ledger.audit.export.tables import OPERATION_ROW_GROUP_SIZE, compute_object_key, find_plan_file, iter_plan_lines
 from ledger.audit.model.records import try_parse_object
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.plan.format.canonical import object_key
 from ledger.plan.storage.files import read_regular
 from ledger.plan.storage.plan_table import iter_file_lines
 from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
-from ledger.store.queries.records import (
-    BindingRow,
-    CommitRow,
-    PlanRows,
-    StoredArtifact,
-    StoredOperation,
-    StoredPlan,
-)
+from ledger.store.queries.records import BindingRow, CommitRow, PlanRows, StoredArtifact, StoredOperation, StoredPlan
 
 _BINDING_ID = 1
 MAX_PLAN_BODY = 256 * 1024 * 1024
-_MARKS = frozenset({"plan.sealed", "checkpoint.published"})
+_CHECKPOINT_KINDS = frozenset({"plan.sealed", "checkpoint.published"})
 
 
 class ExportedLedger:
-    """One exported binding. Files are read as they are asked for; nothing grows with the export but an index of runs.
-
-    Args:
-        root: the folder.
+    """One exported binding. Files are read on demand, and only an index of runs is kept in memory.
 
     Raises:
-        ExportUnreadableError: a file is missing, or is no such table.
+        InvalidAuditFileError: A required file is missing or malformed.
     """
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.manifest = read_manifest(root)
-        self._groups_of_run: dict[str, list[int]] = {}
-        self._ends: list[int] = []
+        self._groups_by_run: dict[str, list[int]] = {}
+        self._last_positions: list[int] = []
         self._last_epoch = 0
-        with ExitStack() as opened:
+        with ExitStack() as stack:
             group = self.manifest.events_in_a_row_group
-            self._events = opened.enter_context(closing(Table(root, layout.EVENTS_TABLE, EVENTS, group=group)))
-            self.runs = opened.enter_context(closing(RunsTable(root)))
-            self.operations = opened.enter_context(
-                closing(Table(root, layout.OPERATIONS_TABLE, OPERATIONS, group=OPERATIONS_IN_A_GROUP))
+            self._events = stack.enter_context(closing(Table(root, layout.EVENTS_TABLE, EVENTS, max_group_size=group)))
+            self.runs = stack.enter_context(closing(RunsTable(root)))
+            self.operations = stack.enter_context(
+                closing(Table(root, layout.OPERATIONS_TABLE, OPERATIONS, max_group_size=OPERATION_ROW_GROUP_SIZE))
             )
-            self._index()
-            self._opened = opened.pop_all()
+            self._build_index()
+            self._stack = stack.pop_all()
 
     def close(self) -> None:
         """Close the files."""
-        self._opened.close()
+        self._stack.close()
 
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
-        """The binding of this export, whatever spelling asks for it; None for another one."""
+        """Return the exported binding if ``binding`` normalises to it, otherwise None."""
         normalised = binding.normalised()
-        same = (normalised.url, normalised.branch) == (self.manifest.url, self.manifest.branch)
-        return (await self.list_bindings())[0] if same else None
+        matches = (normalised.url, normalised.branch) == (self.manifest.url, self.manifest.branch)
+        return (await self.list_bindings())[0] if matches else None
 
     async def list_bindings(self) -> list[BindingRow]:
-        """The one binding."""
+        """Return the exported binding as a list."""
         return [
             BindingRow(
                 id=_BINDING_ID,
@@ -99,35 +89,31 @@ class ExportedLedger:
 
     async def iter_events(
         self,
-        binding_id: int,  # noqa: ARG002 - an export has one binding
+        binding_id: int,
         *,
         after: int = 0,
         until: int | None = None,
         run_id: str | None = None,
         page_size: int = 5000,
     ) -> AsyncIterator[StoredEvent]:
-        """Events in the order in which they stand."""
-        groups: Sequence[int] = range(len(self._ends)) if run_id is None else self._groups_of_run.get(run_id, ())
+        """Yield events in file order."""
+        groups: Sequence[int] = (
+            range(len(self._last_positions)) if run_id is None else self._groups_by_run.get(run_id, ())
+        )
         for group in groups:
-            if self._ends[group] <= after:
+            if self._last_positions[group] <= after:
                 continue
-            for event in self._group(group, page_size):
+            for event in self._read_group(group, page_size):
                 if event.position <= after or run_id not in (None, event.run_id):
                     continue
                 if until is not None and event.position > until:
                     return
                 yield event
 
-    async def count_events(
-        self,
-        binding_id: int,  # noqa: ARG002 - an export has one binding
-        *,
-        after: int,
-        until: int,
-    ) -> int | None:
-        """How many rows stand at these positions, and how many in front of the first, which no append has made."""
+    async def count_events(self, binding_id: int, *, after: int, until: int) -> int | None:
+        """Count the rows in a range of positions, plus any with an invalid position below 1."""
         count = 0
-        for batch in self._events.batches(columns=["position"]):
+        for batch in self._events.iter_batches(columns=["position"]):
             positions = batch.column(0).to_pylist()
             count += sum(1 for position in positions if after < position <= until or position <= 0)
         return count
@@ -135,18 +121,14 @@ class ExportedLedger:
     async def iter_checkpoint_events(
         self, binding_id: int, *, after: int = 0, until: int
     ) -> AsyncIterator[CheckpointEvent]:
-        """Seals and checkpoints in order."""
+        """Yield plan seals and checkpoints in order."""
         async for event in self.iter_events(binding_id, after=after, until=until):
-            if event.kind in _MARKS:
+            if event.kind in _CHECKPOINT_KINDS:
                 yield CheckpointEvent(event.position, event.event_id, event.kind, event.recorded_at, event.body)
 
-    async def get_artifact(
-        self,
-        binding_id: int,  # noqa: ARG002 - an export has one binding
-        run_id: str,
-    ) -> StoredArtifact | None:
-        """The manifest of a run; the time at which it was stored is not exported."""
-        row = self.runs.row(run_id)
+    async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
+        """Return the manifest of a run. ``stored_at`` is a placeholder, because it is not exported."""
+        row = self.runs.find_row(run_id)
         if row is None or row["stored_checksum"] is None:
             return None
         return StoredArtifact(
@@ -159,41 +141,37 @@ class ExportedLedger:
         )
 
     async def get_plan(self, checksum: str) -> StoredPlan | None:
-        """The head of a plan; the counts are those of its files."""
-        path = plan_file(self.root, checksum, layout.PLAN_BODY)
+        """Return the header of a plan, derived from its files."""
+        path = find_plan_file(self.root, checksum, layout.PLAN_BODY)
         body = None if path is None else read_regular(path, max_size=MAX_PLAN_BODY)
         if body is None:
             return None
-        coverage = plan_file(self.root, checksum, layout.PLAN_COVERAGE)
+        coverage = find_plan_file(self.root, checksum, layout.PLAN_COVERAGE)
         count = None if coverage is None else sum(1 for _ in iter_file_lines(coverage))
         document = try_parse_object(body) or {}
         operations = document.get("operations_count")
-        # A digest beside the plan and a seal stand in the database alone; here they are what follows from the files.
-        digest = None if coverage is None else _digest(coverage)
+        # The database's coverage digest column is not exported, so compute it.
+        digest = None if coverage is None else _hash_file(coverage)
         return StoredPlan(checksum, body, operations if isinstance(operations, int) else -1, count, digest)
 
     async def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
-        """The lines of a plan. What stands beside a line is looked up nowhere here, so it is what the line says."""
-        for line in plan_lines(self.root, checksum, layout.PLAN_OPERATIONS):
+        """Yield the lines of a plan, with index columns derived from each line."""
+        for line in iter_plan_lines(self.root, checksum, layout.PLAN_OPERATIONS):
             record = try_parse_object(line) or {}
-            yield StoredOperation(line, str(record.get("operation_id")), _key(record))
+            yield StoredOperation(line, str(record.get("operation_id")), compute_object_key(record) or b"")
 
     async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
-        """The coverage lines of a plan."""
-        for line in plan_lines(self.root, checksum, layout.PLAN_COVERAGE):
+        """Yield the coverage lines of a plan."""
+        for line in iter_plan_lines(self.root, checksum, layout.PLAN_COVERAGE):
             yield line
 
-    async def count_plan_rows(self, checksum: str) -> PlanRows | None:  # noqa: ARG002 - the same of every plan
-        """Lines of a file have no ordinals beside them."""
+    async def count_plan_rows(self, checksum: str) -> PlanRows | None:
+        """Return None, because plan files have no ordinal column."""
         return None
 
-    async def get_commit_row(
-        self,
-        binding_id: int,  # noqa: ARG002 - an export has one binding
-        run_id: str,
-    ) -> CommitRow | None:
-        """The inbox's row of a run's commit."""
-        row = self.runs.row(run_id)
+    async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
+        """Return the inbox row of a run's commit."""
+        row = self.runs.find_row(run_id)
         if row is None or row["commit"] is None:
             return None
         return CommitRow(
@@ -206,113 +184,91 @@ class ExportedLedger:
         )
 
     async def get_detail(self, sha256: str) -> bytes | None:
-        """A list that stands apart."""
-        path = regular_file(self.root, layout.DETAILS, digest_name(sha256))
+        """Return the full version of a list that was truncated in an event."""
+        path = find_file(self.root, layout.DETAILS, sanitize_digest(sha256))
         return None if path is None else path.read_bytes()
 
-    async def get_live_cursor(
-        self,
-        projection: str,  # noqa: ARG002 - an export has no projections: they are made of events at any time
-        version: int,  # noqa: ARG002
-        binding_id: int,  # noqa: ARG002
-    ) -> tuple[int, bytes] | None:
-        """There is none."""
+    async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
+        """Return None, because projections are not exported."""
         return None
 
-    async def count_live_documents(
-        self,
-        projection: str,  # noqa: ARG002 - as above
-        version: int,  # noqa: ARG002
-        binding_id: int,  # noqa: ARG002
-    ) -> int:
-        """There are none."""
+    async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
+        """Return 0, because projections are not exported."""
         return 0
 
     async def iter_live_documents(
-        self,
-        projection: str,  # noqa: ARG002 - as above
-        version: int,  # noqa: ARG002
-        binding_id: int,  # noqa: ARG002
+        self, projection: str, version: int, binding_id: int
     ) -> AsyncIterator[tuple[str, str, str]]:
-        """There are none."""
-        nothing: tuple[tuple[str, str, str], ...] = ()
-        for document in nothing:
+        """Yield nothing, because projections are not exported."""
+        documents: tuple[tuple[str, str, str], ...] = ()
+        for document in documents:
             yield document
 
-    def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:  # noqa: ARG002 - as above
-        """There is no inbox in an export; the commits in it stand with its runs."""
+    def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:
+        """Return None, because the inbox is not exported."""
         return None
 
-    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:  # noqa: ARG002 - as above
-        """There is no inbox."""
+    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
+        """Return no events, because the inbox is not exported."""
         return []
 
     async def find_unguarded_tables(self) -> list[str] | None:
-        """There is no database whose triggers could be looked at."""
+        """Return None, because an export has no triggers."""
         return None
 
     async def find_orphaned_rows(self) -> list[tuple[str, int]] | None:
-        """There is no database that could have others."""
+        """Return None, because an export has only one binding."""
         return None
 
     async def find_changed_functions(self) -> list[str] | None:
-        """There is no database whose functions could be looked at."""
+        """Return None, because an export has no database functions."""
         return None
 
     async def find_missing_keys(self) -> list[tuple[str, str]] | None:
-        """There is no database whose keys could be looked at."""
+        """Return None, because an export has no unique keys."""
         return None
 
-    def every_event(self, *, kinds: Collection[str] | None = None) -> Iterator[StoredEvent]:
-        """All rows in the order in which they stand; of some kinds alone, where they are named."""
-        for batch in self._events.batches():
-            wanted = batch if kinds is None else batch.filter(pc.is_in(batch.column("kind"), pa.array(sorted(kinds))))
-            yield from _events(wanted)
+    def iter_all_events(self, *, kinds: Collection[str] | None = None) -> Iterator[StoredEvent]:
+        """Yield all events in file order, optionally filtered by kind."""
+        for batch in self._events.iter_batches():
+            selected = batch if kinds is None else batch.filter(pc.is_in(batch.column("kind"), pa.array(sorted(kinds))))
+            yield from _decode_events(selected)
 
-    def _index(self) -> None:
-        """Which row groups hold events of which run, where each group ends, and the last epoch of a writer."""
-        for group in range(self._events.groups):
+    def _build_index(self) -> None:
+        """Index the row groups by run and last position, and find the highest writer epoch."""
+        for group in range(self._events.group_count):
             runs: set[str | None] = set()
             end = 0
-            for batch in self._events.batches([group], columns=["run_id", "position", "writer_epoch"]):
+            for batch in self._events.iter_batches([group], columns=["run_id", "position", "writer_epoch"]):
                 runs.update(batch.column("run_id").unique().to_pylist())
                 end = max(end, *batch.column("position").to_pylist())
                 epochs = [epoch or 0 for epoch in batch.column("writer_epoch").unique().to_pylist()]
                 self._last_epoch = max(self._last_epoch, *epochs)
-            self._ends.append(end)
+            self._last_positions.append(end)
             for run_id in runs - {None}:
-                self._groups_of_run.setdefault(str(run_id), []).append(group)
+                self._groups_by_run.setdefault(str(run_id), []).append(group)
 
-    def _group(self, group: int, size: int) -> Iterator[StoredEvent]:
-        for batch in self._events.batches([group], size=size):
-            yield from _events(batch)
+    def _read_group(self, group: int, size: int) -> Iterator[StoredEvent]:
+        for batch in self._events.iter_batches([group], size=size):
+            yield from _decode_events(batch)
 
 
-def _digest(path: Path) -> str:
+def _hash_file(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def _events(batch: pa.RecordBatch) -> Iterator[StoredEvent]:
-    columns = [batch.column(name).to_pylist() for name in StoredEvent._fields]
-    places = {name: place for place, name in enumerate(StoredEvent._fields)}
-    columns[places["event_id"]] = [_uuid(text) for text in columns[places["event_id"]]]
-    columns[places["body"]] = [text.encode() for text in columns[places["body"]]]
-    columns[places["recorded_at"]] = [moment.astimezone(UTC) for moment in columns[places["recorded_at"]]]
-    return (StoredEvent._make(values) for values in zip(*columns, strict=True))
+def _decode_events(batch: pa.RecordBatch) -> Iterator[StoredEvent]:
+    for row in batch.to_pylist():
+        row["event_id"] = _parse_uuid(row["event_id"])
+        row["body"] = row["body"].encode()
+        row["recorded_at"] = row["recorded_at"].astimezone(UTC)
+        yield StoredEvent(**row)
 
 
-def _uuid(text: str) -> UUID:
-    """What is no id hashes to nothing that was signed; the chain says so."""
+def _parse_uuid(text: str) -> UUID:
+    """Parse an event id. An invalid id becomes the nil UUID, which then fails the hash check."""
     try:
         return UUID(text)
     except ValueError:
         return UUID(int=0)
-
-
-def _key(record: dict[str, Any]) -> bytes:
-    kind, identity = record.get("kind"), record.get("identity")
-    try:
-        return object_key(kind, identity) if isinstance(kind, str) and isinstance(identity, dict) else b""
-    except ApplyLedgerError:
-        return b""

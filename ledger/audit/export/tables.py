@@ -1,4 +1,4 @@
-"""Rows of the tables of an export, made from what they are derived of: when they are written, and when checked."""
+"""Derivation of table rows, shared by writing and verifying an export."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import Any
 
 from ledger.audit.export import layout
-from ledger.audit.export.columns import EVENTS, OPERATIONS
+from ledger.audit.export.columns import EVENTS, OPERATIONS, to_int64
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import encode_old_and_new, join_coverage
 from ledger.plan.format.canonical import canonical_json_text, object_key
 from ledger.plan.storage.plan_table import iter_file_lines, write_table
 
-OPERATIONS_IN_A_GROUP = 50_000
+OPERATION_ROW_GROUP_SIZE = 50_000
 
 
-def event_columns(events: Sequence[StoredEvent]) -> dict[str, list[Any]]:
-    """Events as the columns of their table."""
+def build_event_columns(events: Sequence[StoredEvent]) -> dict[str, list[Any]]:
+    """Convert events to the columns of the events table."""
     columns: dict[str, list[Any]] = {name: [] for name in EVENTS.names}
     for name, values in zip(StoredEvent._fields, zip(*events, strict=True), strict=True):
         columns[name] = list(values)
@@ -29,59 +29,66 @@ def event_columns(events: Sequence[StoredEvent]) -> dict[str, list[Any]]:
     return columns
 
 
-def write_operations_table(root: Path, plans: Sequence[str], *, tell: Callable[[], None] | None = None) -> int:
-    """Write the table of all operations, as :func:`~ledger.plan.storage.plan_table.write_table` does."""
+def write_operations_table(root: Path, plans: Sequence[str], *, on_progress: Callable[[], None] | None = None) -> int:
+    """Write the operations table and return its row count, calling ``on_progress`` after each row group."""
     path = root / layout.OPERATIONS_TABLE
     return write_table(
-        path, operation_rows(root, plans), OPERATIONS, row_group_size=OPERATIONS_IN_A_GROUP, on_progress=tell
+        path,
+        iter_operation_rows(root, plans),
+        OPERATIONS,
+        row_group_size=OPERATION_ROW_GROUP_SIZE,
+        on_progress=on_progress,
     )
 
 
-def operation_rows(root: Path, plans: Sequence[str]) -> Iterator[dict[str, Any]]:
-    """A row for each operation of each plan, from the plan's own files."""
+def iter_operation_rows(root: Path, plans: Sequence[str]) -> Iterator[dict[str, Any]]:
+    """Yield one row per operation from the exported plan files."""
     for checksum in plans:
-        lines, coverage = (plan_lines(root, checksum, name) for name in (layout.PLAN_OPERATIONS, layout.PLAN_COVERAGE))
-        for ordinal, (record, account) in enumerate(join_coverage(lines, coverage)):
-            yield _operation_row(checksum, ordinal, record, account)
+        lines, coverage = (
+            iter_plan_lines(root, checksum, name) for name in (layout.PLAN_OPERATIONS, layout.PLAN_COVERAGE)
+        )
+        for ordinal, (record, coverage_record) in enumerate(join_coverage(lines, coverage)):
+            yield _build_operation_row(checksum, ordinal, record, coverage_record)
 
 
-def plan_file(root: Path, checksum: str, name: str) -> Path | None:
-    """A file of a plan; None where there is none that could be read as one."""
-    return layout.regular_file(root, layout.PLANS, layout.digest_name(checksum), name)
+def find_plan_file(root: Path, checksum: str, name: str) -> Path | None:
+    """Return the path of a plan's file, or None if it is not a regular file."""
+    return layout.find_file(root, layout.PLANS, layout.sanitize_digest(checksum), name)
 
 
-def plan_lines(root: Path, checksum: str, name: str) -> Iterator[bytes]:
-    """The lines of a file of a plan; none where there is no such file."""
-    path = plan_file(root, checksum, name)
+def iter_plan_lines(root: Path, checksum: str, name: str) -> Iterator[bytes]:
+    """Iterate over the lines of a plan's file. A missing file has none."""
+    path = find_plan_file(root, checksum, name)
     return iter(()) if path is None else iter_file_lines(path)
 
 
-def _operation_row(
-    checksum: str, ordinal: int, record: Mapping[str, Any], account: Mapping[str, Any] | None
+def _build_operation_row(
+    checksum: str, ordinal: int, record: Mapping[str, Any], coverage_record: Mapping[str, Any] | None
 ) -> dict[str, Any]:
-    old, new = encode_old_and_new(record, account)
-    identity, tier = record.get("identity"), record.get("tier")
+    old, new = encode_old_and_new(record, coverage_record)
+    identity, key = record.get("identity"), compute_object_key(record)
     return {
         "plan_checksum": checksum,
         "ordinal": ordinal,
-        **{name: _text(record.get(name)) for name in ("operation_id", "action", "kind", "destination_id")},
+        **{name: _to_text(record.get(name)) for name in ("operation_id", "action", "kind", "destination_id")},
         "identity": canonical_json_text(identity) if isinstance(identity, Mapping) else None,
-        "tier": tier if type(tier) is int else None,
-        "object_key": _object_key(record),
+        "tier": to_int64(record.get("tier")),
+        "object_key": None if key is None else key.hex(),
         "old_value": old or None,
         "new_value": new or None,
     }
 
 
-def _text(value: Any) -> str | None:
+def _to_text(value: Any) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def _object_key(record: Mapping[str, Any]) -> str | None:
+def compute_object_key(record: Mapping[str, Any]) -> bytes | None:
+    """Return the object key of an operation record, or None if the record is malformed."""
     kind, identity = record.get("kind"), record.get("identity")
     if not isinstance(kind, str) or not isinstance(identity, Mapping):
         return None
     try:
-        return object_key(kind, identity).hex()
+        return object_key(kind, identity)
     except ApplyLedgerError:
         return None

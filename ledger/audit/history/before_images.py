@@ -1,7 +1,6 @@
-"""What stood at the destination before an operation, as the plan observed it (H16).
+"""Lookup of the values that a plan observed before an operation (H16).
 
-A coverage line has no index of its own, and needs none: coverage is ordered as operations are, by tier and identifier
-(H24), so that a line is found in a few look-ups by its place, however long the account is.
+Coverage lines are sorted like operations, by tier and id (H24), so a binary search replaces an index.
 """
 
 from __future__ import annotations
@@ -17,36 +16,33 @@ from ledger.store.ledger import Ledger
 async def find_coverage(
     ledger: Ledger, checksum: str, operation: Mapping[str, Any], *, ordinal: int = 0
 ) -> dict[str, Any] | None:
-    """The coverage record of an operation of a stored plan.
+    """Return the coverage record of an operation, or None if the plan has no valid one.
 
     Args:
-        ledger: open, with any role that may read.
-        checksum: of the plan.
-        operation: its record, as parsed.
-        ordinal: its place among the operations, where that is known. Only what has no operation can stand between, so
-            its account stands no further behind that place than there are such lines.
-
-    Returns:
-        The record; None where the plan recorded no coverage, or none that is ordered and says what this one asks for.
+        ledger: The ledger to read.
+        checksum: The plan's checksum.
+        operation: The parsed plan line.
+        ordinal: The operation's index, if known. It narrows the search, because only coverage lines without an
+            operation can move the record past that index.
     """
     plan = await ledger.get_plan(checksum)
-    wanted = get_sort_key(operation)
-    if plan is None or not plan.coverage_count or wanted is None:
+    target = get_sort_key(operation)
+    if plan is None or not plan.coverage_count or target is None:
         return None
     low, high = 0, plan.coverage_count
-    guess, furthest = min(ordinal, high - 1), ordinal + high - plan.operations_count
+    guess, max_index = min(ordinal, high - 1), ordinal + high - plan.operations_count
     while low < high:
-        record = await _record(ledger, checksum, guess)
+        record = await _fetch_record(ledger, checksum, guess)
         order = None if record is None else get_sort_key(record)
         if record is None or order is None:
             return None
-        if order == wanted and record.get("operation_id") == wanted[1]:
+        if order == target and record.get("operation_id") == target[1]:
             return record
-        low, high = (guess + 1, high) if order < wanted else (low, guess)
-        guess = (low + (min(high, furthest + 1) if low <= furthest else high)) // 2
+        low, high = (guess + 1, high) if order < target else (low, guess)
+        guess = (low + (min(high, max_index + 1) if low <= max_index else high)) // 2
     return None
 
 
-async def _record(ledger: Ledger, checksum: str, ordinal: int) -> dict[str, Any] | None:
+async def _fetch_record(ledger: Ledger, checksum: str, ordinal: int) -> dict[str, Any] | None:
     line = await ledger.get_coverage_line(checksum, ordinal)
     return None if line is None else try_parse_object(line)

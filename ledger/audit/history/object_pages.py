@@ -1,110 +1,80 @@
-"""``history`` and ``blame`` for readers that show some at a time.
-
-What was seen there before, and who had a run go on, is looked up for what is shown alone.
-"""
+"""Paginated history and blame. Previous values and resumptions are loaded only for the entries returned."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ledger.audit.history.objects import Assertion, AttributeBlame, ObjectHistory, load_assertions
-from ledger.audit.model.records import try_parse_object
-from ledger.plan.format.asserted import asserted_fields
+from ledger.audit.history.objects import Assertion, AttributeBlame, ObjectHistory, build_assertions, load_details
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import BindingRow, ObjectOutcome
+from ledger.store.queries.records import BindingRow
 
-_ALONE_KNOWN_IN_WHOLE = ("before", "resumed")
-"""What an earlier assertion leaves out here: the history has it."""
+_DETAIL_KEYS = ("before", "resumed")
 
 
 async def load_history_page(
     ledger: Ledger, row: BindingRow, key: bytes, *, before: int | None, limit: int
 ) -> ObjectHistory | None:
-    """The last ``limit`` assertions of an object before a position, oldest first.
-
-    Args:
-        ledger: open, with any role that may read.
-        row: the binding.
-        key: of the object (:func:`ledger.plan.format.canonical.object_key`).
-        before: the position before which they stand; None for the end of the log.
-        newest: how many at most.
-
-    Returns:
-        The history; None if there is none before this position.
-    """
-    outcomes = await ledger.list_object_outcomes(row.id, key, before=before, newest=limit)
-    return _history(row, outcomes, await load_assertions(ledger, row.id, outcomes)) if outcomes else None
+    """Return an object's last ``limit`` assertions before position ``before``, oldest first, or None if it has none."""
+    page = build_assertions(await ledger.list_object_outcomes(row.id, key, before=before, newest=limit))
+    if any(None in assertion.fields.values() for assertion in page):
+        # An outcome on another page may show that a null field is a relationship, and so was not sent.
+        positions = {assertion.outcome.position for assertion in page}
+        assertions = build_assertions(await ledger.list_object_outcomes(row.id, key))
+        page = [assertion for assertion in assertions if assertion.outcome.position in positions]
+    return _build_history(row, await load_details(ledger, row.id, page)) if page else None
 
 
 async def load_blame_summary(ledger: Ledger, row: BindingRow, key: bytes, *, limit: int) -> dict[str, Any] | None:
-    """As :meth:`ledger.audit.history.objects.ObjectHistory.blame`, with bounded lists, newest first, and how long they are.
+    """Return an object's blame, or None if it has no outcome on this binding.
 
-    Args:
-        ledger: open, with any role that may read.
-        row: the binding.
-        key: of the object.
-        most: of the earlier assertions of each attribute, of those in doubt, and of the recorded deletes.
-
-    Returns:
-        The document; None where no operation on such an object has an outcome on this binding.
+    Unlike in :meth:`ObjectHistory.blame`, each list has at most ``limit`` entries, newest first, and a ``*_total``.
     """
-    outcomes = await ledger.list_object_outcomes(row.id, key)
-    if not outcomes:
+    assertions = build_assertions(await ledger.list_object_outcomes(row.id, key))
+    if not assertions:
         return None
-    history = _history(row, outcomes, list(_unexplained(outcomes)))
-    attributed, deletes = history.attributed(), history.deletes_recorded()
-    shown = {
-        found.outcome.position for one in attributed for found in (one.last, *_newest(one.in_doubt, limit)) if found
+    history = _build_history(row, assertions)
+    attributes, deletes = history.blame_attributes(), history.list_recorded_deletes()
+    current = {
+        assertion.outcome.position: assertion
+        for attribute in attributes
+        for assertion in (attribute.last, *_take_newest(attribute.in_doubt, limit))
+        if assertion
     }
-    explained = await load_assertions(ledger, row.id, [found for found in outcomes if found.position in shown])
-    by_position = {assertion.outcome.position: assertion for assertion in explained}
+    detailed = dict(zip(current, await load_details(ledger, row.id, list(current.values())), strict=True))
     return {
         **history.describe_object(),
-        "node_id": history.node_id(),
-        "attributes": [_short(one, by_position, limit) for one in attributed],
-        "deletes_recorded": [_in_short(found.provenance) for found in _newest(deletes, limit)],
+        "node_id": history.get_node_id(),
+        "attributes": [_summarise(attribute, detailed, limit) for attribute in attributes],
+        "deletes_recorded": [_drop_details(delete.provenance) for delete in _take_newest(deletes, limit)],
         "deletes_recorded_total": len(deletes),
     }
 
 
-def _short(one: AttributeBlame, explained: Mapping[int, Assertion], most: int) -> dict[str, Any]:
-    """One attribute; what was there before, and on whose word it went on, with its value and what is in doubt alone."""
-    whole = AttributeBlame(
-        one.name,
-        None if one.last is None else explained[one.last.outcome.position],
+def _summarise(attribute: AttributeBlame, detailed: Mapping[int, Assertion], limit: int) -> dict[str, Any]:
+    current = AttributeBlame(
+        attribute.name,
+        None if attribute.last is None else detailed[attribute.last.outcome.position],
         earlier=(),
-        in_doubt=[explained[found.outcome.position] for found in _newest(one.in_doubt, most)],
+        in_doubt=[detailed[entry.outcome.position] for entry in _take_newest(attribute.in_doubt, limit)],
     )
-    return whole.to_dict() | {
-        "earlier": [_in_short(one.told(found)) for found in _newest(one.earlier, most)],
-        "earlier_total": len(one.earlier),
-        "in_doubt_total": len(one.in_doubt),
+    return current.to_dict() | {
+        "earlier": [_drop_details(attribute.describe(entry)) for entry in _take_newest(attribute.earlier, limit)],
+        "earlier_total": len(attribute.earlier),
+        "in_doubt_total": len(attribute.in_doubt),
     }
 
 
-def _history(row: BindingRow, outcomes: Sequence[ObjectOutcome], assertions: Sequence[Assertion]) -> ObjectHistory:
-    record = try_parse_object(outcomes[-1].line) or {}
-    identity = record.get("identity")
-    named = dict(sorted(identity.items())) if isinstance(identity, dict) else {}
-    return ObjectHistory(row.url, row.branch, str(record.get("kind")), named, assertions)
+def _build_history(row: BindingRow, assertions: Sequence[Assertion]) -> ObjectHistory:
+    operation = assertions[-1].operation
+    identity = operation.get("identity")
+    identity = dict(sorted(identity.items())) if isinstance(identity, dict) else {}
+    return ObjectHistory(row.url, row.branch, str(operation.get("kind")), identity, assertions)
 
 
-def _unexplained(outcomes: Sequence[ObjectOutcome]) -> Iterator[Assertion]:
-    """The same assertions without what has to be looked up for each; an operation's line is read once."""
-    lines: dict[tuple[str, str], tuple[str, Mapping[str, Any]]] = {}
-    for outcome in outcomes:
-        place = (outcome.plan_checksum, outcome.operation_id)
-        if place not in lines:
-            record = try_parse_object(outcome.line) or {}
-            lines[place] = (str(record.get("action")), asserted_fields(record))
-        action, fields = lines[place]
-        yield Assertion(outcome, action, fields, observed={}, coverage_recorded=False, resumed=None)
+def _take_newest(entries: Sequence[Assertion], limit: int) -> Sequence[Assertion]:
+    return entries[: -limit - 1 : -1]
 
 
-def _newest(entries: Sequence[Assertion], most: int) -> Sequence[Assertion]:
-    return entries[: -most - 1 : -1]
-
-
-def _in_short(entry: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in entry.items() if name not in _ALONE_KNOWN_IN_WHOLE}
+def _drop_details(entry: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in entry.items() if name not in _DETAIL_KEYS}

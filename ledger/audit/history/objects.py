@@ -1,22 +1,22 @@
-"""``history`` and ``blame``: everything that was ever asserted of one object, and who is behind each of its values.
+"""Object history and blame: every recorded write to an object, and the origin of each of its values.
 
-All of it comes from look-ups: object key -> lines of plans -> runs with that plan -> their events of that operation.
-Neither reads the destination: what the object is now may be something else, by hands that no ledger saw.
+Both read only the ledger. Changes made directly at the destination do not appear.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC
 from functools import cached_property, partial
 from typing import Any, Literal, TypeVar
 
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
+from ledger.audit.history.outcome_lines import drop_null_relationships, find_relationships
 from ledger.audit.model.errors import NeverWrittenError
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import asserted_fields, observed_values
 from ledger.plan.format.canonical import canonical_identity, object_key
@@ -24,13 +24,13 @@ from ledger.plan.format.describe import format_object
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, ObjectOutcome, Resumption
 
-Found = TypeVar("Found")
+T = TypeVar("T")
 
-_AT_ONCE = 16
-_SHOWN = 5
+_MAX_CONCURRENT_QUERIES = 16
+_MAX_LISTED_MATCHES = 5
 
 Result = Literal["applied", "skipped", "failed", "unknown"]
-"""What became of an attempt; ``failed``: proven unwritten, ``unknown``: it may have written."""
+"""The result of an attempt. ``failed`` is proven to have written nothing, and ``unknown`` may have written."""
 
 _OUTCOMES: Mapping[str, Result] = {
     "operation.applied": "applied",
@@ -40,38 +40,41 @@ _OUTCOMES: Mapping[str, Result] = {
 
 
 def get_outcome_name(kind: str) -> Result:
-    """The outcome that an event of this kind records."""
+    """Return the result that an event of this kind records."""
     return _OUTCOMES.get(kind, "unknown")
 
 
 @dataclass(frozen=True)
 class Assertion:
-    """One outcome of one operation on the object.
+    """One attempt to apply an operation to the object.
 
     Attributes:
-        outcome: the event, the plan's line and the commit, as stored.
-        action: of the operation.
-        fields: the values that the operation asserts.
-        observed: what the plan had seen there before, of the fields that differed.
-        coverage_recorded: whether the plan's account of this operation is there to tell it.
-        resumed: the order after which this attempt ran, where the run had been resumed.
+        outcome: The stored event, plan line and commit.
+        operation: The parsed plan line.
+        fields: The values that the operation sends.
+        coverage: The operation's coverage record, which has the previous values of changed fields.
+        resumed: The resumption that preceded this attempt, if any.
     """
 
     outcome: ObjectOutcome
-    action: str
+    operation: Mapping[str, Any]
     fields: Mapping[str, Any]
-    observed: Mapping[str, Any]
-    coverage_recorded: bool
-    resumed: Resumption | None
+    coverage: Mapping[str, Any] | None = None
+    resumed: Resumption | None = None
+
+    @property
+    def action(self) -> str:
+        """The operation's action: create, update or delete."""
+        return str(self.operation.get("action"))
 
     @property
     def result(self) -> Result:
-        """What became of it."""
+        """The result of the attempt."""
         return get_outcome_name(self.outcome.kind)
 
     @cached_property
     def provenance(self) -> Mapping[str, Any]:
-        """Which event this is, and on whose word it was sent."""
+        """The event, run and actor behind this attempt, as a JSON object."""
         outcome, body = self.outcome, try_parse_object(self.outcome.body) or {}
         commit = try_parse_object(outcome.commit) or {}
         return {
@@ -86,28 +89,29 @@ class Assertion:
             "ordinal": outcome.ordinal,
             "attempt": outcome.attempt,
             "writer_epoch": outcome.writer_epoch,
-            "source": _said(commit, "source"),
-            "actor": _said(commit, "actor"),
-            "reason": _said(commit, "reason"),
-            "committed_at": _said(commit, "committed_at"),
-            "node_id": _said(body, "node_id"),
-            "error": _said(body, "error"),
-            "message": _said(body, "message"),
-            "resumed": None if self.resumed is None else _resumption(self.resumed),
+            "source": get_text(commit, "source"),
+            "actor": get_text(commit, "actor"),
+            "reason": get_text(commit, "reason"),
+            "committed_at": get_text(commit, "committed_at"),
+            "node_id": get_text(body, "node_id"),
+            "error": get_text(body, "error"),
+            "message": get_text(body, "message"),
+            "resumed": None if self.resumed is None else _describe_resumption(self.resumed),
         }
 
     @cached_property
     def changes(self) -> Mapping[str, dict[str, Any]]:
-        """Each field with the value asserted, and with the one observed before where the plan recorded it.
+        """Each field's ``value`` and, if known, its value ``before``.
 
-        An update names in its coverage every field that differed, so one that is not named there was sent as it was.
+        The coverage of an update lists every changed field, so any other field already had the value that was sent.
         """
         changes: dict[str, dict[str, Any]] = {}
+        observed = observed_values(self.coverage)
         for name, value in self.fields.items():
             changes[name] = {"value": value}
-            if name in self.observed:
-                changes[name]["before"] = self.observed[name]
-            elif self.action == "update" and self.coverage_recorded:
+            if name in observed:
+                changes[name]["before"] = observed[name]
+            elif self.action == "update" and self.coverage is not None:
                 changes[name]["before"] = value
         return changes
 
@@ -123,7 +127,7 @@ class ObjectHistory:
     assertions: Sequence[Assertion]
 
     def describe_object(self) -> dict[str, Any]:
-        """Which object, where."""
+        """Return the keys that identify the object and its binding."""
         key = object_key(self.kind, self.identity).hex()
         return {
             "url": self.url,
@@ -134,65 +138,64 @@ class ObjectHistory:
         }
 
     def to_dict(self) -> dict[str, Any]:
-        """The history for machines, oldest first."""
+        """Return the history as a JSON object, oldest first."""
         return {
             **self.describe_object(),
             "assertions": [{**assertion.provenance, "fields": assertion.changes} for assertion in self.assertions],
         }
 
     def blame(self) -> dict[str, Any]:
-        """Each attribute with the assertion that its value is from, the earlier ones, and what is in doubt since."""
+        """Return, for each attribute, its last write, earlier writes and any later unknown outcomes."""
         return {
             **self.describe_object(),
-            "node_id": self.node_id(),
-            "node_changes": self.node_changes(),
-            "attributes": [attributed.to_dict() for attributed in self.attributed()],
-            "deletes_recorded": [dict(assertion.provenance) for assertion in self.deletes_recorded()],
+            "node_id": self.get_node_id(),
+            "node_changes": self.list_node_changes(),
+            "attributes": [attribute.to_dict() for attribute in self.blame_attributes()],
+            "deletes_recorded": [dict(assertion.provenance) for assertion in self.list_recorded_deletes()],
         }
 
-    def node_id(self) -> str | None:
-        """The last one that the destination named of it."""
+    def get_node_id(self) -> str | None:
+        """Return the node id from the last applied write."""
         applied = (assertion for assertion in reversed(self.assertions) if assertion.result == "applied")
         return next((node for node in (assertion.provenance["node_id"] for assertion in applied) if node), None)
 
-    def node_changes(self) -> list[dict[str, Any]]:
-        """Each write that the destination answered with another node id than the one before it; oldest first.
+    def list_node_changes(self) -> list[dict[str, Any]]:
+        """Return the writes at which the node id changed, oldest first.
 
-        This program deletes nothing, so the object with the earlier id was taken away or renamed by somebody else.
+        apply-ledger never deletes, so a new id means that the old object was deleted or renamed at the destination.
         """
         changes: list[dict[str, Any]] = []
         last: str | None = None
         for assertion in self.assertions:
             node = assertion.provenance["node_id"] if assertion.result == "applied" else None
             if node is not None and last not in (None, node):
-                said = {name: assertion.provenance[name] for name in ("position", "recorded_at", "action", "run_id")}
-                changes.append({**said, "node_id": node, "before": last})
+                summary = {name: assertion.provenance[name] for name in ("position", "recorded_at", "action", "run_id")}
+                changes.append({**summary, "node_id": node, "before": last})
             last = node or last
         return changes
 
-    def deletes_recorded(self) -> list[Assertion]:
-        """The deletes of it that were planned, and are never executed; oldest first."""
-        return [found for found in self.assertions if found.action == "delete" and found.result == "skipped"]
+    def list_recorded_deletes(self) -> list[Assertion]:
+        """Return the deletes that were recorded but not executed, oldest first."""
+        return [entry for entry in self.assertions if entry.action == "delete" and entry.result == "skipped"]
 
-    def attributed(self) -> list[AttributeBlame]:
-        """Its attributes by name, each with the assertions that have, or may have, reached the destination."""
-        told: dict[str, list[Assertion]] = {}
+    def blame_attributes(self) -> list[AttributeBlame]:
+        """Return the blame of each attribute that was or may have been written, sorted by name."""
+        by_field: dict[str, list[Assertion]] = {}
         for assertion in self.assertions:
             if assertion.result in ("applied", "unknown"):
                 for name in assertion.fields:
-                    told.setdefault(name, []).append(assertion)
-        return [_attributed(name, told[name]) for name in sorted(told)]
+                    by_field.setdefault(name, []).append(assertion)
+        return [_blame_attribute(name, by_field[name]) for name in sorted(by_field)]
 
 
 @dataclass(frozen=True, slots=True)
 class AttributeBlame:
-    """Who is behind one attribute.
+    """The writes to one attribute.
 
     Attributes:
-        name: of the attribute.
-        last: the assertion that its value is from; None if none is known to have been applied.
-        earlier: those applied before it, oldest first.
-        in_doubt: those since then of which nobody knows whether they were, oldest first.
+        last: The last applied write, if any.
+        earlier: The applied writes before it, oldest first.
+        in_doubt: The later writes whose outcome is unknown, oldest first.
     """
 
     name: str
@@ -201,145 +204,135 @@ class AttributeBlame:
     in_doubt: Sequence[Assertion]
 
     def to_dict(self) -> dict[str, Any]:
-        """All of it for machines."""
+        """Return the blame as a JSON object."""
         return {
             "name": self.name,
-            **({"value": None, "outcome": "unknown"} if self.last is None else self.told(self.last)),
-            "earlier": [self.told(assertion) for assertion in self.earlier],
-            "in_doubt": [self.told(assertion) for assertion in self.in_doubt],
+            **({"value": None, "outcome": "unknown"} if self.last is None else self.describe(self.last)),
+            "earlier": [self.describe(assertion) for assertion in self.earlier],
+            "in_doubt": [self.describe(assertion) for assertion in self.in_doubt],
         }
 
-    def told(self, assertion: Assertion) -> dict[str, Any]:
-        """What one assertion says of this attribute, and whose word it is."""
+    def describe(self, assertion: Assertion) -> dict[str, Any]:
+        """Return one assertion's change to this attribute, with its provenance."""
         return {**assertion.changes[self.name], **assertion.provenance}
 
 
-def _attributed(name: str, told: Sequence[Assertion]) -> AttributeBlame:
-    applied = [assertion for assertion in told if assertion.result == "applied"]
+def _blame_attribute(name: str, assertions: Sequence[Assertion]) -> AttributeBlame:
+    applied = [assertion for assertion in assertions if assertion.result == "applied"]
     since = applied[-1].outcome.position if applied else 0
-    doubt = [found for found in told if found.result == "unknown" and found.outcome.position > since]
-    return AttributeBlame(name, applied[-1] if applied else None, applied[:-1], doubt)
+    in_doubt = [entry for entry in assertions if entry.result == "unknown" and entry.outcome.position > since]
+    return AttributeBlame(name, applied[-1] if applied else None, applied[:-1], in_doubt)
 
 
 async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Mapping[str, Any]) -> ObjectHistory | None:
-    """Everything that was ever asserted of one object on one binding.
-
-    Args:
-        ledger: open, with any role that may read.
-        row: the binding.
-        kind: of the object.
-        identity: its identity in the form in which plans have it.
-
-    Returns:
-        The history; None where no operation on such an object has an outcome on this binding.
+    """Return the history of an object, or None if no operation on it has an outcome on this binding.
 
     Raises:
-        UnserializablePayloadValueError: the identity has a value that no plan can have.
-        StoreError: the database cannot be read.
+        UnserializablePayloadValueError: ``identity`` has a value that plans cannot contain.
+        StoreError: The database cannot be read.
     """
     outcomes = await ledger.list_object_outcomes(row.id, object_key(kind, identity))
     if not outcomes:
         return None
-    assertions = await load_assertions(ledger, row.id, outcomes)
+    assertions = await load_details(ledger, row.id, build_assertions(outcomes))
     return ObjectHistory(row.url, row.branch, kind, canonical_identity(identity, kind=kind), assertions)
 
 
-async def load_assertions(ledger: Ledger, binding_id: int, outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
-    """Outcomes with what their plans had observed before, and on whose word each attempt ran."""
-    records = {_place(outcome): try_parse_object(outcome.line) or {} for outcome in outcomes}
-    ordinals = {_place(outcome): outcome.ordinal for outcome in outcomes}
-    runs = {outcome.run_id: None for outcome in outcomes}
-    coverages = await _side_by_side(
-        [partial(find_coverage, ledger, at[0], records[at], ordinal=ordinals[at]) for at in records]
-    )
-    resumptions = await _side_by_side([partial(ledger.list_resumptions, binding_id, run_id) for run_id in runs])
-    coverage_at, resumed_in = dict(zip(records, coverages, strict=True)), dict(zip(runs, resumptions, strict=True))
+def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
+    """Convert the outcomes of one object to assertions, without their coverage and resumptions."""
+    operations = {line: try_parse_object(line) or {} for line in {outcome.line for outcome in outcomes}}
+    relationships: set[str] = set()
+    for outcome in outcomes:
+        relationships |= find_relationships(operations[outcome.line], get_text(try_parse_json(outcome.body), "note"))
+    fields = {
+        line: drop_null_relationships(asserted_fields(operation), relationships)
+        for line, operation in operations.items()
+    }
+    return [Assertion(outcome, operations[outcome.line], fields[outcome.line]) for outcome in outcomes]
+
+
+async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:
+    """Return copies of ``assertions`` with their coverage records and resumptions."""
+    coverage_queries, resumption_queries = {}, {}
+    for assertion in assertions:
+        outcome = assertion.outcome
+        coverage_queries[outcome.plan_checksum, outcome.operation_id] = partial(
+            find_coverage, ledger, outcome.plan_checksum, assertion.operation, ordinal=outcome.ordinal
+        )
+        resumption_queries[outcome.run_id] = partial(ledger.list_resumptions, binding_id, outcome.run_id)
+    coverage, resumptions = await _run_queries(coverage_queries), await _run_queries(resumption_queries)
     return [
-        _assertion(outcome, records[_place(outcome)], coverage_at[_place(outcome)], resumed_in[outcome.run_id])
-        for outcome in outcomes
+        replace(
+            assertion,
+            coverage=coverage[assertion.outcome.plan_checksum, assertion.outcome.operation_id],
+            resumed=_find_resumption(resumptions[assertion.outcome.run_id], before=assertion.outcome.position),
+        )
+        for assertion in assertions
     ]
 
 
-async def _side_by_side(look_ups: Sequence[Callable[[], Awaitable[Found]]]) -> list[Found]:
-    """Some at a time: one after the other each waits for the way to the database and back, all at once for a turn."""
-    found: list[Found] = []
-    for first in range(0, len(look_ups), _AT_ONCE):
-        found += await asyncio.gather(*(look_up() for look_up in look_ups[first : first + _AT_ONCE]))
-    return found
+async def _run_queries(queries: Mapping[Any, Callable[[], Awaitable[T]]]) -> dict[Any, T]:
+    """Run a few queries at a time, to overlap round trips without exhausting the pool."""
+    pending = list(queries.values())
+    results: list[T] = []
+    for start in range(0, len(pending), _MAX_CONCURRENT_QUERIES):
+        results += await asyncio.gather(*(query() for query in pending[start : start + _MAX_CONCURRENT_QUERIES]))
+    return dict(zip(queries, results, strict=True))
 
 
-def _place(outcome: ObjectOutcome) -> tuple[str, str]:
-    """The operation of which it is an outcome."""
-    return outcome.plan_checksum, outcome.operation_id
-
-
-def _assertion(
-    outcome: ObjectOutcome,
-    record: Mapping[str, Any],
-    coverage: Mapping[str, Any] | None,
-    resumptions: Sequence[Resumption],
-) -> Assertion:
-    before = [found for found in resumptions if found.position < outcome.position and _resumption(found)["by"]]
-    return Assertion(
-        outcome=outcome,
-        action=str(record.get("action")),
-        fields=asserted_fields(record),
-        observed=observed_values(coverage),
-        coverage_recorded=coverage is not None,
-        resumed=before[-1] if before else None,
-    )
+def _find_resumption(resumptions: Sequence[Resumption], *, before: int) -> Resumption | None:
+    earlier = [entry for entry in resumptions if entry.position < before and _describe_resumption(entry)["by"]]
+    return earlier[-1] if earlier else None
 
 
 async def require_histories(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identities: Sequence[Mapping[str, Any]]
 ) -> list[ObjectHistory]:
-    """The histories of one object on several bindings, under the first of several ways to read its identity.
+    """Return an object's history on each binding, using the first candidate identity that matches.
 
-    Where there is no such object, the fields that were named may be some of one that there is.
+    If none matches exactly, a unique partial match is used.
 
     Raises:
-        NeverWrittenError: no operation on it has an outcome on any of them, or several objects may be meant.
+        NeverWrittenError: No object matches, or several do.
     """
-    if found := await _first_known(ledger, rows, kind, identities):
-        return found
-    meant: list[dict[str, Any]] = []
+    if histories := await _load_first_match(ledger, rows, kind, identities):
+        return histories
+    matches: list[dict[str, Any]] = []
     for identity in identities:
-        meant = meant or await find_partial_matches(ledger, rows, kind, identity)
-    if len(meant) == 1 and (found := await _first_known(ledger, rows, kind, meant)):
-        return found
-    where = ", ".join(str(row.binding) for row in rows) or "any destination"
+        matches = matches or await find_partial_matches(ledger, rows, kind, identity)
+    if len(matches) == 1 and (histories := await _load_first_match(ledger, rows, kind, matches)):
+        return histories
+    bindings = ", ".join(str(row.binding) for row in rows) or "any destination"
+    name = format_object(kind, identities[0])
     raise NeverWrittenError(
-        checked=f"the object {format_object(kind, identities[0])} on {where}",
+        f"{name} matches {len(matches):,} objects." if len(matches) > 1 else f"The ledger has no record of {name}.",
+        checked=f"the object {name} on {bindings}",
         expected="an operation on it that was attempted",
-        found=_several(kind, meant)
-        if len(meant) > 1
+        found=_format_matches(kind, matches)
+        if len(matches) > 1
         else await describe_near_matches(ledger, rows, kind, identities[0]),
-        next_action="compare kind and identity with a plan (`apply-ledger show RUN`); a reference is named by a value"
-        " of its object (site=lab, or site.name=lab)",
+        next_action="check the kind and identity with `apply-ledger show RUN`, and write a reference as site=lab or"
+        " site.name=lab",
     )
 
 
-async def _first_known(
+async def _load_first_match(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identities: Sequence[Mapping[str, Any]]
 ) -> list[ObjectHistory]:
     for identity in identities:
-        found = [history for row in rows if (history := await load_history(ledger, row, kind, identity)) is not None]
-        if found:
-            return found
+        histories = [
+            history for row in rows if (history := await load_history(ledger, row, kind, identity)) is not None
+        ]
+        if histories:
+            return histories
     return []
 
 
-def _several(kind: str, meant: Sequence[Mapping[str, Any]]) -> str:
-    shown = "; ".join(format_object(kind, identity) for identity in meant[:_SHOWN])
-    return f"{len(meant):,} objects that may be meant: {shown}{'; …' if len(meant) > _SHOWN else ''}"
+def _format_matches(kind: str, matches: Sequence[Mapping[str, Any]]) -> str:
+    shown = "; ".join(format_object(kind, identity) for identity in matches[:_MAX_LISTED_MATCHES])
+    return f"{len(matches):,} matching objects: {shown}{'; …' if len(matches) > _MAX_LISTED_MATCHES else ''}"
 
 
-def _resumption(resumed: Resumption) -> dict[str, Any]:
+def _describe_resumption(resumed: Resumption) -> dict[str, Any]:
     body = try_parse_object(resumed.body) or {}
-    return {"position": resumed.position, "by": _said(body, "by"), "reason": _said(body, "reason")}
-
-
-def _said(record: Mapping[str, Any], name: str) -> str | None:
-    """A text of a stored record; None if there is none, or something that no program of ours would have stored."""
-    value = record.get(name)
-    return value if isinstance(value, str) else None
+    return {"position": resumed.position, "by": get_text(body, "by"), "reason": get_text(body, "reason")}

@@ -1,111 +1,97 @@
-"""Outcomes beside the plan lines that they are outcomes of, in order, some thousand at a time."""
+"""Outcomes joined with their plan lines, and the fields that each operation actually sent."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Collection, Mapping
+from itertools import groupby
+from typing import Any, NamedTuple
 
-from ledger.audit.model.errors import PlanOfRunMissingError
-from ledger.audit.model.records import try_parse_json
+from ledger.audit.model.errors import StoredPlanMissingError
+from ledger.audit.model.records import get_text, try_parse_json
+from ledger.audit.model.source import Progress
+from ledger.events.commit import format_utc
+from ledger.events.notes import parse_omitted_fields
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeRow
 
-Progress = Callable[[int, int], None]
-
-_NODE_ID = re.compile(r'^\{"duration_ms":[0-9]+,"node_id":"([ !#-\[\]-~]*)",')
-"""As nearly all bodies begin; another one is read as JSON, which takes four times as long."""
-
-FOLDED_KINDS = frozenset({"operation.applied", "operation.unknown", "operation.skipped"})
-"""What says something about an object; an operation that failed is proven to have written nothing."""
+_STATE_KINDS = frozenset({"operation.applied", "operation.unknown", "operation.skipped"})
+"""The outcomes that affect an object's state. A failed operation is proven to have written nothing."""
 
 
-@dataclass(frozen=True, slots=True)
-class OperationOutcome:
-    """An outcome of an operation; ``node_id`` is empty unless it was applied."""
+class OperationOutcome(NamedTuple):
+    """One outcome of an operation. ``object_key`` is in hex, and ``node_id`` is empty unless it was applied."""
 
     position: int
     kind: str
     run_id: str | None
+    recorded_at: str
+    object_key: str
     node_id: str
+    note: str | None
 
 
 async def iter_outcomes(
-    ledger: Ledger, row: BindingRow, *, until: int
+    ledger: Ledger, row: BindingRow, *, until: int, progress: Progress | None = None
 ) -> AsyncIterator[tuple[OperationOutcome, bytes]]:
-    """Every applied, unknown and skipped operation up to a position, in order, with the plan's line.
+    """Yield each applied, unknown or skipped outcome up to position ``until`` with its plan line, in log order.
 
     Raises:
-        PlanOfRunMissingError: a run has outcomes and no stored plan.
-        StoreError: the database cannot be read.
+        StoredPlanMissingError: A run has outcomes but no stored plan.
+        StoreError: The database cannot be read.
     """
-    async for outcome, _, line in outcome_lines(ledger, row, until, None):
-        yield OperationOutcome(outcome.position, outcome.kind, outcome.run_id, node_id_of(outcome)), line
-
-
-async def outcome_lines(
-    ledger: Ledger, row: BindingRow, until: int, progress: Progress | None
-) -> AsyncIterator[tuple[OutcomeRow, bytes, bytes]]:
-    """Each outcome of :data:`FOLDED_KINDS` with the key of its object and its line.
-
-    A page of outcomes of one run is a range of its plan, and is read at once.
-
-    Raises:
-        PlanOfRunMissingError: a run has outcomes and no stored plan.
-        StoreError: the database cannot be read.
-    """
-    checksums: dict[str, str] = {}
     async for page in ledger.iter_outcome_pages(row.id, until=until):
-        for outcomes in _by_run(page):
-            run_id = outcomes[0].run_id or ""
-            if run_id not in checksums:
-                checksums[run_id] = await checksum_of_run(ledger, row, run_id)
-            ordinals = [outcome.ordinal or 0 for outcome in outcomes]
-            lines = await ledger.get_plan_lines(checksums[run_id], min(ordinals), max(ordinals))
-            for outcome, ordinal in zip(outcomes, ordinals, strict=True):
+        relevant = (event for event in page if event.kind in _STATE_KINDS and event.ordinal is not None)
+        for run_id, group in groupby(relevant, lambda event: event.run_id or ""):
+            events = list(group)
+            ordinals = [event.ordinal or 0 for event in events]
+            checksum = await _fetch_plan_checksum(ledger, row, run_id)
+            lines = await ledger.get_plan_lines(checksum, min(ordinals), max(ordinals))
+            for event, ordinal in zip(events, ordinals, strict=True):
                 if ordinal in lines:
                     object_key, line = lines[ordinal]
-                    yield outcome, object_key, line
+                    yield _decode_outcome(event, object_key), line
         if progress:
             progress(page[-1].position, until)
 
 
-def _by_run(page: Sequence[OutcomeRow]) -> Iterator[list[OutcomeRow]]:
-    """The outcomes that a state is folded from, in pieces that belong to one run and stand together."""
-    piece: list[OutcomeRow] = []
-    for outcome in page:
-        if outcome.kind not in FOLDED_KINDS or outcome.ordinal is None:
-            continue
-        if piece and piece[0].run_id != outcome.run_id:
-            yield piece
-            piece = []
-        piece.append(outcome)
-    if piece:
-        yield piece
+def find_relationships(operation: Mapping[str, Any], note: str | None) -> set[str]:
+    """Return the fields that an operation, or the note of its outcome, shows to be relationships.
 
-
-async def checksum_of_run(ledger: Ledger, row: BindingRow, run_id: str) -> str:
-    """The checksum of the plan that a run has outcomes of.
-
-    Raises:
-        PlanOfRunMissingError: it has none.
+    Collect these over all outcomes of an object: only applied outcomes have a note, and version 0.1.0 did not list
+    omitted fields in it.
     """
+    names = set(parse_omitted_fields(note))
+    if isinstance(references := operation.get("relationships"), list):
+        names.update(name for reference in references if (name := get_text(reference, "field")))
+    return names
+
+
+def drop_null_relationships(fields: Mapping[str, Any], relationships: Collection[str]) -> dict[str, Any]:
+    """Return the fields that are sent. Unlike a null attribute, a null relationship is omitted (P88)."""
+    return {name: value for name, value in fields.items() if value is not None or name not in relationships}
+
+
+def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
+    body = try_parse_json(event.body.encode())
+    return OperationOutcome(
+        position=event.position,
+        kind=event.kind,
+        run_id=event.run_id,
+        recorded_at=format_utc(event.recorded_at),
+        object_key=object_key.hex(),
+        node_id=get_text(body, "node_id") or "",
+        note=get_text(body, "note"),
+    )
+
+
+async def _fetch_plan_checksum(ledger: Ledger, row: BindingRow, run_id: str) -> str:
     artifact = await ledger.get_artifact(row.id, run_id)
     if artifact is None:
-        raise PlanOfRunMissingError(
-            checked=f"the stored plan of run {run_id}, which has outcomes",
+        raise StoredPlanMissingError(
+            f"Run {run_id} has outcomes, but its plan is missing from the ledger.",
+            checked=f"the stored plan of run {run_id}",
             expected="the plan that was applied",
             found="none",
-            next_action="run 'apply-ledger verify'",
+            next_action="run `apply-ledger verify`",
         )
     return artifact.checksum
-
-
-def node_id_of(outcome: OutcomeRow) -> str:
-    """The id that the destination answered with; empty unless it was applied."""
-    if outcome.kind != "operation.applied":
-        return ""
-    if found := _NODE_ID.search(outcome.body):
-        return found[1]
-    body = try_parse_json(outcome.body.encode())
-    return str(body.get("node_id") or "") if isinstance(body, dict) else ""

@@ -1,52 +1,49 @@
-"""The asserted state: what each object had to be, by everything that was applied up to a position (time travel).
+"""The state of each object at a position in the log, replayed from outcomes and plan lines.
 
-It is a fold over outcomes and plan lines, in one pass and in bounded memory. It says what was written through this
-ledger; it is not a copy of the destination, whose other writers it has not seen.
+It contains only what was written through this ledger, and is not a copy of the destination.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ledger.audit.history.outcome_records import (
-    Progress,
-    node_id_in,
-    outcome_records,
-    parsed_line,
-    run_and_time,
+from ledger.audit.history.outcome_lines import (
+    OperationOutcome,
+    drop_null_relationships,
+    find_relationships,
+    iter_outcomes,
 )
 from ledger.audit.history.spill import ObjectSpill
+from ledger.audit.model.records import try_parse_json
+from ledger.audit.model.source import Progress
 from ledger.plan.format.asserted import asserted_fields
 from ledger.plan.format.canonical import same_bytes
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 
-_UNKNOWN, _DELETE = b"u", b"d"
-_BREATHE_EVERY = 1000
-"""Objects between two moments at which whoever waits for them can say that nobody does any more."""
+_YIELD_INTERVAL = 1000
+"""Number of objects between yields to the event loop, which allow cancellation."""
 
-_RECORDS_KEPT = 100
+_Entry = tuple[OperationOutcome, dict[str, Any]]
+"""An outcome and its parsed plan line."""
 
 
 @dataclass(slots=True)
 class ObjectState:
-    """One object as it was asserted.
+    """The recorded state of one object.
 
     Attributes:
-        object_key: 32 bytes, by which states are ordered.
-        kind: of the object; ``None`` only where its lines are unreadable.
-        identity: as in the plans.
-        fields: each field that was applied, with the value applied last.
-        position: of the last event that applied something; 0 where nothing certain was applied.
-        run_id: its run.
-        recorded_at: when it was recorded, UTC.
-        node_id: the id that the destination answered with then.
-        doubts: by position, the fields of attempts that may have written and were not overwritten since.
-        delete_recorded: the position at which its deletion was recorded (and not executed), if it was.
+        kind: None only if the object's plan lines are unreadable.
+        fields: The last applied value of each field.
+        position: The last applied outcome, or 0 if there is none. ``run_id`` and ``recorded_at`` refer to it.
+        node_id: The last node id that the destination returned.
+        in_doubt: The fields of unknown outcomes that have not been overwritten since, by position.
+        delete_recorded: The position of a delete that was recorded but not executed.
     """
 
     object_key: bytes
@@ -59,15 +56,15 @@ class ObjectState:
     node_id: str | None = None
     in_doubt: dict[int, dict[str, Any]] = field(default_factory=dict)
     delete_recorded: int | None = None
-    _applied: list[bytes] = field(default_factory=list, repr=False, compare=False)
+    _relationships: frozenset[str] = field(default=frozenset(), repr=False, compare=False)
 
     @property
     def is_asserted(self) -> bool:
-        """Whether anything was applied to it, or may have been."""
+        """Whether the object was, or may have been, written."""
         return self.position > 0 or bool(self.in_doubt)
 
     def to_dict(self) -> dict[str, Any]:
-        """The state for machines."""
+        """Return the state as a JSON object."""
         return {
             "object_key": self.object_key.hex(),
             "kind": self.kind,
@@ -81,85 +78,54 @@ class ObjectState:
             "delete_recorded": self.delete_recorded,
         }
 
-    def copied(self) -> ObjectState:
-        """The state as it is now, whatever happens to this one."""
-        return ObjectState(
-            self.object_key,
-            self.kind,
-            self.identity,
-            dict(self.fields),
-            self.position,
-            self.run_id,
-            self.recorded_at,
-            self.node_id,
-            dict(self.in_doubt),
-            self.delete_recorded,
-            list(self._applied),
-        )
+    def copy(self) -> ObjectState:
+        """Return a snapshot that later outcomes do not affect."""
+        return replace(self, fields=dict(self.fields), in_doubt=dict(self.in_doubt))
 
-    def take(self, position: int, record: bytes) -> None:
-        """Fold one outcome in: its head, and the plan's line behind it."""
-        operation = parsed_line(record)
+    def apply(self, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
+        """Update the state with the object's next outcome."""
         self.kind = operation.get("kind", self.kind)
         self.identity = operation.get("identity", self.identity)
-        kind = record[:1]
-        if kind == _DELETE:
-            self.delete_recorded = position
+        if outcome.kind == "operation.skipped":
+            self.delete_recorded = outcome.position
             return
-        fields = asserted_fields(operation)
-        if kind == _UNKNOWN:
-            self.in_doubt[position] = fields
+        self._relationships |= find_relationships(operation, outcome.note)
+        fields = drop_null_relationships(asserted_fields(operation), self._relationships)
+        if outcome.kind == "operation.unknown":
+            self.in_doubt[outcome.position] = fields
             return
         self.fields |= fields
-        self.position = position
-        self._keep(record)
+        self.position, self.run_id, self.recorded_at = outcome.position, outcome.run_id, outcome.recorded_at
+        self.node_id = outcome.node_id or self.node_id
         self.delete_recorded = None
-        if self.in_doubt:
-            left = {
-                place: {name: value for name, value in doubted.items() if name not in fields}
-                for place, doubted in self.in_doubt.items()
-            }
-            self.in_doubt = {place: doubted for place, doubted in left.items() if doubted}
-
-    def settled(self) -> ObjectState:
-        """Itself, with what is said of the last event alone."""
-        if self._applied:
-            self.run_id, self.recorded_at = run_and_time(self._applied[-1])
-            self.node_id = self._last_node_id()
-        return self
-
-    def _keep(self, record: bytes) -> None:
-        """The node's id is looked for at the end, in the last record that has one; of very many, now and then."""
-        if len(self._applied) == _RECORDS_KEPT:
-            self.node_id = self._last_node_id()
-            self._applied.clear()
-        self._applied.append(record)
-
-    def _last_node_id(self) -> str | None:
-        return next(filter(None, map(node_id_in, reversed(self._applied))), self.node_id)
+        for position, uncertain in list(self.in_doubt.items()):
+            sent = drop_null_relationships(uncertain, self._relationships)
+            self.in_doubt[position] = {name: value for name, value in sent.items() if name not in fields}
+            if not self.in_doubt[position]:
+                del self.in_doubt[position]
 
 
 @dataclass(frozen=True, slots=True)
 class StateChange:
-    """One object that is asserted differently at two positions; ``before`` is None where it was not asserted yet."""
+    """An object whose state differs between two positions. ``before`` is None if it had not been written."""
 
     before: ObjectState | None
     after: ObjectState
 
     @property
     def object(self) -> ObjectState:
-        """The state that knows which object this is."""
+        """The side of the change that has the object's kind and identity."""
         return self.after if self.before is None or self.after.kind is not None else self.before
 
     @property
     def change(self) -> str:
-        """``added``, ``changed``, or ``removed`` on the way back to where it was not asserted yet."""
+        """``added``, ``changed`` or, when comparing backwards in time, ``removed``."""
         if not self.after.is_asserted:
             return "removed"
         return "added" if self.before is None else "changed"
 
     def to_dict(self) -> dict[str, Any]:
-        """The change for machines: each field with ``before`` and ``after``, where there was one."""
+        """Return the change as a JSON object, with the ``before`` and ``after`` values of each changed field."""
         old = {} if self.before is None else self.before.fields
         new = self.after.fields
         return {
@@ -186,28 +152,21 @@ class StateChange:
 async def iter_states(
     ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
 ) -> AsyncGenerator[ObjectState, None]:
-    """Every object that was asserted up to a position, in the order of object keys.
-
-    Args:
-        ledger: open, with any role that may read.
-        row: the binding.
-        until: the last position that counts.
-        kind: only objects of this kind.
-        progress: called now and then with events done and events in all.
+    """Yield the state of each object at position ``until``, sorted by object key and optionally filtered by kind.
 
     Raises:
-        PlanOfRunMissingError: a run has outcomes and no stored plan.
-        StoreError: the database cannot be read.
+        StoredPlanMissingError: A run has outcomes but no stored plan.
+        StoreError: The database cannot be read.
     """
     with ObjectSpill() as spill:
-        await _collect(ledger, row, until, spill, progress)
-        for number, (object_key, records) in enumerate(spill.iter_objects()):
-            await _breathe(number)
+        await _spill_outcomes(ledger, row, until, spill, progress)
+        for index, (object_key, records) in enumerate(spill.iter_objects()):
+            await _yield_periodically(index)
             state = ObjectState(object_key)
-            for position, record in records:
-                state.take(position, record)
+            for _, record in records:
+                state.apply(*_decode_record(record))
             if state.is_asserted and kind in (None, state.kind):
-                yield state.settled()
+                yield state
 
 
 async def iter_state_changes(
@@ -219,31 +178,27 @@ async def iter_state_changes(
     kind: str | None = None,
     progress: Progress | None = None,
 ) -> AsyncGenerator[StateChange, None]:
-    """Every object that is asserted differently at the second position than at the first, in the order of object keys.
+    """Yield each object whose state differs between two positions, sorted by object key.
 
-    Where ``second`` is the earlier one, the changes are those that lead back.
-
-    Raises:
-        PlanOfRunMissingError: a run has outcomes and no stored plan.
-        StoreError: the database cannot be read.
+    ``second`` may be the earlier position. Raises the same errors as :func:`iter_states`.
     """
     low, high = sorted((first, second))
     with ObjectSpill() as spill:
-        await _collect(ledger, row, high, spill, progress)
-        for number, (object_key, records) in enumerate(spill.iter_objects()):
-            await _breathe(number)
-            older, newer = _two_states(object_key, records, low)
-            if kind in (None, newer.kind) and (change := _change(older, newer, back=second < first)) is not None:
+        await _spill_outcomes(ledger, row, high, spill, progress)
+        for index, (object_key, records) in enumerate(spill.iter_objects()):
+            await _yield_periodically(index)
+            older, newer = _replay_pair(object_key, records, low)
+            if (
+                kind in (None, newer.kind)
+                and (change := _diff_states(older, newer, backwards=second < first)) is not None
+            ):
                 yield change
 
 
 async def iter_state_records(
     ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
 ) -> AsyncGenerator[dict[str, Any], None]:
-    """The records of ``replay --state``: each state's document, with the binding and the position that it is as of.
-
-    Takes and raises what :func:`iter_states` does.
-    """
+    """Yield the results of :func:`iter_states` as the JSON records of ``replay --state``."""
     async with aclosing(iter_states(ledger, row, until=until, kind=kind, progress=progress)) as states:
         async for state in states:
             yield {"url": row.url, "branch": row.branch, "as_of": until, **state.to_dict()}
@@ -258,42 +213,48 @@ async def iter_change_records(
     kind: str | None = None,
     progress: Progress | None = None,
 ) -> AsyncGenerator[dict[str, Any], None]:
-    """The records of ``replay --diff``: each change's document, with the binding and the two positions.
-
-    Takes and raises what :func:`iter_state_changes` does.
-    """
-    found = iter_state_changes(ledger, row, first=first, second=second, kind=kind, progress=progress)
-    async with aclosing(found) as changes:
+    """Yield the results of :func:`iter_state_changes` as the JSON records of ``replay --diff``."""
+    generator = iter_state_changes(ledger, row, first=first, second=second, kind=kind, progress=progress)
+    async with aclosing(generator) as changes:
         async for change in changes:
             yield {"url": row.url, "branch": row.branch, "from": first, "to": second, **change.to_dict()}
 
 
-async def _breathe(number: int) -> None:
-    if number % _BREATHE_EVERY == 0:
+async def _yield_periodically(index: int) -> None:
+    if index % _YIELD_INTERVAL == 0:
         await asyncio.sleep(0)
 
 
-def _two_states(object_key: bytes, records: Iterable[tuple[int, bytes]], low: int) -> tuple[ObjectState, ObjectState]:
+def _replay_pair(object_key: bytes, records: Iterable[tuple[int, bytes]], low: int) -> tuple[ObjectState, ObjectState]:
+    """Return an object's state at position ``low`` and after all its records."""
     state = ObjectState(object_key)
     older: ObjectState | None = None
     for position, record in records:
         if older is None and position > low:
-            older = state.copied()
-        state.take(position, record)
-    return (older or state).settled(), state.settled()
+            older = state.copy()
+        state.apply(*_decode_record(record))
+    return older or state, state
 
 
-def _change(older: ObjectState, newer: ObjectState, *, back: bool) -> StateChange | None:
+def _diff_states(older: ObjectState, newer: ObjectState, *, backwards: bool) -> StateChange | None:
     if newer is older or (not newer.is_asserted and newer.delete_recorded is None):
         return None
-    one, other = (newer, older) if back else (older, newer)
-    change = StateChange(one if one.is_asserted else None, other)
+    start, end = (newer, older) if backwards else (older, newer)
+    change = StateChange(start if start.is_asserted else None, end)
     document = change.to_dict()
-    differs = document["fields"] or one.in_doubt != other.in_doubt or one.delete_recorded != other.delete_recorded
+    differs = document["fields"] or start.in_doubt != end.in_doubt or start.delete_recorded != end.delete_recorded
     return change if differs else None
 
 
-async def _collect(ledger: Ledger, row: BindingRow, until: int, spill: ObjectSpill, progress: Progress | None) -> None:
-    """Put every outcome beside its line. A page of outcomes of a run is a range of its plan, read at once."""
-    async for keys, positions, records in outcome_records(ledger, row, until, progress):
-        spill.put_all(keys, positions, records)
+async def _spill_outcomes(
+    ledger: Ledger, row: BindingRow, until: int, spill: ObjectSpill, progress: Progress | None
+) -> None:
+    """Spill each outcome as two JSON lines: the outcome and its plan line."""
+    async for outcome, line in iter_outcomes(ledger, row, until=until, progress=progress):
+        spill.put(bytes.fromhex(outcome.object_key), outcome.position, json.dumps(outcome).encode() + b"\n" + line)
+
+
+def _decode_record(record: bytes) -> _Entry:
+    outcome, _, line = record.partition(b"\n")
+    operation = try_parse_json(line)
+    return OperationOutcome(*json.loads(outcome)), operation if isinstance(operation, dict) else {}

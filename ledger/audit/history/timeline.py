@@ -1,4 +1,4 @@
-"""What happened to a run as a whole, told from its events; the pages and the command line tell it alike."""
+"""The lifecycle events of a run, formatted for the dashboard and the CLI."""
 
 from __future__ import annotations
 
@@ -11,16 +11,15 @@ from ledger.store.queries.pages import LifecycleEvent
 
 
 class TimelineEntry(NamedTuple):
-    """One thing that happened to a run as a whole; texts are empty where the event says nothing.
+    """One lifecycle event of a run. Text fields are empty if the event does not have them.
 
     Attributes:
-        position: of the event.
-        word: what happened.
-        at: when it was recorded.
-        by: who ordered it, or the writer where it acted by itself.
-        reason: why, in the words of who ordered it.
-        policy: with which it goes on, in a line.
-        detail: where the run stood, or what refused it.
+        label: What happened, such as ``started``.
+        at: When the event was recorded.
+        by: The actor who requested it, or the writer.
+        reason: The reason that the actor gave.
+        policy: The policy in effect, on one line.
+        detail: The operation that the run had reached, or the errors that refused it.
     """
 
     position: int
@@ -32,7 +31,7 @@ class TimelineEntry(NamedTuple):
     detail: str
 
 
-_STEPS: Mapping[str, str] = {
+_LABELS: Mapping[str, str] = {
     "plan.committed": "committed",
     "plan.refused": "refused",
     "run.started": "started",
@@ -44,44 +43,44 @@ _STEPS: Mapping[str, str] = {
 }
 
 
-def build_timeline(marks: Sequence[LifecycleEvent]) -> list[TimelineEntry]:
-    """What happened to a run, in the order of the marks; the bodies may be of a program that is newer than this one."""
-    found = []
-    for mark in marks:
-        body = try_parse_object(mark.body) or {}
+def build_timeline(events: Sequence[LifecycleEvent]) -> list[TimelineEntry]:
+    """Convert lifecycle events to timeline entries, tolerating bodies written by a newer version."""
+    entries = []
+    for event in events:
+        body = try_parse_object(event.body) or {}
         commit = body.get("commit")
-        said = commit if isinstance(commit, dict) else body
-        found.append(
+        values = commit if isinstance(commit, dict) else body
+        entries.append(
             TimelineEntry(
-                mark.position,
-                _STEPS.get(mark.kind, mark.kind),
-                mark.recorded_at,
-                _text(said.get("by")) or _text(said.get("actor")),
-                _text(said.get("reason")),
-                format_policy(said.get("policy")),
-                _detail(body),
+                event.position,
+                _LABELS.get(event.kind, event.kind),
+                event.recorded_at,
+                _to_text(values.get("by")) or _to_text(values.get("actor")),
+                _to_text(values.get("reason")),
+                format_policy(values.get("policy")),
+                _format_detail(body),
             )
         )
-    return found
+    return entries
 
 
 def format_policy(policy: object) -> str:
-    """A policy in a line; empty for what is none."""
+    """Format a policy on one line. Return an empty string for any other value."""
     if not isinstance(policy, dict):
         return ""
-    words = [f"{name.replace('_', ' ')} {value}" for name, value in policy.items() if isinstance(value, str)]
-    return ", ".join([*words, *(name.replace("_", " ") for name, value in policy.items() if value is True)])
+    parts = [f"{name.replace('_', ' ')} {value}" for name, value in policy.items() if isinstance(value, str)]
+    return ", ".join([*parts, *(name.replace("_", " ") for name, value in policy.items() if value is True)])
 
 
-def _detail(body: Mapping[str, Any]) -> str:
-    """Where a run stood then, or what refused it, as far as the body says it."""
+def _format_detail(body: Mapping[str, Any]) -> str:
+    """Describe the operation that the run had reached, or the errors that refused it."""
     findings = body.get("findings")
     if isinstance(findings, list):
-        names = (_text(finding.get("name")) for finding in findings if isinstance(finding, dict))
+        names = (_to_text(finding.get("name")) for finding in findings if isinstance(finding, dict))
         return ", ".join(dict.fromkeys(name for name in names if name))
-    begins, last, failed = body.get("from_ordinal"), body.get("last_ordinal"), _text(body.get("failed_operation"))
-    if type(begins) is int:
-        return f"from operation {begins:,} on"
+    first, last, failed = body.get("from_ordinal"), body.get("last_ordinal"), _to_text(body.get("failed_operation"))
+    if type(first) is int:
+        return f"from operation {first:,} on"
     if failed and type(last) is int:
         return f"at operation {last:,} ({failed})"
     if type(last) is int and "by" in body:
@@ -89,5 +88,5 @@ def _detail(body: Mapping[str, Any]) -> str:
     return ""
 
 
-def _text(value: Any) -> str:
+def _to_text(value: Any) -> str:
     return value if isinstance(value, str) else ""

@@ -1,4 +1,4 @@
-"""What an audit raises."""
+"""Errors of audits, checkpoints, proofs and exports."""
 
 from __future__ import annotations
 
@@ -9,86 +9,68 @@ from ledger.core.exit_codes import ExitCode
 
 
 class LedgerTamperedError(ErrorGroup):
-    """The ledger is not what was appended to it; every finding is named."""
+    """Verification found data that was changed after it was recorded."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
-class UnknownBindingToVerifyError(ApplyLedgerError):
-    """No such binding in this ledger: there is nothing that could be verified."""
+class BindingNotFoundError(ApplyLedgerError):
+    """The binding to verify does not exist in this ledger."""
+
+    code = "UnknownBindingToVerifyError"
 
 
 class NeverWrittenError(ApplyLedgerError):
-    """No operation on such an object has an outcome in this ledger."""
+    """The ledger has no outcome for the requested object or kind."""
 
 
-class PlanOfRunMissingError(ApplyLedgerError):
-    """A run has outcomes, and the plan that they are outcomes of is not stored."""
+class StoredPlanMissingError(ApplyLedgerError):
+    """A run has outcomes, but its plan is missing from the ledger."""
 
+    code = "PlanOfRunMissingError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
-class NoteUnreadableError(ApplyLedgerError):
-    """A file is no signed note, or its text is no checkpoint."""
+class InvalidAuditFileError(ApplyLedgerError):
+    """A checkpoint, proof or export is malformed or incomplete."""
+
+
+class AlreadyExistsError(ApplyLedgerError):
+    """A key or an export would overwrite existing files."""
 
 
 class KeyUnreadableError(ApplyLedgerError):
-    """A key's name, text or file cannot be used."""
+    """A key is missing or invalid."""
 
 
-class KeyExistsError(ApplyLedgerError):
-    """A key of this name is there, and a key is never overwritten."""
-
-
-class NoSigningKeyError(ApplyLedgerError):
-    """There is no private key to sign a checkpoint with."""
+class CannotSignError(ApplyLedgerError):
+    """A checkpoint needs a signing key and at least one event."""
 
 
 class NoTrustedKeyError(ApplyLedgerError):
-    """A checkpoint cannot be checked without a public key that is known to be genuine."""
+    """No public key is available to verify a checkpoint."""
 
 
 class NoteNotTrustedError(ApplyLedgerError):
-    """A note that was given has no signature of a key that was given: it says nothing of the ledger, good or bad."""
+    """A supplied checkpoint has no valid signature by a trusted key."""
 
 
 class CheckpointRefusedError(ApplyLedgerError):
-    """Nothing was signed: the log does not extend what was signed before, or a checkpoint of ours was changed."""
+    """The log conflicts with an earlier checkpoint, or that checkpoint was modified."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
-class NothingToSignError(ApplyLedgerError):
-    """A log without an event has no head that could be signed."""
+class CheckpointBindingError(ApplyLedgerError):
+    """A checkpoint belongs to none of the bindings being verified."""
 
-
-class NoteContradictsError(ApplyLedgerError):
-    """A signed note would take the place of one that says something else of the same position; both are evidence."""
-
+    code = "CheckpointOfNoBindingError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
-
-
-class CheckpointOfNoBindingError(ApplyLedgerError):
-    """A signed head is of a binding that is not among those that are verified."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
-
-
-class ExportExistsError(ApplyLedgerError):
-    """The folder of an export is not empty."""
-
-
-class ExportUnreadableError(ApplyLedgerError):
-    """A folder is no export, or is one that was not written to its end."""
 
 
 class OperationNotProvableError(ApplyLedgerError):
-    """There is no such operation, or nothing was ever recorded about it."""
+    """The operation does not exist or has no outcome."""
 
 
 class NoCheckpointForProofError(ApplyLedgerError):
-    """No signed head covers what is to be proven."""
-
-
-class ProofUnreadableError(ApplyLedgerError):
-    """A file is no proof."""
+    """No checkpoint covers the operation's outcome yet."""

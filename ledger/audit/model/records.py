@@ -1,4 +1,4 @@
-"""Stored JSON read by an audit, which has to survive whatever somebody put there."""
+"""Tolerant parsing of stored JSON, which may have been tampered with."""
 
 from __future__ import annotations
 
@@ -12,26 +12,32 @@ from ledger.plan.format.canonical import canonical_json_bytes
 
 
 def try_parse_json(data: bytes) -> Any:
-    """The value, or None where the bytes are no JSON."""
+    """Parse JSON, or return None if it is invalid."""
     try:
-        return json.loads(data.decode())  # as text: from bytes it would look for other encodings first
+        return json.loads(data.decode())  # Decode first: json.loads would otherwise guess the encoding.
     except (ValueError, RecursionError):
         return None
 
 
 def try_parse_object(data: bytes) -> dict[str, Any] | None:
-    """The object, or None where the bytes are none or have no canonical form."""
+    """Parse a JSON object, or return None if ``data`` is not an object with a canonical form."""
     value = try_parse_json(data)
-    return value if isinstance(value, dict) and _encoded(value) is not None else None
+    return value if isinstance(value, dict) and _try_encode(value) is not None else None
 
 
 def is_canonical(data: bytes) -> bool:
-    """Whether the bytes are the one spelling of their value."""
+    """Return whether ``data`` is canonical JSON."""
     value = try_parse_json(data)
-    return value is not None and _encoded(value) == data
+    return value is not None and _try_encode(value) == data
 
 
-def _encoded(value: Any) -> bytes | None:
+def get_text(record: object, key: str) -> str | None:
+    """Return ``record[key]`` if ``record`` is a JSON object and the value is a string, otherwise None."""
+    value = record.get(key) if isinstance(record, dict) else None
+    return value if isinstance(value, str) else None
+
+
+def _try_encode(value: Any) -> bytes | None:
     try:
         return canonical_json_bytes(value)
     except (ValueError, RecursionError):
@@ -39,10 +45,9 @@ def _encoded(value: Any) -> bytes | None:
 
 
 def event_to_dict(event: StoredEvent) -> dict[str, Any]:
-    """The event as a JSON-able mapping, in the order in which people read it.
+    """Convert an event to the JSON record that ``replay`` prints.
 
-    ``body`` is the parsed body. Its canonical encoding gives back the very bytes that were hashed; where it would not,
-    ``body_text`` holds them as well, so that nothing is lost.
+    ``body`` is the parsed body. If the stored bytes are not canonical JSON, ``body_text`` preserves them as well.
     """
     text = None if is_canonical(event.body) else event.body.decode("utf-8", errors="backslashreplace")
     return {

@@ -1,4 +1,4 @@
-"""What an audit found, level by level, and what it could not look at."""
+"""The result of a verification, by level."""
 
 from __future__ import annotations
 
@@ -9,17 +9,26 @@ from typing import Any
 
 from ledger.audit.model.errors import LedgerTamperedError
 from ledger.core.errors import Finding
+from ledger.events.chain import BreakKind
 
 MAX_FINDINGS = 200
-"""Findings that are kept in full for each level; further ones are only counted."""
+"""Number of findings listed per level. Further findings are only counted."""
 
-COMPARE = "stop the writers of this binding and compare with a backup or a published checkpoint"
-COMPARE_COPIES = "find the first event that differs from another copy: `apply-ledger verify --against EXPORT`"
-"""A checkpoint says that something differs, not where."""
+COMPARE_WITH_BACKUP = "stop the writers of this binding and compare with a backup or a published checkpoint"
+COMPARE_WITH_EXPORT = "find the first event that differs from another copy: `apply-ledger verify --against EXPORT`"
+"""The next action for a checkpoint mismatch, which does not identify the modified event."""
+
+CHAIN_BREAK_MESSAGES: Mapping[str, str] = {
+    BreakKind.GAP: "One or more events are missing before event {position:,}.",
+    BreakKind.ORDER: "Event {position:,} is duplicated or out of order.",
+    BreakKind.LINK: "Event {position:,} does not link to the hash of the previous event.",
+    BreakKind.HASH: "The content of event {position:,} does not match its hash.",
+    BreakKind.BINDING: "Event {position:,} belongs to a different binding.",
+}
 
 
 class Level(StrEnum):
-    """What is looked at, from the single event to the whole."""
+    """A group of related checks."""
 
     POSITIONS = "positions"
     CHAIN = "chain"
@@ -36,27 +45,23 @@ class Level(StrEnum):
 
 
 EXPORT_LEVELS = frozenset({Level.FILES, Level.TABLES})
-"""Only an export has them."""
+"""Levels that apply only to exports."""
 
 
 LEVEL_DESCRIPTIONS: Mapping[Level, str] = {
-    Level.POSITIONS: "every position from the first to the head is there once, in order, and no row beside them",
-    Level.CHAIN: "each event carries the hash of its own fields and of the event before it",
-    Level.HEAD: "the last event is the one that the binding's head names, and the last claim the one of its epoch",
-    Level.CATALOGUE: "each event is of a kind and version that this program knows, with a canonical body of that shape,"
-    " and stands where it can: behind everything that it presupposes of the events before it",
-    Level.PLANS: "each plan is sealed, its bytes hash to its checksum, its artifact digest and its coverage digest, and"
-    " the columns by which plans and commits are looked up say what those bytes say, each line at its own ordinal once",
-    Level.OUTCOMES: "outcomes are those of the plan's operations, in the plan's order, none passed over, none twice",
-    Level.COMMANDS: "the inbox holds the orders that the log knows, none taken out, each closed as its run's end says",
-    Level.GUARDS: "the triggers that refuse changes are in force, in every session, on every table that they guard, and"
-    " so is every key that refuses a second row; the functions are those of the migrations, word for word",
-    Level.CHECKPOINTS: "the log agrees with each signed head that was kept outside this database, as far as that"
-    " reaches",
-    Level.PROJECTIONS: "what the read side holds is what the events fold to, document by document",
-    Level.FILES: "every file is one of an export, listed in the manifest with its size and its digest",
-    Level.TABLES: "the tables that are made for queries, and the manifest, say what the events and the plans say,"
-    " row for row",
+    Level.POSITIONS: "every position from 1 to the head occurs exactly once, in order",
+    Level.CHAIN: "each event's hash covers its fields and the hash of the previous event",
+    Level.HEAD: "the binding's head matches the last event, and its epoch matches the last lease claim",
+    Level.CATALOGUE: "each event has a known kind and version, has a valid canonical body, and is consistent with"
+    " earlier events",
+    Level.PLANS: "each stored plan is sealed and matches its checksum, digests, commit and index columns",
+    Level.OUTCOMES: "outcomes follow the plan's operations in order, with no gaps or duplicates",
+    Level.COMMANDS: "the inbox contains every command that the log refers to, in the state that the log implies",
+    Level.GUARDS: "the database's triggers, unique keys and functions are enabled and match the migrations",
+    Level.CHECKPOINTS: "the log matches each checkpoint that was stored outside this database",
+    Level.PROJECTIONS: "each stored projection equals one rebuilt from the events",
+    Level.FILES: "every file belongs to the export and has the size and digest listed in the manifest",
+    Level.TABLES: "the query tables and the manifest match the events and plans, row for row",
 }
 
 LEVEL_UNITS: Mapping[Level, str] = {
@@ -66,35 +71,35 @@ LEVEL_UNITS: Mapping[Level, str] = {
     Level.CATALOGUE: "events",
     Level.PLANS: "plans",
     Level.OUTCOMES: "outcomes",
-    Level.COMMANDS: "orders",
+    Level.COMMANDS: "commands",
     Level.GUARDS: "databases",
-    Level.CHECKPOINTS: "signed heads",
+    Level.CHECKPOINTS: "checkpoints",
     Level.PROJECTIONS: "documents",
     Level.FILES: "files",
     Level.TABLES: "rows",
 }
-"""What a level counts."""
+"""The unit of each level's ``checked`` count."""
 
 
 class Status(StrEnum):
-    """What became of a level."""
+    """The result of one level."""
 
-    HELD = "held"
+    PASSED = "held"
     FAILED = "failed"
     NOT_CHECKED = "not checked"
-    NOTHING_THERE = "nothing there"
+    EMPTY = "nothing there"
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Break:
-    """Where something does not hold.
+    """The location of a failed check.
 
     Attributes:
-        position: of the event at which it shows.
-        kind: the name of the finding.
-        level: whose finding it is.
-        after: None where it shows at that event itself. Else it lies somewhere behind the event at this position, up to
-            which a signed head agrees (0: none does), and at or before ``position``.
+        position: The event at which the check failed.
+        kind: The name of the finding.
+        level: The level that reported it.
+        after: None if the event itself is wrong. For a checkpoint mismatch, the position of the last matching
+            checkpoint (0 if none): the change is after it, and at or before ``position``.
     """
 
     position: int
@@ -104,25 +109,24 @@ class Break:
 
     @property
     def location(self) -> str:
-        """The place in words."""
+        """The location, formatted for display."""
         if self.after is None:
             return f"event {self.position:,}"
-        known = f"behind event {self.after:,}, up to which a signed head agrees" if self.after else "none agrees before"
-        return f"at or before event {self.position:,}, where a signed head differs ({known})"
+        earlier = f"the checkpoint at event {self.after:,} still matches" if self.after else "no earlier one matches"
+        return f"at or before event {self.position:,}, where a checkpoint does not match ({earlier})"
 
 
 @dataclass(slots=True)
 class LevelReport:
-    """One level. Until it says that it came to its end, it was not checked.
+    """The results of one level, which counts as not checked until :meth:`finish` is called.
 
     Attributes:
-        level: which.
-        checked: how many things were looked at.
-        findings: what is wrong, the first :data:`MAX_FINDINGS` in full.
-        total: how many findings there are.
-        unchecked: what was not looked at, and why.
-        notes: what was found out besides, right or not to be judged: how far a signed head reaches, whose it is.
-        first: the first break among those findings that have a position.
+        checked: The number of items checked.
+        findings: The first :data:`MAX_FINDINGS` findings.
+        total: The number of all findings.
+        unchecked: What was skipped, and why.
+        notes: Additional information, such as the range that a checkpoint covers.
+        first: The earliest break among the findings that have a position.
     """
 
     level: Level
@@ -132,71 +136,64 @@ class LevelReport:
     unchecked: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     first: Break | None = None
-    _ended: bool = False
-    _more_unchecked: int = 0
+    _finished: bool = False
+    _unlisted_skips: int = 0
 
     @property
     def status(self) -> Status:
-        """Failed beats everything. Held is a level that was gone through to its end and looked at something."""
+        """The level's result. It passes only if it finished and checked at least one item."""
         if self.total:
             return Status.FAILED
-        if self._ended and self.checked:
-            return Status.HELD
-        return Status.NOT_CHECKED if self.unchecked or not self._ended else Status.NOTHING_THERE
+        if self._finished and self.checked:
+            return Status.PASSED
+        return Status.NOT_CHECKED if self.unchecked or not self._finished else Status.EMPTY
 
     def finish(self) -> None:
-        """Everything that there is for this level was looked at, but for what ``unchecked`` names."""
-        self._ended = True
-        if self._more_unchecked:
-            self.unchecked.append(f"and {self._more_unchecked:,} more")
+        """Mark the level as completely checked, apart from the items in ``unchecked``."""
+        self._finished = True
+        if self._unlisted_skips:
+            self.unchecked.append(f"and {self._unlisted_skips:,} more")
 
-    def skip(self, what: str) -> None:
-        """Note what is not looked at, and why; what could be many is named :data:`MAX_FINDINGS` times and counted."""
+    def skip(self, description: str) -> None:
+        """Record a skipped item. Items beyond :data:`MAX_FINDINGS` are only counted."""
         if len(self.unchecked) < MAX_FINDINGS:
-            self.unchecked.append(what)
+            self.unchecked.append(description)
         else:
-            self._more_unchecked += 1
+            self._unlisted_skips += 1
 
     def add(
         self,
         name: str,
+        message: str,
         *,
         checked: str,
         expected: str,
         found: str,
         position: int | None = None,
         after: int | None = None,
-        next_action: str = COMPARE,
+        next_action: str = COMPARE_WITH_BACKUP,
     ) -> None:
-        """Note a finding; ``position`` and ``after`` are those of its :class:`Break`, where it has a place."""
+        """Record a finding. See :class:`Break` for ``position`` and ``after``."""
         self.total += 1
         if position is not None and (self.first is None or position < self.first.position):
             self.first = Break(position, name, self.level, after)
         if len(self.findings) < MAX_FINDINGS:
             self.findings.append(
                 Finding(
-                    name=name,
-                    checked=checked,
-                    expected=expected,
-                    found=found,
-                    next_action=next_action,
+                    name=name, message=message, checked=checked, expected=expected, found=found, next_action=next_action
                 )
             )
 
 
 @dataclass(frozen=True, slots=True)
 class VerifyReport:
-    """The audit of one binding.
+    """The result of verifying one binding.
 
     Attributes:
-        url: of the binding.
-        branch: of the binding.
-        head_position: the head that was read before the events.
-        head_hash: its hash.
-        events: how many events were read.
-        levels: one report for each level, in order.
-        covered_to: the last event that a signed head covers which was given, and with which the log agrees; None where
-            there is no such head.
+        head_position: The binding's head when verification started.
+        events: The number of events read.
+        levels: One report per level, in order.
+        covered_to: The last position covered by a trusted checkpoint that matches the log, if any.
     """
 
     url: str
@@ -209,43 +206,40 @@ class VerifyReport:
 
     @property
     def is_intact(self) -> bool:
-        """Whether nothing that could be checked is wrong."""
+        """Whether no level failed."""
         return all(level.status is not Status.FAILED for level in self.levels)
 
     @property
     def first_break(self) -> Break | None:
-        """The first event at which something does not hold; None where no event shows anything wrong."""
+        """The earliest break, or None if no finding has a position."""
         return min((level.first for level in self.levels if level.first is not None), default=None)
 
     @property
     def findings_total(self) -> int:
-        """How many findings there are, also those that are not kept in full."""
+        """The number of findings, including those that are not listed."""
         return sum(level.total for level in self.levels)
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """Everything that is wrong, in the order of the levels."""
+        """The listed findings of all levels."""
         return tuple(finding for level in self.levels for finding in level.findings)
 
     def get_level(self, level: Level) -> LevelReport:
-        """The report of one level."""
+        """Return the report of one level."""
         return next(report for report in self.levels if report.level is level)
 
     def require_intact(self) -> None:
-        """Raise where something is wrong.
-
-        Raises:
-            LedgerTamperedError: with every finding.
-        """
+        """Raise :class:`LedgerTamperedError` with all findings if any level failed."""
         if not self.is_intact:
             raise LedgerTamperedError(
+                f"The ledger of {self.url} [{self.branch}] failed verification.",
                 checked=f"the ledger of {self.url} [{self.branch}]",
                 findings=self.findings,
-                next_action=COMPARE,
+                next_action=COMPARE_WITH_BACKUP,
             )
 
     def to_dict(self) -> dict[str, Any]:
-        """The report for machines."""
+        """Return the report as a JSON object."""
         return {
             "url": self.url,
             "branch": self.branch,

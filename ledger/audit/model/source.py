@@ -1,33 +1,29 @@
-"""What an audit reads: a ledger, or an export of one. Whatever has these methods can be verified."""
+"""The interface through which verification reads a ledger or an export."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from typing import Protocol, runtime_checkable
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
 from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
-from ledger.store.queries.records import (
-    BindingRow,
-    CommitRow,
-    PlanRows,
-    StoredArtifact,
-    StoredOperation,
-    StoredPlan,
-)
+from ledger.store.queries.records import BindingRow, CommitRow, PlanRows, StoredArtifact, StoredOperation, StoredPlan
+
+Progress = Callable[[int, int], None]
+"""A callback that receives the number of events processed and the total."""
 
 
 class AuditSource(Protocol):
-    """The reading methods of :class:`ledger.store.ledger.Ledger` that an audit needs, with the same meaning."""
+    """The read methods of :class:`ledger.store.ledger.Ledger` that verification uses."""
 
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None:
-        """A binding as it stands."""
+        """Return the current row of a binding."""
         ...
 
     async def list_bindings(self) -> list[BindingRow]:
-        """All bindings."""
+        """Return all bindings."""
         ...
 
     def iter_events(
@@ -39,102 +35,102 @@ class AuditSource(Protocol):
         run_id: str | None = None,
         page_size: int = 5000,
     ) -> AsyncIterator[StoredEvent]:
-        """Events by position."""
+        """Yield events in order of position."""
         ...
 
     async def count_events(self, binding_id: int, *, after: int, until: int) -> int | None:
-        """How many rows the log has; None where every row is read, whatever its position."""
+        """Count the rows in a range of the log, or return None if reading cannot miss any."""
         ...
 
     def iter_checkpoint_events(self, binding_id: int, *, after: int = 0, until: int) -> AsyncIterator[CheckpointEvent]:
-        """Seals and checkpoints in order of position."""
+        """Yield plan seals and checkpoints in order of position."""
         ...
 
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
-        """The manifest of a run."""
+        """Return the stored manifest of a run."""
         ...
 
     async def get_plan(self, checksum: str) -> StoredPlan | None:
-        """The head of a plan."""
+        """Return the header of a stored plan."""
         ...
 
     def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
-        """The lines of a plan with the columns beside them."""
+        """Yield the lines of a plan with their index columns."""
         ...
 
     def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
-        """The coverage lines of a plan."""
+        """Yield the coverage lines of a plan."""
         ...
 
     async def count_plan_rows(self, checksum: str) -> PlanRows | None:
-        """How many rows a plan has; None where lines have no places but those in which they are read."""
+        """Return the row counts of a plan, or None for an export."""
         ...
 
     async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
-        """The inbox's row of a run's commit."""
+        """Return the inbox row of a run's commit."""
         ...
 
     def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand] | None:
-        """The inbox's rows by number, each with what the log says of it; None where there is no inbox."""
+        """Return the inbox commands with their related events, or None for an export."""
         ...
 
     async def get_detail(self, sha256: str) -> bytes | None:
-        """A list that stands apart."""
+        """Return the full version of a list that was truncated in an event."""
         ...
 
     async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
-        """What the log has of orders that the inbox does not have; nothing where there is no inbox."""
+        """Return the lifecycle events that have no command in the inbox."""
         ...
 
     async def find_unguarded_tables(self) -> list[str] | None:
-        """Tables whose triggers do not refuse changes; None where there is no database."""
+        """Return the tables whose protective triggers were changed, or None for an export."""
         ...
 
     async def find_orphaned_rows(self) -> list[tuple[str, int]] | None:
-        """Table and id of each binding that has rows and is not registered; None where there is no database."""
+        """Return ``(table, binding id)`` for rows of unregistered bindings, or None for an export."""
         ...
 
     async def find_changed_functions(self) -> list[str] | None:
-        """Functions that are not what the migrations made them; None where there is no database."""
+        """Return the functions that differ from the migrations, or None for an export."""
         ...
 
     async def find_missing_keys(self) -> list[tuple[str, str]] | None:
-        """Table and columns of each key that nothing keeps; None where there is no database."""
+        """Return ``(table, columns)`` for each missing unique key, or None for an export."""
         ...
 
     async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
-        """The last event that a projection has taken, and its hash."""
+        """Return the position and hash of the last event that a projection processed."""
         ...
 
     async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
-        """How many documents a projection has."""
+        """Count the documents of a projection."""
         ...
 
     def iter_live_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncIterator[tuple[str, str, str]]:
-        """Subject, item and text of each document of a projection."""
+        """Yield ``(subject, item, JSON)`` for each document of a projection."""
         ...
 
 
 @runtime_checkable
 class HashedSource(AuditSource, Protocol):
-    """A source that also gives events, and the lines of plans, as bytes, many at a time."""
+    """A source that can also return pages of raw bytes, for batch verification."""
 
     def iter_encoded_events(
         self, binding_id: int, *, after: int = 0, until: int
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes]], None]:
-        """Pages of events by position: the hashed bytes of each, and the hashes that are stored."""
+        """Yield pages of events as two columns: encoded events and stored hashes."""
         ...
 
     def iter_plan_batches(
         self, checksum: str
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]], None]:
-        """Pages of a plan in three columns: lines, and the operation ids and object keys beside them."""
+        """Yield pages of a plan as three columns: lines, operation ids and object keys."""
         ...
 
     def iter_encoded_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncGenerator[Sequence[bytes], None]:
-        """Documents of a projection as the bytes that their hashes are taken over (:mod:`ledger.audit.verification.projections`)."""
+        """Yield pages of projection documents, each encoded as length-prefixed subject, item and JSON."""
         ...

@@ -1,8 +1,8 @@
-"""Stretches of applied operations of one run, checked as a whole.
+"""The fast path of ``verify``: checking consecutive ``operation.applied`` events as one batch.
 
-A log of a million events is mostly these, one like the other. Where a stretch holds, nothing of it is made into an
-event: every check is one comparison of columns. Where anything about it is otherwise, nothing is decided here, and
-each of its events goes the way of all others, which knows what to say.
+These events make up most of a log. Within a run they have a fixed layout, so they can be compared column by column
+without being decoded. This module never reports a problem: if any check fails, the caller verifies the events one by
+one.
 """
 
 from __future__ import annotations
@@ -15,128 +15,106 @@ from functools import lru_cache
 from hashlib import sha256
 from itertools import repeat
 
-from ledger.events.catalog import SCHEMA_VERSION, StoredEvent
+from ledger.events.catalog import SCHEMA_VERSION
 from ledger.events.chain import ChainVerifier
-from ledger.events.encoding import FORMAT, decode_event, prefixed
+from ledger.events.encoding import FORMAT, prefixed
+from ledger.projections.fold import AppliedBatch
 
 _BODY = re.compile(
-    rb'\{"duration_ms":(?:0|[1-9][0-9]{0,17}),"node_id":"[ !#-\[\]-~]*","note":null,"sent_ms":(?:0|[1-9][0-9]{0,17})\}'
+    rb'\{"duration_ms":%(number)s,"node_id":%(text)s,"note":(?:null|%(text)s),"sent_ms":%(number)s\}'
+    % {b"number": rb"(?:0|[1-9][0-9]{0,17})", b"text": rb'"[ !#-\[\]-~]*"'}
 )
-"""A body of ``operation.applied`` as nearly all are: plain numbers and an id of printable ASCII without anything that
-JSON escapes. What matches is valid and canonical; what does not is looked at field by field."""
+"""A valid, canonical ``operation.applied`` body whose strings are printable ASCII without escapes."""
+_OPERATION_IDS = re.compile(rb"(?:op_[0-9a-f]{16})+")
 
 APPLIED = "operation.applied"
-_MARK = prefixed(APPLIED) + struct.pack(">Qi", 4, SCHEMA_VERSION) + struct.pack(">Q", 8)
-"""Kind, version, and the length of an epoch, as they stand behind the event's id."""
+_KIND_PREFIX = prefixed(APPLIED) + struct.pack(">Qi", 4, SCHEMA_VERSION) + struct.pack(">Q", 8)
+"""The bytes after the event id: kind, schema version and the length prefix of the epoch."""
 _ID_SIZE = len("op_0123456789abcdef")
 _ID_LENGTH = struct.pack(">Q", _ID_SIZE)
-_EIGHT, _SIXTEEN = struct.pack(">Q", 8), struct.pack(">Q", 16)
+_INT64_LENGTH, _UUID_LENGTH = struct.pack(">Q", 8), struct.pack(">Q", 16)
 _FIRST_ATTEMPT = struct.pack(">QiQ", 4, 1, 8)
-"""With the length of the time behind it."""
-_TIMES = (-62_135_596_800_000_000, 253_370_764_800_000_000)
-"""Microseconds since 1970 between which every calendar here goes."""
-_LENGTH = struct.Struct(">Q").unpack_from
-_EPOCH = struct.Struct(">q").unpack_from
+"""Attempt 1, followed by the length prefix of the timestamp."""
+_TIMESTAMP_RANGE = (-62_135_596_800_000_000, 253_370_764_800_000_000)
+"""The range that ``datetime`` can represent, in microseconds since 1970."""
+_unpack_length = struct.Struct(">Q").unpack_from
+_unpack_epoch = struct.Struct(">q").unpack_from
 
 
 def is_plain_body(body: bytes) -> bool:
-    """Whether a body of ``operation.applied`` is certainly valid and canonical."""
+    """Return whether an ``operation.applied`` body is known to be valid and canonical without parsing it."""
     return _BODY.fullmatch(body) is not None
 
 
-@dataclass(frozen=True, slots=True)
-class Stretch:
-    """Applied operations of one run, one behind the other in the log and in the plan.
-
-    Attributes:
-        run_id: the run.
-        writer_epoch: of all of them.
-        first_position: of the first one.
-        first_ordinal: its place in the plan.
-        operations: their ids, each of 19 bytes.
-        hashes: of the events, which is what they hash to.
-        hashed: the bytes of the events.
-    """
-
-    run_id: str
-    writer_epoch: int
-    first_position: int
-    first_ordinal: int
-    operations: Sequence[bytes]
-    hashes: Sequence[bytes]
-    hashed: Sequence[bytes]
-
-    @property
-    def last_position(self) -> int:
-        """Of the last one."""
-        return self.first_position + len(self.hashes) - 1
-
-    def event(self, number: int) -> StoredEvent:
-        """One of its events."""
-        return decode_event(self.hashed[number], self.hashes[number])
-
-
-class PlainEvents:
-    """Finds stretches among the hashed bytes of a binding's events."""
+class BatchParser:
+    """Recognises batches in the encoded events of one binding."""
 
     def __init__(self, url: str, branch: str) -> None:
-        self._named = prefixed(url) + prefixed(branch)
-        self._mark_at = 33 + len(self._named) + 16 + 24
+        self._binding = prefixed(url) + prefixed(branch)
+        self._kind_offset = 33 + len(self._binding) + 16 + 24
 
-    def marks(self, hashed: Sequence[bytes]) -> list[bool]:
-        """Of each event whether it may be part of a stretch."""
-        start, end = self._mark_at, self._mark_at + len(_MARK)
-        return [data[start:end] == _MARK for data in hashed]
+    def find_candidates(self, encoded: Sequence[bytes]) -> list[bool]:
+        """Return, for each event, whether its kind and version allow it in a batch."""
+        start, end = self._kind_offset, self._kind_offset + len(_KIND_PREFIX)
+        return [data[start:end] == _KIND_PREFIX for data in encoded]
 
-    def stretch(self, hashed: Sequence[bytes], hashes: Sequence[bytes], after: ChainVerifier) -> Stretch | None:
-        """The stretch that these events are, every check passed; None where they are none.
+    def parse(self, encoded: Sequence[bytes], hashes: Sequence[bytes], chain: ChainVerifier) -> AppliedBatch | None:
+        """Return the events as a batch if they pass every check, otherwise None.
 
         Args:
-            hashed: the bytes of some events with marks, in order.
-            hashes: what is stored as their hashes.
-            after: where the chain is in front of them.
+            encoded: The bytes of consecutive candidate events.
+            hashes: Their stored hashes.
+            chain: The state of the chain before the first of them.
         """
         try:
-            layout = self._layout_of(hashed[0])
-            columns = zip(*map(layout.struct.unpack_from, hashed), strict=True)
-            formats, links, names, positions, id_lengths, heads, operations, *behind = columns
+            layout = self._detect_layout(encoded[0])
+            columns = zip(*map(layout.struct.unpack_from, encoded), strict=True)
+            formats, links, names, positions, id_lengths, heads, operations, *rest = columns
         except (struct.error, UnicodeDecodeError):
             return None
-        lengths, ordinals, attempts, moments, sizes = behind
-        count = len(hashed)
-        computed = [sha256(data).digest() for data in hashed]
+        lengths, ordinals, attempts, timestamps, sizes = rest
+        count = len(encoded)
+        computed = [sha256(data).digest() for data in encoded]
         constants = (
-            (formats, FORMAT), (names, layout.names), (id_lengths, _SIXTEEN), (heads, layout.head), (lengths, _EIGHT),
+            (formats, FORMAT),
+            (names, layout.names),
+            (id_lengths, _UUID_LENGTH),
+            (heads, layout.head),
+            (lengths, _INT64_LENGTH),
             (attempts, _FIRST_ATTEMPT),
-        )  # fmt: skip
+        )
         if not (
             computed == list(hashes)
-            and links == (after.head, *computed[:-1])
-            and positions == tuple(range(after.position + 1, after.position + 1 + count))
+            and links == (chain.head, *computed[:-1])
+            and positions == tuple(range(chain.position + 1, chain.position + 1 + count))
             and all(column.count(value) == count for column, value in constants)
             and ordinals == tuple(range(ordinals[0], ordinals[0] + count))
             and ordinals[0] >= 0
-            and _TIMES[0] < min(moments) <= max(moments) < _TIMES[1]
-            and list(sizes) == [len(data) - layout.struct.size for data in hashed]
-            and all(map(_BODY.fullmatch, hashed, repeat(layout.struct.size)))
+            and _TIMESTAMP_RANGE[0] < min(timestamps) <= max(timestamps) < _TIMESTAMP_RANGE[1]
+            and list(sizes) == [len(data) - layout.struct.size for data in encoded]
+            and all(map(_BODY.fullmatch, encoded, repeat(layout.struct.size)))
+            and _OPERATION_IDS.fullmatch(b"".join(operations))
         ):
             return None
-        return Stretch(layout.run_id, layout.epoch, positions[0], ordinals[0], operations, computed, hashed)
+        return AppliedBatch(layout.run_id, layout.epoch, positions[0], ordinals[0], operations, computed, encoded)
 
-    def _layout_of(self, data: bytes) -> _Layout:
-        """How the events of one run are laid out: all fields but the body have the same size."""
-        size_at = self._mark_at + len(_MARK) + 8
-        (size,) = _LENGTH(data, size_at)
-        head = data[self._mark_at : size_at + 8 + size]
-        if size > 128 or not head.startswith(_MARK):
-            raise struct.error("no event of a stretch")
-        return _layout(self._named, head)
+    def _detect_layout(self, data: bytes) -> _Layout:
+        """Return the layout of an event, which all outcomes of its run and epoch share."""
+        size_offset = self._kind_offset + len(_KIND_PREFIX) + 8
+        (size,) = _unpack_length(data, size_offset)
+        head = data[self._kind_offset : size_offset + 8 + size]
+        if size > 128 or not head.startswith(_KIND_PREFIX):
+            raise struct.error("not an operation.applied event")
+        return _build_layout(self._binding, head)
 
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """Where the fields are, and what those hold that are the same in all events of a stretch: ``names`` with the
-    length of the position behind it, ``head`` from the kind to the length of the operation's id.
+    """The byte layout of a batch's events, and the parts that are identical in all of them.
+
+    Attributes:
+        names: The binding's URL and branch, and the length prefix of the position.
+        head: Everything from the kind to the length prefix of the operation id.
     """
 
     run_id: str
@@ -147,8 +125,8 @@ class _Layout:
 
 
 @lru_cache(maxsize=64)
-def _layout(named: bytes, head: bytes) -> _Layout:
-    run_id, (epoch,) = head[len(_MARK) + 16 :].decode(), _EPOCH(head, len(_MARK))
-    names, whole = named + _EIGHT, head + _ID_LENGTH
-    fields = struct.Struct(f">s32s{len(names)}sq8s16x{len(whole)}s{_ID_SIZE}s8sq20sqQ")
-    return _Layout(run_id, epoch, names, whole, fields)
+def _build_layout(binding: bytes, head: bytes) -> _Layout:
+    run_id, (epoch,) = head[len(_KIND_PREFIX) + 16 :].decode(), _unpack_epoch(head, len(_KIND_PREFIX))
+    names, full_head = binding + _INT64_LENGTH, head + _ID_LENGTH
+    fields = struct.Struct(f">s32s{len(names)}sq8s16x{len(full_head)}s{_ID_SIZE}s8sq20sqQ")
+    return _Layout(run_id, epoch, names, full_head, fields)

@@ -1,7 +1,7 @@
-"""Two copies of one log, event by event: where they differ, which a checkpoint cannot tell.
+"""Event-by-event comparison of two copies of a log, to locate a change that a checkpoint only detects.
 
-Behind the first event that was changed every hash differs, so events are compared by what they say, and found again by
-their ids where one copy has some that the other has not.
+All hashes differ after the first change, so events are compared by content and aligned by event id. "Here" is the copy
+being verified, and "there" is the reference copy.
 """
 
 from __future__ import annotations
@@ -13,60 +13,68 @@ from typing import Any, Literal
 
 from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import AuditSource
+from ledger.core.errors import get_error_code
 from ledger.events.catalog import StoredEvent
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.queries.records import BindingRow
 
 MAX_DIFFERENCES = 200
-"""Differences that are kept in full; further ones are only counted."""
+"""Number of differences listed. Further differences are only counted."""
 
-_AHEAD = 1_000
-"""Events that are looked at on each side to find one again; further away it counts as another event."""
+_LOOKAHEAD = 1_000
+"""Number of events searched on each side to realign the copies."""
 
-_SAYS = ("event_id", "kind", "schema_version", "run_id", "operation_id", "ordinal", "attempt", "writer_epoch")
+_COMPARED_FIELDS = (
+    "event_id",
+    "kind",
+    "schema_version",
+    "run_id",
+    "operation_id",
+    "ordinal",
+    "attempt",
+    "writer_epoch",
+)
 _MISSING = object()
-_DEEPEST = 20
+_MAX_DEPTH = 20
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One event that is not the same in both copies.
-
-    Attributes:
-        change: what became of it.
-        here: as it is in the copy that was asked about; None where it is not there.
-        there: as it is in the other copy; None likewise.
-    """
+    """An event that differs between the copies. ``here`` or ``there`` is None if that copy lacks it."""
 
     change: Literal["changed", "only here", "only there"]
     here: StoredEvent | None
     there: StoredEvent | None
 
     def diff_fields(self) -> dict[str, tuple[Any, Any]]:
-        """What differs, by name, here and there; of a body the innermost values that do."""
+        """Return ``(here, there)`` for each differing field, using dotted paths for values in the body."""
         here, there = self.here, self.there
         if here is None or there is None:
             return {}
-        found = {name: (a, b) for name in _SAYS if (a := getattr(here, name)) != (b := getattr(there, name))}
+        fields = {
+            name: (ours, theirs)
+            for name in _COMPARED_FIELDS
+            if (ours := getattr(here, name)) != (theirs := getattr(there, name))
+        }
         if here.recorded_at != there.recorded_at:
-            found["recorded_at"] = (here.recorded_at.isoformat(), there.recorded_at.isoformat())
+            fields["recorded_at"] = (here.recorded_at.isoformat(), there.recorded_at.isoformat())
         if here.body != there.body:
-            found |= _bodies(here.body, there.body)
-        return found or {"hash": (here.hash.hex(), there.hash.hex())}
+            fields |= _diff_bodies(here.body, there.body)
+        return fields or {"hash": (here.hash.hex(), there.hash.hex())}
 
     def to_dict(self) -> dict[str, Any]:
-        """For machines."""
-        told = self.here or self.there
+        """Return the difference as a JSON object."""
+        event = self.here or self.there
         return {
             "change": self.change,
             "position": None if self.here is None else self.here.position,
             "position_there": None if self.there is None else self.there.position,
-            "kind": None if told is None else told.kind,
-            "run_id": None if told is None else told.run_id,
-            "operation_id": None if told is None else told.operation_id,
-            "recorded_at": None if told is None else told.recorded_at.isoformat(),
+            "kind": None if event is None else event.kind,
+            "run_id": None if event is None else event.run_id,
+            "operation_id": None if event is None else event.operation_id,
+            "recorded_at": None if event is None else event.recorded_at.isoformat(),
             "fields": {
-                name: {"here": _shown(here), "there": _shown(there)}
+                name: {"here": _to_json_value(here), "there": _to_json_value(there)}
                 for name, (here, there) in self.diff_fields().items()
             },
         }
@@ -74,15 +82,15 @@ class Difference:
 
 @dataclass(slots=True)
 class Comparison:
-    """What a comparison found.
+    """The result of comparing two copies.
 
     Attributes:
-        compared: events that stand in both copies.
-        differences: the first :data:`MAX_DIFFERENCES` in full, in order.
-        total: how many there are.
-        behind_here: events behind the end of the other copy: appended since, if the other one is older.
-        behind_there: events of the other copy behind the end of this one.
-        unreadable: where a copy holds what no program can read, and the comparison ended.
+        compared: The number of events present in both copies.
+        differences: The first :data:`MAX_DIFFERENCES` differences, in order.
+        total: The number of all differences.
+        trailing_here: Events after the end of the reference copy, which is normal if that copy is older.
+        trailing_there: Events of the reference copy after the end of this one.
+        unreadable: The unreadable events that ended the comparison.
     """
 
     compared: int = 0
@@ -94,120 +102,116 @@ class Comparison:
 
     @property
     def is_consistent(self) -> bool:
-        """Whether the other copy is this one, or its beginning."""
+        """Whether the reference copy equals this copy or is a prefix of it."""
         return not (self.total or self.trailing_there or self.unreadable)
 
     def add(self, difference: Difference) -> None:
-        """Take one."""
+        """Record a difference."""
         self.total += 1
         if len(self.differences) < MAX_DIFFERENCES:
             self.differences.append(difference)
 
 
 class _Side:
-    """The events of one copy, with those that were looked at ahead."""
+    """The event stream of one copy, with a lookahead buffer."""
 
     def __init__(self, name: str, events: AsyncIterator[StoredEvent]) -> None:
         self.name = name
-        self.ahead: deque[StoredEvent] = deque()
-        self.broken = ""
+        self.buffer: deque[StoredEvent] = deque()
+        self.error = ""
         self._events = events
         self._last = 0
 
     async def fill(self, count: int) -> None:
-        """Look ahead so far, or to the end."""
-        while len(self.ahead) < count and not self.broken:
+        """Buffer up to ``count`` events."""
+        while len(self.buffer) < count and not self.error:
             try:
                 event = await anext(self._events, None)
             except (UnreadableValueError, OverflowError, ValueError) as exc:
-                self.broken = f"{self.name}: the event behind position {self._last:,} ({type(exc).__name__})"
+                self.error = f"{self.name}: the event after position {self._last:,} ({get_error_code(exc)})"
                 return
             if event is None:
                 return
             self._last = event.position
-            self.ahead.append(event)
+            self.buffer.append(event)
 
-    def place_of(self, event: StoredEvent) -> int | None:
-        """How many events stand before it among those ahead; None where it is not among them."""
-        return next((at for at, known in enumerate(self.ahead) if known.event_id == event.event_id), None)
+    def find(self, event: StoredEvent) -> int | None:
+        """Return the index of ``event`` in the buffer, if it is there."""
+        return next((index for index, other in enumerate(self.buffer) if other.event_id == event.event_id), None)
 
 
 async def compare_copies(here: AuditSource, row: BindingRow, there: AuditSource, other: BindingRow) -> Comparison:
-    """Compare two copies of the log of one binding.
-
-    Args:
-        here: a ledger, or an export of one.
-        row: the binding in it.
-        there: another one.
-        other: the binding in that.
-    """
-    found = Comparison()
+    """Compare the log of binding ``row`` in ``here`` with that of binding ``other`` in ``there``."""
+    comparison = Comparison()
     ours, theirs = _Side("here", here.iter_events(row.id)), _Side("there", there.iter_events(other.id))
     while True:
         await ours.fill(1)
         await theirs.fill(1)
-        if not ours.ahead or not theirs.ahead:
+        if not ours.buffer or not theirs.buffer:
             break
-        if ours.ahead[0].event_id == theirs.ahead[0].event_id:
-            _compare(found, ours.ahead.popleft(), theirs.ahead.popleft())
+        if ours.buffer[0].event_id == theirs.buffer[0].event_id:
+            _compare(comparison, ours.buffer.popleft(), theirs.buffer.popleft())
         else:
-            await _realign(found, ours, theirs)
-    found.unreadable = [side.broken for side in (ours, theirs) if side.broken]
-    if not found.unreadable:
-        found.trailing_here, found.trailing_there = await _rest(ours), await _rest(theirs)
-    return found
+            await _realign(comparison, ours, theirs)
+    comparison.unreadable = [side.error for side in (ours, theirs) if side.error]
+    if not comparison.unreadable:
+        comparison.trailing_here, comparison.trailing_there = (
+            await _count_remaining(ours),
+            await _count_remaining(theirs),
+        )
+    return comparison
 
 
-def _compare(found: Comparison, here: StoredEvent, there: StoredEvent) -> None:
-    found.compared += 1
+def _compare(comparison: Comparison, here: StoredEvent, there: StoredEvent) -> None:
+    comparison.compared += 1
     same = here.body == there.body and here.recorded_at == there.recorded_at
-    same = same and all(getattr(here, name) == getattr(there, name) for name in _SAYS)
-    if same and not found.total:  # behind a difference every hash is another one
+    same = same and all(getattr(here, name) == getattr(there, name) for name in _COMPARED_FIELDS)
+    if same and not comparison.total:  # After the first difference, all hashes differ anyway.
         same = all(getattr(here, name) == getattr(there, name) for name in ("position", "prev_hash", "hash"))
     if not same:
-        found.add(Difference("changed", here, there))
+        comparison.add(Difference("changed", here, there))
 
 
-async def _realign(found: Comparison, ours: _Side, theirs: _Side) -> None:
-    """Up to the next event that both have: what one of them has besides."""
-    await ours.fill(_AHEAD)
-    await theirs.fill(_AHEAD)
-    missing_there, missing_here = ours.place_of(theirs.ahead[0]), theirs.place_of(ours.ahead[0])
+async def _realign(comparison: Comparison, ours: _Side, theirs: _Side) -> None:
+    """Record the events that only one copy has, up to the next event that both have."""
+    await ours.fill(_LOOKAHEAD)
+    await theirs.fill(_LOOKAHEAD)
+    missing_there, missing_here = ours.find(theirs.buffer[0]), theirs.find(ours.buffer[0])
     if missing_there is None and missing_here is None:
         missing_there = missing_here = 1
     for _ in range(missing_there or 0):
-        found.add(Difference("only here", ours.ahead.popleft(), None))
+        comparison.add(Difference("only here", ours.buffer.popleft(), None))
     for _ in range(missing_here or 0):
-        found.add(Difference("only there", None, theirs.ahead.popleft()))
+        comparison.add(Difference("only there", None, theirs.buffer.popleft()))
 
 
-def _bodies(here: bytes, there: bytes) -> dict[str, tuple[Any, Any]]:
+def _diff_bodies(here: bytes, there: bytes) -> dict[str, tuple[Any, Any]]:
     try:
-        values = dict(_differing("body", try_parse_json(here), try_parse_json(there)))
-    except RecursionError:  # no program of ours stores such a thing
+        values = dict(_diff_values("body", try_parse_json(here), try_parse_json(there)))
+    except RecursionError:  # Only a tampered body is nested this deeply.
         values = {}
     return values or {"body": (f"{len(here):,} bytes", f"{len(there):,} other bytes")}
 
 
-async def _rest(side: _Side) -> int:
+async def _count_remaining(side: _Side) -> int:
     count = 0
-    while side.ahead:
-        count += len(side.ahead)
-        side.ahead.clear()
-        await side.fill(_AHEAD)
+    while side.buffer:
+        count += len(side.buffer)
+        side.buffer.clear()
+        await side.fill(_LOOKAHEAD)
     return count
 
 
-def _differing(path: str, here: Any, there: Any) -> Iterator[tuple[str, tuple[Any, Any]]]:
-    """The innermost values of two documents that differ; what is deeper than any document of ours is one value."""
-    if isinstance(here, dict) and isinstance(there, dict) and path.count(".") < _DEEPEST:
+def _diff_values(path: str, here: Any, there: Any) -> Iterator[tuple[str, tuple[Any, Any]]]:
+    """Yield the paths and values at which two documents differ, down to a maximum depth."""
+    if isinstance(here, dict) and isinstance(there, dict) and path.count(".") < _MAX_DEPTH:
         for name in sorted(here.keys() | there.keys()):
-            yield from _differing(f"{path}.{name}", here.get(name, _MISSING), there.get(name, _MISSING))
+            yield from _diff_values(f"{path}.{name}", here.get(name, _MISSING), there.get(name, _MISSING))
     elif here is not there and (here != there or type(here) is not type(there)):
         yield path, (here, there)
 
 
-def _shown(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     if value is _MISSING:
         return None
     return value if value is None or isinstance(value, str | int | float | bool | list | dict) else str(value)

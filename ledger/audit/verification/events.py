@@ -1,4 +1,4 @@
-"""The first pass of an audit: every event of a binding, once, in order, in bounded memory."""
+"""The main pass of ``verify``, which reads each event of a binding once, in order."""
 
 from __future__ import annotations
 
@@ -8,246 +8,248 @@ from dataclasses import dataclass, field
 
 from ledger.audit.checkpoints.heads import CheckpointVerifier
 from ledger.audit.model.records import is_canonical
-from ledger.audit.model.report import Level, LevelReport
-from ledger.audit.model.source import AuditSource, HashedSource
-from ledger.audit.verification.batches import APPLIED, PlainEvents, Stretch, is_plain_body
-from ledger.audit.verification.log_order import Contradiction, beyond, next_epoch
-from ledger.audit.verification.projections import FoldedProjection
-from ledger.audit.verification.run_traces import RunTrace, body_of
+from ledger.audit.model.report import CHAIN_BREAK_MESSAGES, Level, LevelReport
+from ledger.audit.model.source import AuditSource, HashedSource, Progress
+from ledger.audit.verification.batches import APPLIED, BatchParser, is_plain_body
+from ledger.audit.verification.log_order import Contradiction, check_epoch, check_references
+from ledger.audit.verification.projections import ProjectionCheck
+from ledger.audit.verification.run_traces import RunTrace, try_parse_body
+from ledger.core.errors import get_error_code
 from ledger.events.catalog import BODIES, SCHEMA_VERSION, StoredEvent
 from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier
 from ledger.events.encoding import decode_event
+from ledger.projections.fold import AppliedBatch
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.queries.records import BindingRow
 
-Progress = Callable[[int, int], None]
-"""Called with how many events are done and how many there are."""
-
-_PAGE = 5000
-_TELL_EVERY = 1000
-_LEVEL_OF = {BreakKind.GAP: Level.POSITIONS, BreakKind.ORDER: Level.POSITIONS}
+_PAGE_SIZE = 5000
+_PROGRESS_INTERVAL = 1000
+_LEVEL_BY_BREAK = {BreakKind.GAP: Level.POSITIONS, BreakKind.ORDER: Level.POSITIONS}
 
 
 @dataclass(slots=True)
 class EventPass:
-    """Feeds events to the chain and to the catalogue, and keeps a few facts of each run.
+    """Passes each event to the chain, checkpoint, projection and catalogue checks, and tracks open runs.
 
     Attributes:
-        row: the binding with the head that was read before the first event.
-        reports: of the levels that this pass fills.
-        heads: what signed heads say of the events that go by.
-        after: events up to this position are trusted and not read; 0 reads all of them.
-        trusted: the hash of the event there.
-        folded: projections that are folded anew from the events that go by.
-        audit: audits a run whose last event went by.
-        runs: by run id, those that are not audited yet: of one that was not applied, more may come.
-        applied: the ids of those that were: nothing of them comes any more.
-        unreadable: whether the pass ended at an event that cannot be read.
-        epoch: of the last claim that went by; None where none did.
+        row: The binding, read before the first event.
+        after: Events up to this position are trusted and skipped.
+        trusted_hash: The hash of the event at ``after``.
+        audit: Called for each run once all its events have been read.
+        runs: The runs that are not audited yet. Any run that was not applied can still be resumed.
+        applied: The ids of applied runs, which must have no further events.
+        unreadable: Whether the pass ended at an unreadable event.
+        epoch: The epoch of the last lease claim read, if any.
     """
 
     row: BindingRow
     reports: dict[Level, LevelReport]
-    heads: CheckpointVerifier
+    checkpoints: CheckpointVerifier
     after: int = 0
-    trusted: bytes = GENESIS
-    folded: Sequence[FoldedProjection] = ()
+    trusted_hash: bytes = GENESIS
+    projections: Sequence[ProjectionCheck] = ()
     audit: Callable[[RunTrace], Awaitable[None]] | None = None
     verifier: ChainVerifier = field(init=False)
     runs: dict[str, RunTrace] = field(default_factory=dict)
     applied: set[str] = field(default_factory=set)
     unreadable: bool = False
     epoch: int | None = None
-    _over: list[str] = field(default_factory=list)
+    _finished: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.verifier = ChainVerifier(self.row.url, self.row.branch, self.after, self.trusted)
+        self.verifier = ChainVerifier(self.row.url, self.row.branch, self.after, self.trusted_hash)
 
     async def run(self, ledger: AuditSource, progress: Progress | None) -> None:
-        """Read everything up to the head, then compare with the head and look behind it."""
+        """Check all events up to the head, the head itself, and that no event follows it."""
         if isinstance(ledger, HashedSource):
-            await self._run_by_pages(ledger, progress)
-        async for event in self._readable(ledger):
-            await self._take(ledger, event)
-            if self.verifier.events % _TELL_EVERY == 0:
-                self._tell(progress)
-                await self._audit_over()
-        self._tell(progress)
+            await self._check_pages(ledger, progress)
+        async for event in self._iter_readable(ledger):
+            await self._check_event(ledger, event)
+            if self.verifier.events % _PROGRESS_INTERVAL == 0:
+                self._report_progress(progress)
+                await self._audit_finished()
+        self._report_progress(progress)
         for level in (Level.POSITIONS, Level.CHAIN, Level.CATALOGUE):
             self.reports[level].checked = self.verifier.events
         self._compare_head()
-        await self._beside_pages(ledger)
-        await self._behind_head(ledger)
+        await self._check_row_count(ledger)
+        await self._check_after_head(ledger)
         for level in (Level.POSITIONS, Level.CHAIN, Level.CATALOGUE, Level.HEAD):
             self.reports[level].finish()
-        self._over = list(dict.fromkeys([*self._over, *self.runs]))
-        await self._audit_over()
+        self._finished = list(dict.fromkeys([*self._finished, *self.runs]))
+        await self._audit_finished()
 
-    async def _audit_over(self) -> None:
-        """Audit the runs that are over, and forget all but their names: a log may hold very many of them."""
-        for run_id in self._over:
+    async def _audit_finished(self) -> None:
+        """Audit the finished runs and release their traces, to keep memory bounded."""
+        for run_id in self._finished:
             trace = self.runs.pop(run_id, None)
             if trace is not None and self.audit is not None:
                 await self.audit(trace)
-        self._over.clear()
+        self._finished.clear()
 
-    async def _run_by_pages(self, ledger: HashedSource, progress: Progress | None) -> None:
-        """The same by pages of hashed bytes, as far as they can be read; what stops here is looked at one by one."""
-        plain = PlainEvents(self.row.url, self.row.branch)
+    async def _check_pages(self, ledger: HashedSource, progress: Progress | None) -> None:
+        """Check events in encoded pages. After an unreadable one, the caller continues event by event."""
+        parser = BatchParser(self.row.url, self.row.branch)
         pages = ledger.iter_encoded_events(self.row.id, after=self.verifier.position, until=self.row.head_position)
         async with aclosing(pages):
-            while (page := await _next_page(pages)) is not None and await self._take_page(ledger, plain, *page):
-                self._tell(progress)
-                await self._audit_over()
+            while (page := await _fetch_page(pages)) is not None and await self._check_page(ledger, parser, *page):
+                self._report_progress(progress)
+                await self._audit_finished()
 
-    async def _take_page(
-        self, ledger: HashedSource, plain: PlainEvents, hashed: Sequence[bytes], hashes: Sequence[bytes]
+    async def _check_page(
+        self, ledger: HashedSource, parser: BatchParser, encoded: Sequence[bytes], hashes: Sequence[bytes]
     ) -> bool:
-        """Take the events of a page; False at the first one that cannot be read, with those before it taken."""
-        marks = [*plain.marks(hashed), False]
-        at = 0
-        while at < len(hashed):
-            end = marks.index(False, at) if marks[at] else at + 1
-            stretch = plain.stretch(hashed[at:end], hashes[at:end], self.verifier) if marks[at] else None
-            if stretch is not None and (stretch.run_id not in self.runs or stretch.run_id in self.applied):
-                stretch, end = None, at + 1  # its first event makes the run known; behind its end there is none
-            if stretch is None or not self._take_stretch(stretch):
-                events = _events_of(hashed[at:end], hashes[at:end])
+        """Check one page of events. Stop and return False at the first unreadable event."""
+        candidates = [*parser.find_candidates(encoded), False]
+        start = 0
+        while start < len(encoded):
+            end = candidates.index(False, start) if candidates[start] else start + 1
+            batch = parser.parse(encoded[start:end], hashes[start:end], self.verifier) if candidates[start] else None
+            if batch is not None and (batch.run_id not in self.runs or batch.run_id in self.applied):
+                batch, end = None, start + 1  # An unknown or finished run needs the per-event checks.
+            if batch is None or not self._accept_batch(batch):
+                events = _decode_events(encoded[start:end], hashes[start:end])
                 for event in events:
-                    await self._take(ledger, event)
-                if len(events) < end - at:
+                    await self._check_event(ledger, event)
+                if len(events) < end - start:
                     return False
-            at = end
+            start = end
         return True
 
-    def _take_stretch(self, stretch: Stretch) -> bool:
-        """Take what was checked already; False where something else has to look at each of its events."""
-        if self.heads.claims_among(stretch.first_position, stretch.last_position):
+    def _accept_batch(self, batch: AppliedBatch) -> bool:
+        """Accept a verified batch, or return False if its events must be checked individually."""
+        if self.checkpoints.has_claims_between(batch.first_position, batch.last_position):
             return False
-        if not all(projection.can_take(stretch) for projection in self.folded):
+        if not all(projection.accepts(batch) for projection in self.projections):
             return False
-        trace, last_ordinal = self.runs[stretch.run_id], stretch.first_ordinal + len(stretch.hashes) - 1
-        known = self._current_epoch in (None, stretch.writer_epoch)
-        if not known or not trace.place.passes(stretch.first_ordinal, last_ordinal):
+        trace, last_ordinal = self.runs[batch.run_id], batch.first_ordinal + len(batch.hashes) - 1
+        epoch_matches = self._current_epoch in (None, batch.writer_epoch)
+        if not epoch_matches or not trace.lifecycle.accept_batch(batch.first_ordinal, last_ordinal):
             return False
-        for projection in self.folded:
-            projection.take_stretch(stretch)
-        self.heads.passed(stretch.hashes)
-        self.verifier.passed(len(stretch.hashes), stretch.last_position, stretch.hashes[-1])
-        trace.outcomes += len(stretch.hashes)
-        trace.order.applied(stretch.first_ordinal, stretch.operations)
+        for projection in self.projections:
+            projection.feed_batch(batch)
+        self.checkpoints.advance(batch.hashes)
+        self.verifier.passed(len(batch.hashes), batch.last_position, batch.hashes[-1])
+        trace.outcomes += len(batch.hashes)
+        trace.outcome_digest.add_applied(batch.first_ordinal, batch.operation_ids)
         return True
 
-    async def _take(self, ledger: AuditSource, event: StoredEvent) -> None:
-        for found in self.verifier.feed(event):
-            self._note(found)
-        self.heads.feed(event)
-        for projection in self.folded:
+    async def _check_event(self, ledger: AuditSource, event: StoredEvent) -> None:
+        for chain_break in self.verifier.feed(event):
+            self._report_break(chain_break)
+        self.checkpoints.feed(event)
+        for projection in self.projections:
             projection.feed(event)
         run_id = event.run_id
         if self.after and run_id is not None and run_id not in self.runs and run_id not in self.applied:
-            await self._earlier(ledger, run_id)
-        self._catalogue(event)
+            await self._load_earlier_events(ledger, run_id)
+        self._check_catalogue(event)
 
-    def _tell(self, progress: Progress | None) -> None:
+    def _report_progress(self, progress: Progress | None) -> None:
         if progress:
             progress(self.after + self.verifier.events, self.row.head_position)
 
-    async def _earlier(self, ledger: AuditSource, run_id: str) -> None:
-        """What is known of a run that began among the events that are trusted."""
+    async def _load_earlier_events(self, ledger: AuditSource, run_id: str) -> None:
+        """Load the earlier events of a run that started in the skipped part of the log."""
         self.runs[run_id] = RunTrace(run_id)
         async for event in ledger.iter_events(self.row.id, until=self.after, run_id=run_id):
-            self._trace(run_id, event, body_of(event))
+            self._track_run(run_id, event, try_parse_body(event))
 
-    async def _readable(self, ledger: AuditSource) -> AsyncIterator[StoredEvent]:
-        """Events up to the head; a value that no program can read ends the pass with a finding, not with a crash."""
-        page = _PAGE
+    async def _iter_readable(self, ledger: AuditSource) -> AsyncIterator[StoredEvent]:
+        """Yield events up to the head. An unreadable event ends the pass with a finding."""
+        page_size = _PAGE_SIZE
         while True:
             after = self.verifier.position
             try:
                 async for event in ledger.iter_events(
-                    self.row.id, after=after, until=self.row.head_position, page_size=page
+                    self.row.id, after=after, until=self.row.head_position, page_size=page_size
                 ):
                     yield event
                 return
             except (UnreadableValueError, OverflowError, ValueError) as exc:
-                if page == 1:
+                if page_size == 1:
                     self.unreadable = True
                     self.reports[Level.CHAIN].add(
                         "UnreadableEventError",
-                        checked=f"the event behind position {after}",
-                        expected="values that an append can have stored",
-                        found=type(exc).__name__,
+                        f"The event after position {after:,} contains a value that cannot be read.",
+                        checked=f"the event after position {after}",
+                        expected="valid column values",
+                        found=get_error_code(exc),
                         position=after + 1,
                     )
                     return
-                # Somewhere in this page: go on one by one up to it.
-                page = 1
+                # Read the page again one event at a time, to find the unreadable one.
+                page_size = 1
 
-    def _note(self, found: ChainBreak) -> None:
-        self.reports[_LEVEL_OF.get(found.kind, Level.CHAIN)].add(
-            f"Chain{found.kind.capitalize()}",
-            checked=f"the {found.kind} of event {found.position}",
-            expected=found.expected,
-            found=found.found,
-            position=found.position,
+    def _report_break(self, chain_break: ChainBreak) -> None:
+        self.reports[_LEVEL_BY_BREAK.get(chain_break.kind, Level.CHAIN)].add(
+            f"Chain{chain_break.kind.capitalize()}",
+            CHAIN_BREAK_MESSAGES[chain_break.kind].format(position=chain_break.position),
+            checked=f"the {chain_break.kind} of event {chain_break.position}",
+            expected=chain_break.expected,
+            found=chain_break.found,
+            position=chain_break.position,
         )
 
-    def _catalogue(self, event: StoredEvent) -> None:
+    def _check_catalogue(self, event: StoredEvent) -> None:
         report, current = self.reports[Level.CATALOGUE], self._current_epoch
         if event.kind == "writer.opened":
             self.epoch = event.writer_epoch
         if event.kind not in BODIES or event.schema_version > SCHEMA_VERSION:
             report.add(
                 "UnknownEventKind",
+                f"Event {event.position:,} has an unknown kind or version: {event.kind} v{event.schema_version}.",
                 checked=f"the kind of event {event.position}",
-                expected=f"a kind of this program's catalogue, version {SCHEMA_VERSION} or older",
+                expected=f"a known kind, version {SCHEMA_VERSION} or older",
                 found=f"{event.kind}, version {event.schema_version}",
                 position=event.position,
             )
             return
         if event.kind == APPLIED and is_plain_body(event.body):
-            body: object | None = None  # nothing of it is needed; it is the one spelling of such a body
-        elif (body := body_of(event)) is None or not is_canonical(event.body):
+            body: object | None = None  # Known to be valid, and no later check needs it.
+        elif (body := try_parse_body(event)) is None or not is_canonical(event.body):
             report.add(
                 "EventBodyInvalid",
+                f"The body of event {event.position:,} is not a valid, canonical {event.kind} body.",
                 checked=f"the body of event {event.position}",
-                expected=f"canonical bytes of a body of {event.kind}",
-                found="another shape" if body is None else "other bytes for the same values",
+                expected=f"a {event.kind} body in canonical JSON",
+                found="invalid fields" if body is None else "non-canonical JSON",
                 position=event.position,
             )
-        self._out_of_place(event, beyond(event, body))
-        self._out_of_place(event, next_epoch(event, body, current))
+        self._report_contradictions(event, check_references(event, body))
+        self._report_contradictions(event, check_epoch(event, body, current))
         if event.run_id is not None:
-            self._trace(event.run_id, event, body)
+            self._track_run(event.run_id, event, body)
 
-    def _trace(self, run_id: str, event: StoredEvent, body: object) -> None:
+    def _track_run(self, run_id: str, event: StoredEvent, body: object) -> None:
         if run_id in self.applied:
             self.reports[Level.OUTCOMES].add(
-                "RunWentOn",
+                "EventAfterRunEnd",
+                f"Run {run_id} has an event at position {event.position:,}, after it finished as applied.",
                 checked=f"event {event.position} of run {run_id}",
-                expected="nothing of a run that has ended as applied",
+                expected="no events after run.applied",
                 found=event.kind,
                 position=event.position,
             )
             return
         trace = self.runs.setdefault(run_id, RunTrace(run_id))
-        self._out_of_place(event, trace.place.take(event))
-        trace.take(event, body)
+        self._report_contradictions(event, trace.lifecycle.feed(event))
+        trace.feed(event, body)
         if event.kind == "run.applied":
             self.applied.add(run_id)
-            self._over.append(run_id)
+            self._finished.append(run_id)
 
     @property
     def _current_epoch(self) -> int | None:
-        """Of the last claim; not known as long as a pass that began behind the first event has met none."""
+        """The epoch of the last lease claim, or None if that claim is in the skipped part of the log."""
         return 0 if self.epoch is None and not self.after else self.epoch
 
-    def _out_of_place(self, event: StoredEvent, found: Iterable[Contradiction]) -> None:
-        for contradiction in found:
+    def _report_contradictions(self, event: StoredEvent, contradictions: Iterable[Contradiction]) -> None:
+        for contradiction in contradictions:
             self.reports[Level.CATALOGUE].add(
                 "EventOutOfPlace",
-                checked=f"event {event.position}, {event.kind}: {contradiction.what}",
+                f"Event {event.position:,} ({event.kind}) {contradiction.problem}.",
+                checked=f"event {event.position}, {event.kind}: {contradiction.subject}",
                 expected=contradiction.expected,
                 found=contradiction.found,
                 position=event.position,
@@ -259,6 +261,7 @@ class EventPass:
         if (self.verifier.position, self.verifier.head) != (row.head_position, row.head_hash):
             report.add(
                 "HeadMismatch",
+                f"The binding's head (position {row.head_position:,}) does not match the last event in the log.",
                 checked="the head of the binding against its last event",
                 expected=f"position {row.head_position}, hash {row.head_hash.hex()}",
                 found=f"position {self.verifier.position}, hash {self.verifier.head.hex()}",
@@ -267,29 +270,31 @@ class EventPass:
         self._compare_epoch(report)
 
     def _compare_epoch(self, report: LevelReport) -> None:
-        """A claim raises the epoch and says so in one transaction; one that was set back lets an old writer in (G2)."""
+        """Check the binding's epoch against the last claim. A lowered epoch would admit a stale writer (G2)."""
         claimed = self._current_epoch
         if claimed not in (None, self.row.writer_epoch):
             report.add(
                 "EpochMismatch",
+                f"The binding's writer epoch is {self.row.writer_epoch}, but the last lease claim has epoch {claimed}.",
                 checked="the epoch of the binding against its last claim",
                 expected=str(claimed),
                 found=str(self.row.writer_epoch),
             )
 
-    async def _beside_pages(self, ledger: AuditSource) -> None:
-        """Where the key is gone, a page may end between two rows of one position; the next one shows neither."""
+    async def _check_row_count(self, ledger: AuditSource) -> None:
+        """Count the rows separately, because paging can skip duplicate positions if the primary key was dropped."""
         count = await ledger.count_events(self.row.id, after=self.after, until=self.row.head_position)
         if count is not None and count != self.verifier.events and not self.unreadable:
             self.reports[Level.POSITIONS].add(
-                "EventsBesidePages",
+                "EventCountMismatch",
+                "The event table contains rows with a duplicate or invalid position.",
                 checked=f"the rows up to position {self.row.head_position}",
-                expected=f"the {self.verifier.events} that were read by position",
-                found=f"{count} in the table: some stand at a position that another row has, or at none",
+                expected=f"{self.verifier.events} rows",
+                found=f"{count} rows",
             )
 
-    async def _behind_head(self, ledger: AuditSource) -> None:
-        """An event behind the head may have been appended meanwhile; then the head has moved by now as well."""
+    async def _check_after_head(self, ledger: AuditSource) -> None:
+        """Report events after the head. The head is read again to allow for concurrent appends."""
         last = 0
         async for event in ledger.iter_events(self.row.id, after=self.row.head_position):
             last = event.position
@@ -297,30 +302,31 @@ class EventPass:
         head = rows[0].head_position if rows else 0
         if last > head:
             self.reports[Level.HEAD].add(
-                "EventBehindHead",
-                checked="whether anything stands behind the head",
+                "EventAfterHead",
+                f"The log has an event at position {last:,}, after the binding's head at {head:,}.",
+                checked="the end of the log",
                 expected=f"no event above position {head}",
                 found=f"one at position {last}",
                 position=last,
             )
 
 
-async def _next_page(
+async def _fetch_page(
     pages: AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes]], None],
 ) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
-    """The next page; None behind the last one, and where one cannot be read."""
+    """Return the next page, or None at the end or if the page is unreadable."""
     try:
         return await anext(pages, None)
     except (OverflowError, ValueError):
         return None
 
 
-def _events_of(hashed: Sequence[bytes], hashes: Sequence[bytes]) -> list[StoredEvent]:
-    """The events of these bytes, up to the first that no program can read."""
+def _decode_events(encoded: Sequence[bytes], hashes: Sequence[bytes]) -> list[StoredEvent]:
+    """Decode events, stopping at the first unreadable one."""
     events: list[StoredEvent] = []
     try:
-        for data, own_hash in zip(hashed, hashes, strict=True):
-            events.append(decode_event(data, own_hash))
+        for data, stored_hash in zip(encoded, hashes, strict=True):
+            events.append(decode_event(data, stored_hash))
     except (OverflowError, ValueError):
-        pass  # it is looked at by itself
+        pass  # The per-event pass reports it.
     return events

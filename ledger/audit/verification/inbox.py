@@ -1,8 +1,7 @@
-"""The inbox beside the log: orders are those that the log knows, and each is closed as its run's end says.
+"""The ``commands`` level: comparison of the inbox with the log.
 
-A writer does what an open order says and leaves a closed one alone, so a state that somebody changed would stop a run
-or have it carried out again. The state follows from the log: an order is closed in the transaction that ends its run.
-When an order came and who sent it is bound by nothing; the log has its own times and names of what came of it.
+Changing a command's state could block a run or execute it again. The correct state follows from the log, because a
+command is closed in the transaction that ends its run. The inbox's own timestamps and sender cannot be verified.
 """
 
 from __future__ import annotations
@@ -19,104 +18,112 @@ from ledger.store.queries.inbox import AuditedCommand, UnmatchedEvent
 _OPEN, _DONE, _REFUSED = frozenset({"open"}), frozenset({"done"}), frozenset({"refused"})
 
 
-async def check_orders(orders: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
-    """Compare every order of a binding with the log."""
-    if orders is None:
-        report.unchecked.append("the inbox of the database that this was exported from")
+async def check_commands(commands: AsyncIterator[AuditedCommand] | None, report: LevelReport) -> None:
+    """Compare each command of a binding with the log."""
+    if commands is None:
+        report.unchecked.append("the inbox, which is not exported")
         return
-    async for order in orders:
+    async for command in commands:
         report.checked += 1
-        _check_place(order, report)
-        _check_state(order, report)
-        _check_words(order, report)
+        _check_position(command, report)
+        _check_state(command, report)
+        _check_content(command, report)
     report.finish()
 
 
-def check_marks(marks: Sequence[UnmatchedEvent], report: LevelReport) -> None:
-    """Note what the log has of orders that are not there any more.
+def report_missing_commands(events: Sequence[UnmatchedEvent], report: LevelReport) -> None:
+    """Report lifecycle events whose command is missing from the inbox.
 
-    A writer resumes a run whose writer died, and may then refuse it, on the order that stood open: it says so itself.
+    After a crash, the next writer resumes or refuses a run under its original command, so those events are exempt.
     """
-    for mark in marks:
-        by = _object(mark.body).get("by")
-        if (mark.kind == "run.resumed" and by == BY_WRITER) or (mark.kind == "plan.refused" and by is None):
+    for event in events:
+        actor = _parse_body(event.body).get("by")
+        if (event.kind == "run.resumed" and actor == BY_WRITER) or (event.kind == "plan.refused" and actor is None):
             continue
         report.add(
-            "OrderMissing",
-            checked=f"the order that led to {mark.kind} of run {mark.run_id}",
-            expected="one in the inbox, since the run's last end",
+            "CommandMissing",
+            f"The inbox has no command for event {event.position:,} ({event.kind}) of run {event.run_id}.",
+            checked=f"the command that led to {event.kind} of run {event.run_id}",
+            expected="a command received since the run last ended",
             found="none",
-            position=mark.position,
+            position=event.position,
         )
 
 
-def _check_place(order: AuditedCommand, report: LevelReport) -> None:
-    """Orders are numbered without a gap and never removed, and nothing is ordered for a run before its commit."""
-    if order.inbox_id != order.turn:
-        _differs(order, report, "the number", str(order.turn), str(order.inbox_id))
-    commit, at = order.committed_at, order.position
-    if commit is None or (at != commit if order.kind == "commit" else at < commit):
-        expected = "the commit of its run at its place" if order.kind == "commit" else "the commit of its run before it"
-        _differs(order, report, "what the log has of it", expected, "none" if commit is None else f"one at {commit}")
+def _check_position(command: AuditedCommand, report: LevelReport) -> None:
+    """Check that commands are numbered without gaps and that none precedes its run's commit."""
+    if command.inbox_id != command.turn:
+        _report_mismatch(command, report, "the number", str(command.turn), str(command.inbox_id))
+    commit, position = command.committed_at, command.position
+    if commit is None or (position != commit if command.kind == "commit" else position < commit):
+        expected = f"a commit at {position}" if command.kind == "commit" else f"a commit at or before {position}"
+        _report_mismatch(
+            command, report, "the position", expected, "none" if commit is None else f"a commit at {commit}"
+        )
 
 
-def _check_state(order: AuditedCommand, report: LevelReport) -> None:
-    expected = _states(order)
-    if order.state not in expected:
-        _differs(order, report, "the state", " or ".join(sorted(expected)), order.state)
+def _check_state(command: AuditedCommand, report: LevelReport) -> None:
+    expected = _get_allowed_states(command)
+    if command.state not in expected:
+        _report_mismatch(command, report, "the state", " or ".join(sorted(expected)), command.state)
 
 
-def _states(order: AuditedCommand) -> frozenset[str]:
-    """The states that the log allows."""
-    end = order.ended
-    if order.kind == "stop":
-        # A run that ended before it could obey leaves its stop open until somebody looks.
+def _get_allowed_states(command: AuditedCommand) -> frozenset[str]:
+    """Return the states of a command that are consistent with the log."""
+    end = command.ended
+    if command.kind == "stop":
+        # If the run ended before the stop took effect, the command stays open until a writer closes it.
         return _OPEN if end is None else _OPEN | _DONE
     if end is None:
         return _OPEN
     if end == "plan.refused":
         return _REFUSED
-    # Where the run ended because its writer did, the operation in flight is recorded together with the end.
-    return _after_crash(order) if str(_object(order.ended_with).get("error")) in CRASH_ERRORS else _DONE
+    # After a crash, the in-flight operation's outcome is recorded together with the end of the run.
+    return (
+        _get_states_after_crash(command) if str(_parse_body(command.ended_with).get("error")) in CRASH_ERRORS else _DONE
+    )
 
 
-def _after_crash(order: AuditedCommand) -> frozenset[str]:
+def _get_states_after_crash(command: AuditedCommand) -> frozenset[str]:
     try:
-        policy = Policy.model_validate(_object(order.body).get("policy", {}))
+        policy = Policy.model_validate(_parse_body(command.body).get("policy", {}))
     except ValueError:
-        return _OPEN | _DONE  # another version of this program knew what it says
+        return _OPEN | _DONE  # The policy was written by another version.
     return _DONE if policy.on_crash == "stop" else _OPEN
 
 
-def _check_words(order: AuditedCommand, report: LevelReport) -> None:
-    """What an order to resume says is recorded with the resumption to which it led, where it led to one."""
-    began = order.began
-    if order.kind != "resume" or began not in ("run.started", "run.resumed"):
+def _check_content(command: AuditedCommand, report: LevelReport) -> None:
+    """Check that a resume command's actor, reason and policy match the event that it caused."""
+    start_kind = command.began
+    if command.kind != "resume" or start_kind not in ("run.started", "run.resumed"):
         return
-    said, recorded = _object(order.body), _object(order.began_with)
-    # A start says it only where an order to resume led to it; those of earlier programs never said it.
-    names = ("by", "reason") if began == "run.resumed" or recorded.get("by") is not None else ()
-    differ = [name for name in names if said.get(name) != recorded.get(name)]
-    if not _within(said.get("policy"), recorded.get("policy")):
-        differ.append("policy")
-    if differ:
-        _differs(order, report, "the words", f"those of {began}", f"another {', '.join(differ)}")
+    requested, recorded = _parse_body(command.body), _parse_body(command.began_with)
+    # run.started has an actor only if it resumed a refused run, and never in older logs.
+    names = ("by", "reason") if start_kind == "run.resumed" or recorded.get("by") is not None else ()
+    differing = [name for name in names if requested.get(name) != recorded.get(name)]
+    if not _includes_policy(requested.get("policy"), recorded.get("policy")):
+        differing.append("policy")
+    if differing:
+        _report_mismatch(
+            command, report, "the content", f"the values in {start_kind}", f"a different {', '.join(differing)}"
+        )
 
 
-def _object(data: bytes | None) -> dict[str, Any]:
+def _parse_body(data: bytes | None) -> dict[str, Any]:
     return try_parse_object(data or b"") or {}
 
 
-def _within(said: Any, recorded: Any) -> bool:
-    """Whether a policy is the one that was recorded; a later version records what it knew by default as well."""
-    return isinstance(said, dict) and isinstance(recorded, dict) and said.items() <= recorded.items()
+def _includes_policy(requested: Any, recorded: Any) -> bool:
+    """Return whether the recorded policy includes the requested one. A newer version may have added defaults."""
+    return isinstance(requested, dict) and isinstance(recorded, dict) and requested.items() <= recorded.items()
 
 
-def _differs(order: AuditedCommand, report: LevelReport, what: str, expected: str, found: str) -> None:
+def _report_mismatch(command: AuditedCommand, report: LevelReport, subject: str, expected: str, found: str) -> None:
     report.add(
-        "OrderMismatch",
-        checked=f"order {order.inbox_id}, to {order.kind} run {order.run_id}: {what}",
+        "CommandMismatch",
+        f"{subject.capitalize()} of command {command.inbox_id} (run {command.run_id}) does not match the log.",
+        checked=f"command {command.inbox_id}, to {command.kind} run {command.run_id}: {subject}",
         expected=expected,
         found=found,
-        position=order.committed_at or order.position,
+        position=command.committed_at or command.position,
     )

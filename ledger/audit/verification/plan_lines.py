@@ -1,4 +1,8 @@
-"""The lines of a stored plan, hashed, and compared with the columns by which they are looked up."""
+"""Streaming checks of a stored plan's lines.
+
+A run that succeeds without retries has exactly one outcome per line. Comparing a digest of its outcomes with a digest
+of the plan confirms this without reading the run's events a second time.
+"""
 
 from __future__ import annotations
 
@@ -16,148 +20,141 @@ from ledger.plan.format.canonical import canonical_json_bytes
 
 _APPLIED, _SKIPPED = b"a", b"s"
 _ID_SIZE = 19
-"""Bytes of an operation's id. Records of one size cannot be taken for each other; other ids are compared one by one."""
+"""The length of an operation id. Only fixed-size entries can be concatenated unambiguously."""
 
 
 @dataclass(slots=True)
-class OutcomeOrder:
-    """What came first, second and so on.
+class OutcomeDigest:
+    """A running digest of a run's outcomes.
 
     Attributes:
-        count: how many operations have succeeded, from the plan's first one on.
-        holds: False as soon as anything came that is no success of the next operation.
+        count: The number of outcomes.
+        in_order: Whether each outcome so far was a success of the plan's next operation.
     """
 
     count: int = 0
-    holds: bool = True
+    in_order: bool = True
     _digest: Any = field(default_factory=sha256)
 
-    def applied(self, first: int, operations: Sequence[bytes]) -> None:
-        """Take applied operations with ids of 19 bytes that stand together in the plan from ``first`` on."""
-        self.holds = self.holds and first == self.count
+    def add_applied(self, first: int, operations: Sequence[bytes]) -> None:
+        """Add a batch of applied operations, starting at ordinal ``first``."""
+        self.in_order = self.in_order and first == self.count
         self._digest.update(_APPLIED.join(operations) + _APPLIED)
         self.count += len(operations)
 
-    def take(self, event: StoredEvent) -> None:
-        """Take one outcome, of any kind."""
-        name = (event.operation_id or "").encode()
-        is_next = event.ordinal == self.count and len(name) == _ID_SIZE
-        self.holds = self.holds and is_next and event.kind in ("operation.applied", "operation.skipped")
-        self._digest.update(name + (_SKIPPED if event.kind == "operation.skipped" else _APPLIED))
+    def add(self, event: StoredEvent) -> None:
+        """Add one outcome of any kind."""
+        op_id = (event.operation_id or "").encode()
+        is_next = event.ordinal == self.count and len(op_id) == _ID_SIZE
+        self.in_order = self.in_order and is_next and event.kind in ("operation.applied", "operation.skipped")
+        self._digest.update(op_id + (_SKIPPED if event.kind == "operation.skipped" else _APPLIED))
         self.count += 1
 
-    def is_order_of(self, lines: PlannedOrder) -> bool:
-        """Whether these are successes of the plan's first operations, each as its action asks for."""
-        return self.holds and lines.at(self.count) == self._digest.digest()
+    def matches(self, plan: PlanDigest) -> bool:
+        """Return whether the outcomes are exactly the successes of the plan's first operations."""
+        return self.in_order and plan.count == self.count and plan.digest() == self._digest.digest()
 
 
 @dataclass(slots=True)
-class PlannedOrder:
-    """What a run that goes well records for a plan's lines; ``wanted`` is after how many of them it is looked at."""
+class PlanDigest:
+    """The digest that successful outcomes of the first ``limit`` lines of a plan would have."""
 
-    wanted: int
-    _count: int = 0
+    limit: int
+    count: int = 0
     _digest: Any = field(default_factory=sha256)
-    _found: bytes | None = None
 
-    def __post_init__(self) -> None:
-        self._look()
+    def extend(self, entries: Sequence[bytes]) -> None:
+        """Add the next lines, as encoded by :func:`encode_success`."""
+        entries = entries[: self.limit - self.count]
+        self._digest.update(b"".join(entries))
+        self.count += len(entries)
 
-    def take(self, records: Sequence[bytes]) -> None:
-        """Take the records of some lines, in order; see :func:`planned_record`."""
-        some = records[: max(self.wanted - self._count, 0)]
-        self._digest.update(b"".join(some))
-        self._count += len(some)
-        self._look()
-
-    def at(self, count: int) -> bytes | None:
-        """The digest after so many lines, where there are as many."""
-        return self._found if count == self.wanted else None
-
-    def _look(self) -> None:
-        if self._count == self.wanted and self._found is None:
-            self._found = self._digest.digest()
+    def digest(self) -> bytes:
+        """Return the digest of the lines added so far."""
+        return bytes(self._digest.digest())
 
 
-def planned_record(operation_id: bytes, action: bytes) -> bytes:
-    """What a success of an operation adds to the digest; a recorded delete is skipped and never applied."""
+def encode_success(operation_id: bytes, action: bytes) -> bytes:
+    """Return the digest entry for an operation's success. A delete succeeds by being skipped."""
     return operation_id + (_SKIPPED if action == b"delete" else _APPLIED)
 
 
 Page = tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]]
 """Lines, operation ids, object keys."""
 
-_PAGE = 5000
+_PAGE_SIZE = 5000
 _TEXT = rb'"[ !#-\[\]-~]*"'
-_PLAIN = re.compile(
+_PLAIN_LINE = re.compile(
     rb'^\{"action":"(create|update|delete)",(?:"destination_id":%(text)s,)?'
     rb'"identity":(\{(?:%(text)s:(?:%(text)s|-?[0-9]+|true|false|null),?)+\}),'
     rb'"kind":(%(text)s),"operation_id":"([ !#-\[\]-~]*)",.*\n' % {b"text": _TEXT},
     re.MULTILINE,
 )
-"""A line whose identity holds nothing but plain values, in printable ASCII without anything that JSON escapes, as the
-lines of most plans do. Its pieces are then the canonical bytes of what they say."""
+"""A typical plan line, whose identity has only scalars in unescaped ASCII. The captured groups are canonical JSON."""
 
 
-async def planned_pages(source: AuditSource, checksum: str) -> AsyncIterator[Page]:
-    """A stored plan in pages.
+async def iter_plan_pages(source: AuditSource, checksum: str) -> AsyncIterator[Page]:
+    """Yield a stored plan in pages.
 
     Raises:
-        PlanNotStoredError: no plan has this checksum.
+        PlanNotStoredError: No plan has this checksum.
     """
     if isinstance(source, HashedSource):
         async with aclosing(source.iter_plan_batches(checksum)) as pages:
-            async for found in pages:
-                yield found
+            async for columns in pages:
+                yield columns
         return
     page: list[tuple[bytes, bytes, bytes]] = []
     async for stored in source.iter_plan_operations(checksum):
         page.append((stored.line, stored.operation_id.encode(), stored.object_key))
-        if len(page) == _PAGE:
-            yield _columns(page)
+        if len(page) == _PAGE_SIZE:
+            yield _to_columns(page)
             page = []
     if page:
-        yield _columns(page)
+        yield _to_columns(page)
 
 
-Told = tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]]
-"""What lines say of themselves: operation ids, object keys (a word if there is none), and what their successes
-record."""
+DerivedColumns = tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]]
+"""The operation ids, object keys and digest entries derived from plan lines."""
 
 
-def told_by(lines: Sequence[bytes], data: bytes) -> Told:
-    """What some lines say; ``data`` is all of them, one behind the other."""
-    found = _PLAIN.findall(data)
+def derive_columns(lines: Sequence[bytes], data: bytes) -> DerivedColumns:
+    """Derive the index columns and digest entries from ``lines``, whose concatenation is ``data``."""
+    matches = _PLAIN_LINE.findall(data)
     ends = [line[-1:] for line in lines]
-    # As many matches as lines, and each line is one: then each match is one line, whole.
-    if len(found) == len(lines) == data.count(b"\n") == ends.count(b"\n"):
-        keys = [sha256(b"[%b,%b]" % (kind, identity)).digest() for _, identity, kind, _ in found]
-        return [name for *_, name in found], keys, [planned_record(name, action) for action, _, _, name in found]
-    told = [_told(line) for line in lines]
-    return [name for name, _, _ in told], [key for _, key, _ in told], [record for *_, record in told]
+    # If all four counts agree, each match is exactly one complete line.
+    if len(matches) == len(lines) == data.count(b"\n") == ends.count(b"\n"):
+        keys = [sha256(b"[%b,%b]" % (kind, identity)).digest() for _, identity, kind, _ in matches]
+        return (
+            [op_id for *_, op_id in matches],
+            keys,
+            [encode_success(op_id, action) for action, _, _, op_id in matches],
+        )
+    rows = [_derive_row(line) for line in lines]
+    return [op_id for op_id, _, _ in rows], [key for _, key, _ in rows], [record for *_, record in rows]
 
 
-def _told(line: bytes) -> tuple[bytes, bytes, bytes]:
-    # An unreadable line has no id; that it was changed shows in the hash anyway, and so does another spelling.
+def _derive_row(line: bytes) -> tuple[bytes, bytes, bytes]:
+    # An unreadable line has no id. The checksum check reports it.
     record = try_parse_json(line)
     record = record if isinstance(record, dict) else {}
-    name = str(record.get("operation_id")).encode("utf-8", "surrogatepass")
+    op_id = str(record.get("operation_id")).encode("utf-8", "surrogatepass")
     action = str(record.get("action")).encode("utf-8", "surrogatepass")
-    return name, _key_of(record), planned_record(name, action)
+    return op_id, _derive_key(record), encode_success(op_id, action)
 
 
-def _columns(page: Sequence[tuple[bytes, bytes, bytes]]) -> Page:
-    lines, names, keys = zip(*page, strict=True)
-    return lines, names, keys
+def _to_columns(page: Sequence[tuple[bytes, bytes, bytes]]) -> Page:
+    lines, operation_ids, keys = zip(*page, strict=True)
+    return lines, operation_ids, keys
 
 
-def _key_of(record: dict[str, Any]) -> bytes:
-    """The object key of a line's kind and identity, or a word where it has none."""
+def _derive_key(record: dict[str, Any]) -> bytes:
+    """Return the object key of a line, or a placeholder if the line is malformed."""
     kind, identity = record.get("kind"), record.get("identity")
     if not isinstance(kind, str) or not isinstance(identity, dict):
         return b"none"
     try:
-        # An identity of a plan's line is canonical as it stands; of one that is not, the line is no plan's.
+        # A valid line's identity is already canonical.
         return sha256(canonical_json_bytes([kind, identity])).digest()
     except (TypeError, ValueError, RecursionError):
         return b"none"

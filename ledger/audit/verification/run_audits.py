@@ -1,4 +1,4 @@
-"""All runs of an audit: each one when it is over, and what the log seals without a run whose plan it is."""
+"""The ``plans`` and ``outcomes`` levels for all runs of a binding."""
 
 from __future__ import annotations
 
@@ -14,25 +14,17 @@ from ledger.store.queries.records import BindingRow
 
 @dataclass(slots=True)
 class RunAudits:
-    """Audits runs as they come, in whatever order.
-
-    Attributes:
-        ledger: the source.
-        row: the binding.
-        heads: with the seals of the log.
-        plans: the report of plans.
-        outcomes: the report of outcomes.
-    """
+    """Audits runs in any order, then reports sealed plans that belong to none of them."""
 
     ledger: AuditSource
     row: BindingRow
     heads: CheckpointVerifier
     plans: LevelReport
     outcomes: LevelReport
-    _unexplained: set[str] = field(init=False)
+    _unmatched_seals: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
-        self._unexplained = set(self.heads.seals)
+        self._unmatched_seals = set(self.heads.seals)
 
     async def audit(self, trace: RunTrace) -> None:
         """Audit one run."""
@@ -41,20 +33,24 @@ class RunAudits:
         )
         checksum = await audit.run()
         if checksum is not None:
-            self._unexplained.discard(checksum)
+            self._unmatched_seals.discard(checksum)
 
     async def finish(self, *, resumed: bool) -> None:
-        """A plan is sealed once a run was verified with it, so a seal without either is a plan that was taken out."""
-        for checksum in sorted(self._unexplained):
-            expected = "the plan, and a run that was verified with it"
+        """Report each seal whose plan or run is missing. Only plans of admitted runs are ever sealed."""
+        for checksum in sorted(self._unmatched_seals):
+            expected = "the plan and a run that used it"
             if await self.ledger.get_plan(checksum) is None:
-                self._missing(checksum, expected, "no such plan")
+                self._report_missing(checksum, expected, "no such plan")
             elif not resumed:
-                self._missing(checksum, expected, "no such run")
+                self._report_missing(checksum, expected, "no such run")
         self.plans.finish()
         self.outcomes.finish()
 
-    def _missing(self, checksum: str, expected: str, found: str) -> None:
+    def _report_missing(self, checksum: str, expected: str, found: str) -> None:
         self.plans.add(
-            "SealedPlanMissing", checked=f"the plan {checksum}, which the log seals", expected=expected, found=found
+            "SealedPlanMissing",
+            f"The log seals plan {checksum}, but the plan or its run is missing.",
+            checked=f"the sealed plan {checksum}",
+            expected=expected,
+            found=found,
         )

@@ -1,4 +1,4 @@
-"""What an audit keeps of each run while the events go by."""
+"""The facts about each run that verification collects while reading the log."""
 
 from __future__ import annotations
 
@@ -6,19 +6,15 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 
 from ledger.audit.model.records import try_parse_object
-from ledger.audit.verification.log_order import RunPlace
-from ledger.audit.verification.plan_lines import OutcomeOrder
+from ledger.audit.verification.log_order import RunLifecycle
+from ledger.audit.verification.plan_lines import OutcomeDigest
 from ledger.events.catalog import BODIES, OUTCOME_KINDS, PlanCommitted, PlanRefused, RunStarted, StoredEvent, Truncation
 from ledger.plan.format.canonical import canonical_json_bytes
 
 
 @dataclass(frozen=True, slots=True)
-class CommitSaid:
-    """What a commit says that is compared with what is stored; there may be very many of them.
-
-    Attributes:
-        digest: sha256 over the canonical bytes of the commit, as it was received.
-    """
+class CommitSummary:
+    """The fields of a commit that are compared with stored data. ``digest`` is the SHA-256 of its canonical JSON."""
 
     commit_id: str
     plan_checksum: str
@@ -30,46 +26,46 @@ class CommitSaid:
 
 @dataclass(slots=True)
 class RunTrace:
-    """What is known of a run, for its audit."""
+    """The facts collected about one run."""
 
     run_id: str
-    commit: CommitSaid | None = None
+    commit: CommitSummary | None = None
     committed_at: int = 0
     started: bool = False
     outcomes: int = 0
-    order: OutcomeOrder = field(default_factory=OutcomeOrder)
+    outcome_digest: OutcomeDigest = field(default_factory=OutcomeDigest)
     last_end: str | None = None
-    cuts: list[Truncation] = field(default_factory=list)
-    place: RunPlace = field(default_factory=RunPlace)
+    truncations: list[Truncation] = field(default_factory=list)
+    lifecycle: RunLifecycle = field(default_factory=RunLifecycle)
 
-    def take(self, event: StoredEvent, body: object) -> None:
-        """Take one of its events, with its body where that is one of its kind."""
+    def feed(self, event: StoredEvent, body: object) -> None:
+        """Process the run's next event. ``body`` is its parsed body, or None."""
         if isinstance(body, PlanCommitted):
-            # As it was received, whatever this program's version of a commit would add.
+            # Hash the commit as stored, without the defaults that this version would add.
             received = canonical_json_bytes((try_parse_object(event.body) or {}).get("commit"))
-            said = body.commit
-            self.commit = CommitSaid(
-                said.commit_id,
-                said.plan_checksum,
-                said.artifact_digest,
-                said.operations_count,
-                said.source,
+            commit = body.commit
+            self.commit = CommitSummary(
+                commit.commit_id,
+                commit.plan_checksum,
+                commit.artifact_digest,
+                commit.operations_count,
+                commit.source,
                 sha256(received).digest(),
             )
             self.committed_at = event.position
         if isinstance(body, PlanRefused | RunStarted) and body.cut is not None:
-            self.cuts.append(body.cut)
+            self.truncations.append(body.cut)
         if event.kind == "run.started":
             self.started = True
         elif event.kind in OUTCOME_KINDS:
             self.outcomes += 1
-            self.order.take(event)
+            self.outcome_digest.add(event)
         elif event.kind.startswith("run.") and event.kind != "run.resumed":
             self.last_end = event.kind
 
 
-def body_of(event: StoredEvent) -> object | None:
-    """The body of an event as one of its kind; None where it is none."""
+def try_parse_body(event: StoredEvent) -> object | None:
+    """Parse an event's body, or return None if its kind is unknown or the body is invalid."""
     try:
         return BODIES[event.kind].model_validate_json(event.body)
     except (KeyError, ValueError):

@@ -1,76 +1,44 @@
-"""Documents that are being folded, one for each run: the last ones at hand, all others in a file without a name."""
+"""Temporary storage for the per-run documents of a projection that is being rebuilt."""
 
 from __future__ import annotations
 
-import os
-import tempfile
-from collections import OrderedDict
 from collections.abc import Iterator
-from typing import IO
 
-from ledger.plan.storage.private_copy import get_temp_folder
-from ledger.projections.fold import Key, State
+from ledger.audit.model.scratch import ScratchDatabase
+from ledger.projections.fold import State
 
-_AT_HAND = 1_000
-"""More than runs that are under way at once."""
-_KINDS, _LENGTH = 8, 32
-_MOST_KINDS, _MOST_BYTES = (1 << _KINDS) - 1, (1 << _LENGTH) - 1
+_MAX_CACHED = 1_000
 
 
-class SubjectStates:
-    """By subject, the documents of one projection that have no item; little of it is in memory.
-
-    The file is gone with :meth:`close`, or with the process.
-    """
+class SubjectStates(ScratchDatabase):
+    """Projection documents by subject. Recently changed ones stay in memory as objects."""
 
     def __init__(self) -> None:
-        self._at_hand: OrderedDict[Key, State] = OrderedDict()
-        self._kinds: list[type[State]] = []
-        self._written: dict[str, int] = {}
-        """By subject: where a document begins, its kind and its length, in one number: there may be very many."""
-        self._file: IO[bytes] | None = None
+        super().__init__("create table state (subject text primary key, model text, document blob)")
+        self._cache: dict[str, State] = {}
+        self._models: dict[str, type[State]] = {}
 
-    def get(self, key: Key) -> State | None:
-        """The document of a key; None where there is none yet."""
-        state = self._at_hand.get(key)
-        if state is None and (place := self._written.pop(key.subject, None)) is not None:
-            kind = self._kinds[place >> _LENGTH & _MOST_KINDS]
-            state = kind.model_validate_json(self._read(place))
-            self.put(key, state)
-        return state
+    def get(self, subject: str) -> State | None:
+        """Return the document of a subject, if it has one."""
+        if subject in self._cache:
+            return self._cache[subject]
+        row = self._db.execute("select model, document from state where subject = ?", (subject,)).fetchone()
+        return None if row is None else self._models[row[0]].model_validate_json(row[1])
 
-    def put(self, key: Key, state: State) -> None:
-        """Keep the document of a key instead of the one before."""
-        self._at_hand[key] = state
-        self._at_hand.move_to_end(key)
-        if len(self._at_hand) > _AT_HAND:
-            self._write(*self._at_hand.popitem(last=False))
+    def put(self, subject: str, state: State) -> None:
+        """Replace the document of a subject."""
+        self._cache[subject] = state
+        if len(self._cache) > _MAX_CACHED:
+            self._flush()
 
-    def items(self) -> Iterator[tuple[Key, bytes]]:
-        """Every key with the canonical bytes of its document."""
-        for key, state in self._at_hand.items():
-            yield key, state.canonical_bytes()
-        for subject, place in self._written.items():
-            yield Key(subject, ""), self._read(place)
+    def iter_documents(self) -> Iterator[tuple[str, bytes]]:
+        """Yield each subject with the canonical JSON of its document."""
+        self._flush()
+        yield from self._db.execute("select subject, document from state")
 
-    def close(self) -> None:
-        """Remove the file."""
-        if self._file is not None:
-            self._file.close()
-            self._file = None
-
-    def _write(self, key: Key, state: State) -> None:
-        if self._file is None:
-            self._file = tempfile.TemporaryFile(dir=get_temp_folder())  # noqa: SIM115 - closed in close()
-        if type(state) not in self._kinds:
-            self._kinds.append(type(state))
-        data = state.canonical_bytes()
-        first = self._file.seek(0, os.SEEK_END)
-        self._file.write(data)
-        self._written[key.subject] = (first << _KINDS | self._kinds.index(type(state))) << _LENGTH | len(data)
-
-    def _read(self, place: int) -> bytes:
-        if self._file is None:
-            return b""
-        self._file.seek(place >> _KINDS + _LENGTH)
-        return self._file.read(place & _MOST_BYTES)
+    def _flush(self) -> None:
+        for subject, state in self._cache.items():
+            model = type(state)
+            self._models[model.__name__] = model
+            self._db.execute("replace into state values (?, ?, ?)", (subject, model.__name__, state.canonical_bytes()))
+        self._cache.clear()

@@ -1,7 +1,7 @@
-"""Verifying the chain from the topic of events alone, without the database (G8).
+"""Verification of the hash chain from the Kafka events topic, without the database (G8).
 
-The relay delivers at least once: what comes again under the same hash is a repeat. What comes under a known position
-with another hash, what is missing and what does not chain is a break.
+The relay delivers at least once, so an identical duplicate is accepted. A different event at a known position, a gap or
+a broken link is reported.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ledger.audit.model.errors import LedgerTamperedError
+from ledger.audit.model.report import CHAIN_BREAK_MESSAGES
 from ledger.core.errors import Finding
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import BreakKind, ChainVerifier, event_hash
@@ -18,77 +19,86 @@ from ledger.kafka.event_message import UnreadableEventMessageError, decode_event
 from ledger.store.queries.records import MessageLocation
 
 MAX_BREAKS = 100
-"""So many are kept in full for each binding; the rest is counted."""
+"""Number of breaks listed per binding. Further breaks are only counted."""
 
-_HASH = 32
-_NEXT = "stop the relay, and verify the ledger that it reads; a gap can also mean that the topic removed messages"
+_HASH_SIZE = 32
+_NEXT_ACTION = "stop the relay and verify its ledger; for a gap, also check the topic's retention"
+_MESSAGES = {**CHAIN_BREAK_MESSAGES, "repetition": "The topic has two different events at position {position:,}."}
 
 
 @dataclass(frozen=True, slots=True)
 class TopicBreak:
-    """One place where the topic does not hold what a ledger would have put there."""
+    """A message that breaks the chain."""
 
     position: int
     kind: str
     expected: str
     found: str
-    place: MessageLocation
+    location: MessageLocation
 
     @property
     def finding(self) -> Finding:
-        """For people."""
+        """The break as a finding."""
         return Finding(
             name=f"Topic{self.kind.capitalize()}",
-            checked=f"the {self.kind} of event {self.position}, message {self.place}",
+            message=_MESSAGES[self.kind].format(position=self.position),
+            checked=f"the {self.kind} of event {self.position}, message {self.location}",
             expected=self.expected,
             found=self.found,
-            next_action=_NEXT,
+            next_action=_NEXT_ACTION,
         )
 
 
 @dataclass(slots=True)
 class TopicChain:
-    """The events of one binding as the topic has them."""
+    """The chain of one binding, as read from the topic."""
 
     verifier: ChainVerifier
     hashes: bytearray = field(default_factory=bytearray)
-    apart: dict[int, bytes] = field(default_factory=dict)
+    hashes_after_gap: dict[int, bytes] = field(default_factory=dict)
     repeats: int = 0
     breaks: list[TopicBreak] = field(default_factory=list)
     total_breaks: int = 0
 
-    def feed(self, event: StoredEvent, place: MessageLocation) -> None:
-        """Take the next message of this binding."""
+    def feed(self, event: StoredEvent, location: MessageLocation) -> None:
+        """Check the binding's next event."""
         if event.position <= self.verifier.position:
-            self._again(event, place)
+            self._check_duplicate(event, location)
             return
-        for found in self.verifier.feed(event):
-            self._note(TopicBreak(found.position, str(found.kind), found.expected, found.found, place))
-        if len(self.hashes) == (event.position - 1) * _HASH:
+        for chain_break in self.verifier.feed(event):
+            self._add_break(
+                TopicBreak(
+                    chain_break.position, str(chain_break.kind), chain_break.expected, chain_break.found, location
+                )
+            )
+        if len(self.hashes) == (event.position - 1) * _HASH_SIZE:
             self.hashes.extend(event.hash)
         else:
-            self.apart[event.position] = event.hash
+            self.hashes_after_gap[event.position] = event.hash
 
-    def _again(self, event: StoredEvent, place: MessageLocation) -> None:
-        end = event.position * _HASH
-        known = self.apart.get(event.position) or bytes(self.hashes[end - _HASH : end])
-        if not known:
-            missing = "that it came before the events behind it"
-            self._note(TopicBreak(event.position, str(BreakKind.ORDER), missing, "it came behind them", place))
-        elif event.hash == known and _hashes_to(event, known):
+    def _check_duplicate(self, event: StoredEvent, location: MessageLocation) -> None:
+        end = event.position * _HASH_SIZE
+        known_hash = self.hashes_after_gap.get(event.position) or bytes(self.hashes[end - _HASH_SIZE : end])
+        if not known_hash:
+            self._add_break(
+                TopicBreak(event.position, str(BreakKind.ORDER), "ascending positions", "a late event", location)
+            )
+        elif event.hash == known_hash and _hashes_to(event, known_hash):
             self.repeats += 1
         else:
-            self._note(
-                TopicBreak(event.position, "repetition", known.hex(), f"another event ({event.hash.hex()})", place)
+            self._add_break(
+                TopicBreak(
+                    event.position, "repetition", known_hash.hex(), f"another event ({event.hash.hex()})", location
+                )
             )
 
-    def _note(self, found: TopicBreak) -> None:
+    def _add_break(self, topic_break: TopicBreak) -> None:
         self.total_breaks += 1
         if len(self.breaks) < MAX_BREAKS:
-            self.breaks.append(found)
+            self.breaks.append(topic_break)
 
     def to_dict(self) -> dict[str, Any]:
-        """For machines."""
+        """Return the result as a JSON object."""
         first = self.breaks[0] if self.breaks else None
         return {
             "url": self.verifier.url,
@@ -104,21 +114,21 @@ class TopicChain:
         }
 
 
-def _hashes_to(event: StoredEvent, known: bytes) -> bool:
+def _hashes_to(event: StoredEvent, known_hash: bytes) -> bool:
     try:
-        return event_hash(event) == known
+        return event_hash(event) == known_hash
     except ValueError:
-        return False  # a number that no field of an event holds
+        return False  # A number is out of range for its field.
 
 
 @dataclass(slots=True)
 class TopicAudit:
-    """Feed it every message of the topic, each partition in order.
+    """Verifies the messages of a topic, which must arrive in order within each partition.
 
     Attributes:
-        bindings: by url and branch.
-        unreadable: messages that are no events.
-        messages: how many were read.
+        bindings: The chains, by URL and branch.
+        unreadable: Findings for messages that are not valid events.
+        messages: The number of messages read.
     """
 
     bindings: dict[tuple[str, str], TopicChain] = field(default_factory=dict)
@@ -126,8 +136,8 @@ class TopicAudit:
     total_unreadable: int = 0
     messages: int = 0
 
-    def feed(self, place: MessageLocation, key: bytes | None, value: bytes | None, headers: Headers) -> None:
-        """Take the next message."""
+    def feed(self, location: MessageLocation, key: bytes | None, value: bytes | None, headers: Headers) -> None:
+        """Check the next message."""
         self.messages += 1
         try:
             event = decode_event(key, value, headers)
@@ -135,31 +145,32 @@ class TopicAudit:
             self.total_unreadable += 1
             if len(self.unreadable) < MAX_BREAKS:
                 self.unreadable += [
-                    finding.model_copy(update={"checked": f"message {place}: {finding.checked}"})
+                    finding.model_copy(update={"checked": f"message {location}: {finding.checked}"})
                     for finding in exc.findings
                 ]
             return
-        names = (event.url, event.branch)
-        if names not in self.bindings:
-            self.bindings[names] = TopicChain(ChainVerifier(*names))
-        self.bindings[names].feed(event, place)
+        binding = (event.url, event.branch)
+        if binding not in self.bindings:
+            self.bindings[binding] = TopicChain(ChainVerifier(*binding))
+        self.bindings[binding].feed(event, location)
 
     @property
     def is_intact(self) -> bool:
-        """Whether nothing is wrong with anything that was read."""
+        """Whether all messages read so far are valid."""
         return not self.unreadable and not any(binding.breaks for binding in self.bindings.values())
 
     @property
     def findings(self) -> tuple[Finding, ...]:
-        """Everything that is wrong."""
-        broken = [found.finding for binding in self.bindings.values() for found in binding.breaks]
+        """All listed findings."""
+        broken = [item.finding for binding in self.bindings.values() for item in binding.breaks]
         return (*self.unreadable, *broken)
 
     def require_intact(self) -> None:
-        """Raise where something is wrong.
-
-        Raises:
-            LedgerTamperedError: with every finding.
-        """
+        """Raise :class:`LedgerTamperedError` if there are findings."""
         if not self.is_intact:
-            raise LedgerTamperedError(checked="the topic of events", findings=self.findings, next_action=_NEXT)
+            raise LedgerTamperedError(
+                "The events topic failed verification.",
+                checked="the events topic",
+                findings=self.findings,
+                next_action=_NEXT_ACTION,
+            )

@@ -132,13 +132,13 @@ def _flat(
 
 
 def _heading(entry: ObjectHistory) -> None:
-    node = f", node id {escape_text(node)}" if (node := entry.node_id()) is not None else ""
+    node = f", node id {escape_text(node)}" if (node := entry.get_node_id()) is not None else ""
     _say(f"{format_object(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]{node}")
 
 
 def _tell_other_nodes(entry: ObjectHistory) -> None:
     """An object that came back under another id was taken away in between, by somebody whom no ledger saw."""
-    for change in entry.node_changes():
+    for change in entry.list_node_changes():
         _say(
             f"another node id since position {change['position']:,} ({change['action']}, run {change['run_id']}):"
             f" {escape_text(change['node_id'])} instead of {escape_text(change['before'])}; the object that had the earlier id"

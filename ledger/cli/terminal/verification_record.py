@@ -100,9 +100,9 @@ def ledger_subject(settings: Settings) -> str:
 def export_subject(root: Path) -> str:
     """Which export it is: its manifest names every other file with its sha256."""
     from ledger.audit.export import layout
-    from ledger.audit.export.layout import describe_file, regular_file
+    from ledger.audit.export.layout import describe_file, find_file
 
-    manifest, digest = regular_file(root, layout.MANIFEST), "unknown"
+    manifest, digest = find_file(root, layout.MANIFEST), "unknown"
     if manifest is not None:
         with suppress(OSError):  # whoever reads the export refuses it
             digest = describe_file(root, manifest).sha256

@@ -12,7 +12,7 @@ from starlette.responses import Response
 
 from ledger.audit.checkpoints.checkpoint import parse_checkpoint
 from ledger.audit.checkpoints.published import count_events_after_checkpoint
-from ledger.audit.model.errors import NoteUnreadableError
+from ledger.audit.model.errors import InvalidAuditFileError
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import ApplyLedgerError
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, command
@@ -139,7 +139,7 @@ async def _confirmation(
     """
     try:
         read = parse_checkpoint(body.note.encode())
-    except NoteUnreadableError:
+    except InvalidAuditFileError:
         return "unreadable", ()
     said = read.checkpoint
     there = await maker.service.reader.ledger.list_events(row.id, after=said.position - 1, until=said.position, limit=1)

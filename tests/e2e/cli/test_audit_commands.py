@@ -210,7 +210,7 @@ def test_a_drill_compares_references_to_what_no_run_wrote_by_their_identity(cli:
 
 def test_work_that_is_to_sign_checkpoints_needs_a_key_before_it_serves(here: CommandHere) -> None:
     done = here.run("work", APPLY_LEDGER_CHECKPOINT_EVENTS="100")
-    assert (done.returncode, "NoSigningKeyError" in done.stderr) == (1, True), done.stderr
+    assert (done.returncode, "CannotSignError" in done.stderr) == (1, True), done.stderr
 
 
 def test_work_publishes_a_checkpoint_of_what_it_applied(cli: CommandLine, here: CommandHere) -> None:

@@ -27,7 +27,7 @@ from ledger.api.serving import AUDITS
 from ledger.app.tokens import Role
 from ledger.audit.export import archive
 from ledger.audit.export.writing import export_binding
-from ledger.audit.model.errors import PlanOfRunMissingError
+from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.events.catalog import RunStopped
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
@@ -190,8 +190,8 @@ async def test_a_server_that_stops_ends_its_audits_first(told_dsns: dict[str, st
         assert (late.status_code, late.json()["code"]) == (503, "AuditEndedError")
 
 
-def _missing() -> PlanOfRunMissingError:
-    return PlanOfRunMissingError(checked="the plan", expected="one", found="none", next_action="verify")
+def _missing() -> StoredPlanMissingError:
+    return StoredPlanMissingError(checked="the plan", expected="one", found="none", next_action="verify")
 
 
 async def _read_all(client: httpx.AsyncClient, url: str) -> tuple[int, bytes, bool]:

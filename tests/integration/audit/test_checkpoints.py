@@ -68,7 +68,7 @@ async def test_g08_a_ledger_extends_the_checkpoint_that_was_kept(told_dsns: dict
     report = await _verify(told_dsns, _trusted(published))
     assert report.findings == ()
     level = report.get_level(Level.CHECKPOINTS)
-    assert (level.status, level.checked, level.unchecked) == (Status.HELD, 1, [])
+    assert (level.status, level.checked, level.unchecked) == (Status.PASSED, 1, [])
     assert f"events 1 to {published.position}: covered by kept.note, signed by tests" in level.notes
 
 
@@ -89,7 +89,7 @@ async def test_g08_a_kept_checkpoint_says_how_far_it_reaches(told_dsns: dict[str
     first = _trusted(await _publish(ledger))
     second = await publish_checkpoint_again(ledger)
     level = (await _verify(told_dsns, first)).get_level(Level.CHECKPOINTS)
-    assert level.status is Status.HELD
+    assert level.status is Status.PASSED
     assert any(note.startswith(f"events 1 to {first.position}: ") for note in level.notes)
     head = second.event_position
     assert [text.split(":")[0] for text in level.unchecked] == [f"events {first.position + 1} to {head}"]
@@ -134,10 +134,10 @@ async def test_g08_a_pass_that_skips_says_so_on_every_level(told_dsns: dict[str,
     assert report.is_intact, "an earlier plan is not looked at"
     skipped = {level.level: level.status for level in report.levels if level.unchecked}
     assert skipped == {
-        Level.POSITIONS: Status.HELD,  # the event of the checkpoint was read
-        Level.CHAIN: Status.HELD,
-        Level.CATALOGUE: Status.HELD,
-        Level.CHECKPOINTS: Status.HELD,
+        Level.POSITIONS: Status.PASSED,  # the event of the checkpoint was read
+        Level.CHAIN: Status.PASSED,
+        Level.CATALOGUE: Status.PASSED,
+        Level.CHECKPOINTS: Status.PASSED,
         Level.PLANS: Status.NOT_CHECKED,
         Level.OUTCOMES: Status.NOT_CHECKED,
         Level.PROJECTIONS: Status.NOT_CHECKED,
@@ -151,7 +151,7 @@ async def test_g08_a_checkpoint_before_the_place_where_reading_begins_is_compare
     first = _trusted(await _publish(ledger))
     start = _trusted(await publish_checkpoint_again(ledger))
     level = (await _verify(told_dsns, first, resume=start)).get_level(Level.CHECKPOINTS)
-    assert (level.status, level.checked) == (Status.HELD, 2)
+    assert (level.status, level.checked) == (Status.PASSED, 2)
     assert any(text.startswith("the tree of kept.note") for text in level.unchecked)
     wrong = replace(first, checkpoint=replace(first.checkpoint, head_hash=b"x" * 32))
     report = await _verify(told_dsns, wrong, resume=start)

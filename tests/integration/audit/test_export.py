@@ -22,7 +22,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import ExportManifest, read_manifest
 from ledger.audit.export.verifying import verify_export
 from ledger.audit.export.writing import export_binding
-from ledger.audit.model.errors import ExportExistsError, ExportUnreadableError
+from ledger.audit.model.errors import AlreadyExistsError, InvalidAuditFileError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.ledgers.audit_scenario import CREATED, TOLD_PLANS, UPDATED
@@ -87,7 +87,7 @@ async def test_the_lines_of_an_export_are_those_of_replay(exported: Path, ledger
 
 
 async def test_an_export_is_never_written_over_something(exported: Path, ledger: Ledger) -> None:
-    with pytest.raises(ExportExistsError):
+    with pytest.raises(AlreadyExistsError):
         await export_binding(ledger, (await ledger.list_bindings())[0], exported, program="tests")
 
 
@@ -260,10 +260,10 @@ async def test_g08_an_edit_of_an_export_is_found_by_its_manifest_and_by_what_it_
 @pytest.mark.parametrize("name", ["manifest.json", "events.parquet", "runs.parquet", "operations.parquet"])
 async def test_what_cannot_be_read_is_a_named_refusal(exported: Path, name: str) -> None:
     (exported / name).write_bytes(b"PAR1")
-    with pytest.raises(ExportUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         await verify_export(exported, [KEY.public])
     (exported / name).unlink()
-    with pytest.raises(ExportUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         await verify_export(exported, [KEY.public])
 
 

@@ -18,7 +18,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import read_manifest
 from ledger.audit.export.verifying import verify_export
 from ledger.audit.export.writing import export_binding
-from ledger.audit.model.errors import CheckpointOfNoBindingError, ExportUnreadableError
+from ledger.audit.model.errors import CheckpointBindingError, InvalidAuditFileError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import UPDATED
 from tests.support.ledgers.forged_exports import FORGERIES, cover_up, edit_rows
@@ -118,13 +118,13 @@ async def test_g11_a_hostile_folder_is_found_and_not_followed(
 async def test_g11_a_table_that_is_a_pipe_is_a_named_refusal(exported: Path, name: str) -> None:
     (exported / name).unlink()
     os.mkfifo(exported / name)
-    with pytest.raises(ExportUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         await verify_export(exported, [KEY.public])
 
 
 async def test_a_row_group_is_no_larger_than_the_manifest_says(exported: Path) -> None:
     cover_up(exported, events_in_a_row_group=9)
-    with pytest.raises(ExportUnreadableError, match="at most 9 rows"):
+    with pytest.raises(InvalidAuditFileError, match="at most 9 rows"):
         await verify_export(exported, [KEY.public])
 
 
@@ -134,5 +134,5 @@ async def test_g08_the_note_of_another_destination_is_no_note_of_this_export(exp
     note = (exported / "checkpoint.note").read_text(encoding="utf-8")
     (exported / "checkpoint.note").write_text(note.replace(manifest.url, "http://elsewhere.example"), encoding="utf-8")
     cover_up(exported)
-    with pytest.raises(CheckpointOfNoBindingError):
+    with pytest.raises(CheckpointBindingError):
         await verify_export(exported, [KEY.public])

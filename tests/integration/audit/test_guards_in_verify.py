@@ -88,7 +88,7 @@ async def test_g08_a_second_log_of_a_destination_in_another_spelling_is_found(
         told_dsns,
         f"insert into ledger.binding (url, branch) select {url}, branch from ledger.binding",
     )
-    assert [finding.name for finding in guards.findings] == ["BindingSpelledOtherwise"]
+    assert [finding.name for finding in guards.findings] == ["BindingNotNormalised"]
 
 
 @pytest.mark.rules("G8")
@@ -99,7 +99,7 @@ async def test_g08_rows_of_no_binding_are_found(told_dsns: dict[str, str]) -> No
         " where e.position = 1",
     )
     assert [(finding.name, finding.found) for finding in guards.findings] == [
-        ("RowsOfNoBinding", "the id 9, which is none's")
+        ("OrphanedRows", "the id 9, which is none's")
     ]
 
 
@@ -174,7 +174,7 @@ async def test_g08_every_function_of_an_untouched_ledger_is_known(recorded_dsns:
         names = {row[0] for row in await admin.fetch(_NAMES)}
     assert names == set(defined_functions())
     guards = await _guards(recorded_dsns)
-    assert (guards.status, guards.checked) == (Status.HELD, 1)
+    assert (guards.status, guards.checked) == (Status.PASSED, 1)
 
 
 _NAMES = "select proname from pg_proc where pronamespace = 'ledger'::regnamespace"

@@ -18,7 +18,7 @@ _PAGES = (
     "ledger.store.queries.bindings.PAGE",
     "ledger.store.queries.plans.PAGE",
     "ledger.store.queries.live_projections.PAGE",
-    "ledger.audit.verification.events._PAGE",
+    "ledger.audit.verification.events._PAGE_SIZE",
 )
 _END_OF_PAGE = 4
 

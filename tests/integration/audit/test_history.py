@@ -131,7 +131,7 @@ async def test_an_object_that_came_back_under_another_id_was_removed_by_somebody
     assert last["before"] != "node-0"
     applied = [entry for entry in (await _history(ledger_dsns, first)).assertions if entry.result == "applied"]
     same = {entry.provenance["node_id"] for entry in applied} == {"node-0"}
-    assert ((await _history(ledger_dsns, first)).node_changes() == []) is same
+    assert ((await _history(ledger_dsns, first)).list_node_changes() == []) is same
 
 
 def _rack(name: str, site: str) -> PlannedOperation:

@@ -13,7 +13,7 @@ from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import verify_binding
 from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.audit.model.errors import NoSigningKeyError
+from ledger.audit.model.errors import CannotSignError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
@@ -107,7 +107,7 @@ async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_pat
 
     def signing() -> list[SigningKey]:
         if not keys:
-            raise NoSigningKeyError(checked="the keys", expected="one", found="none", next_action="make one")
+            raise CannotSignError(checked="the keys", expected="one", found="none", next_action="make one")
         return keys
 
     policy = CheckpointPolicy(1, None, signing, tmp_path, look_every=0.01)
@@ -115,7 +115,7 @@ async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_pat
     stop = asyncio.Event()
     looking = asyncio.create_task(keeper.run_until(ledger, stop))
     await until(lambda: keeper.trouble != "")
-    assert keeper.trouble.startswith("NoSigningKeyError")
+    assert keeper.trouble.startswith("CannotSignError")
     keys.append(KEY)
 
     async def published() -> bool:

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.audit import Level, verify_binding
 from ledger.audit.model.report import LevelReport
-from ledger.audit.verification.inbox import check_orders
+from ledger.audit.verification.inbox import check_commands
 from ledger.store.ledger import Ledger
 from ledger.store.queries.inbox import AuditedCommand
 from tests.support.ledgers.audit_reports import audited, edit, failed
@@ -96,7 +96,7 @@ async def test_g08_an_order_that_the_log_does_not_know_is_found(ordered_dsns: di
 async def test_g08_a_commit_that_waits_and_is_taken_out_of_the_inbox_is_found(ordered_dsns: dict[str, str]) -> None:
     await edit(ordered_dsns, f"delete from ledger.inbox where run_id = '{WAITS.run_id}'")
     orders = (await audited(ordered_dsns)).get_level(Level.COMMANDS)
-    assert [finding.name for finding in orders.findings] == ["OrderMissing"]
+    assert [finding.name for finding in orders.findings] == ["CommandMissing"]
 
 
 @pytest.mark.rules("G8", "G2")
@@ -123,9 +123,9 @@ async def test_what_is_ordered_and_ended_during_an_audit_looks_like_no_edit(
                 for ordinal in range(len(WAITS.operations)):
                     await recording.outcome(WAITS, ordinal, "applied")
                 await recording.ended(WAITS, "run.applied")
-            await check_orders(orders, report)
+            await check_commands(orders, report)
 
-        monkeypatch.setattr("ledger.audit.verification.verify.check_orders", writer_goes_on)
+        monkeypatch.setattr("ledger.audit.verification.verify.check_commands", writer_goes_on)
         report = await verify_binding(ledger, BINDING)
     assert report.findings == ()
     assert (report.head_position, report.get_level(Level.COMMANDS).checked) == (row.head_position, 8)

@@ -31,11 +31,11 @@ async def test_g09_what_the_read_side_holds_is_what_the_events_fold_to(
     folded_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # with hardly anything held open, so that documents are closed while runs go on
-    monkeypatch.setattr(projections, "_OPEN_ITEMS", 1)
+    monkeypatch.setattr(projections, "_MAX_OPEN_ITEMS", 1)
     level = await _level(folded_dsns)
     async with connection_to(folded_dsns["admin"]) as admin:
         documents = await admin.fetchval("select count(*) from ledger.projection_document")
-    assert (level.status, level.checked, level.unchecked) == (Status.HELD, documents, [])
+    assert (level.status, level.checked, level.unchecked) == (Status.PASSED, documents, [])
 
 
 @pytest.mark.rules("G9")
@@ -96,8 +96,8 @@ async def test_g09_whoever_wrote_the_documents_cannot_know_what_they_add_up_to(f
     # Sums of a hash that anybody can compute are met by documents that are chosen for it.
     async with await Ledger.open(folded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         row = (await ledger.list_bindings())[0]
-        once, again = [await projections.live_projections(ledger, row) for _ in range(2)]
+        once, again = [await projections.load_projections(ledger, row) for _ in range(2)]
     assert len(once) == len(again) > 0
     for one, other in zip(once, again, strict=True):
-        assert one.live.count == other.live.count
-        assert one.live.value != other.live.value
+        assert one.stored.count == other.stored.count
+        assert one.stored.value != other.stored.value

@@ -17,10 +17,10 @@ from ledger.audit.checkpoints.proof_check import ProofReport, ProvenEvent, check
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.model.errors import (
+    InvalidAuditFileError,
     NoCheckpointForProofError,
     NoTrustedKeyError,
     OperationNotProvableError,
-    ProofUnreadableError,
 )
 from ledger.events.catalog import Overlap
 from ledger.events.chain import event_hash
@@ -148,7 +148,7 @@ def _forged_body(body: Any) -> Callable[[dict[str, Any]], None]:
     def edit(proof: dict[str, Any]) -> None:
         event = proof["events"][0]
         event["body"] = json.dumps(body)
-        event["hash"] = event_hash(ProvenEvent.model_validate_json(json.dumps(event)).event()).hex()
+        event["hash"] = event_hash(ProvenEvent.model_validate_json(json.dumps(event)).to_event()).hex()
 
     return edit
 
@@ -169,14 +169,14 @@ _BENT: dict[str, tuple[Callable[[dict[str, Any]], None], str]] = {
         _set("events", 1, "path", to=[base64.b64encode(bytes(32)).decode()]),
         "ProofEventNotCovered",
     ),
-    "no seal": (lambda proof: proof["events"].pop(), "ProofNotWhole"),
-    "no commit": (lambda proof: proof["events"].pop(0), "ProofNotWhole"),
+    "no seal": (lambda proof: proof["events"].pop(), "ProofIncomplete"),
+    "no commit": (lambda proof: proof["events"].pop(0), "ProofIncomplete"),
     "an outcome twice": (lambda proof: proof["events"].insert(2, proof["events"][2]), "ProofEventOutOfOrder"),
     "another order": (lambda proof: proof["events"].reverse(), "ProofEventOutOfOrder"),
-    "about another operation": (_set("about", "operation_id", to="op_0000000000000000"), "ProofOfSomethingElse"),
-    "about another run": (_set("about", "run_id", to="run-create"), "ProofOfSomethingElse"),
-    "about another plan": (_set("about", "plan_checksum", to="0" * 64), "ProofOfSomethingElse"),
-    "about more events": (_set("about", "events", to=99), "ProofOfSomethingElse"),
+    "about another operation": (_set("about", "operation_id", to="op_0000000000000000"), "ProofHeaderMismatch"),
+    "about another run": (_set("about", "run_id", to="run-create"), "ProofHeaderMismatch"),
+    "about another plan": (_set("about", "plan_checksum", to="0" * 64), "ProofHeaderMismatch"),
+    "about more events": (_set("about", "events", to=99), "ProofHeaderMismatch"),
     "a commit that is a number": (_forged_body({"commit": 5}), "ProofEventInvalid"),
     "a commit without its words": (_forged_body({"commit": {"run_id": "run-update"}}), "ProofEventInvalid"),
     "an event of another kind": (_set("events", 1, "kind", to="run.started"), "ProofEventInvalid"),
@@ -233,7 +233,7 @@ async def test_g11_whatever_stands_in_a_proof_it_is_refused_or_found_and_crashes
             _rehash(bent)
         try:
             checked = _check(bent)
-        except ProofUnreadableError:
+        except InvalidAuditFileError:
             return
         assert checked.findings or checked.facts == facts
         if checked.findings:
@@ -246,7 +246,7 @@ def _rehash(proof: Any) -> None:
     """Whoever forges an event writes its hash anew, where that can be done."""
     for event in proof["events"] if isinstance(proof["events"], list) else ():
         try:
-            event["hash"] = event_hash(ProvenEvent.model_validate_json(json.dumps(event)).event()).hex()
+            event["hash"] = event_hash(ProvenEvent.model_validate_json(json.dumps(event)).to_event()).hex()
         except (TypeError, ValueError):
             continue
 
@@ -258,12 +258,12 @@ async def test_g08_the_outcome_of_another_operation_or_run_does_not_fit(ledger: 
         ledger, (await ledger.list_bindings())[0], "run-update", UPDATED.operations[1].operation_id
     )
     mixed = {**proof, "operation": other["operation"]}
-    assert {finding.name for finding in _check(mixed).findings} == {"ProofOfAnotherOperation", "ProofOfSomethingElse"}
+    assert {finding.name for finding in _check(mixed).findings} == {"ProofOperationMismatch", "ProofHeaderMismatch"}
     elsewhere = await prove_operation(
         ledger, (await ledger.list_bindings())[0], "run-create", CREATED.operations[0].operation_id
     )
     mixed = {**elsewhere, "events": [*elsewhere["events"][:-1], proof["events"][-1]]}
-    assert "ProofOfAnotherPlan" in {finding.name for finding in _check(mixed).findings}
+    assert "ProofPlanMismatch" in {finding.name for finding in _check(mixed).findings}
 
 
 async def test_what_cannot_be_proven_is_a_named_refusal(ledger: Ledger) -> None:
@@ -291,7 +291,7 @@ async def test_what_cannot_be_proven_is_a_named_refusal(ledger: Ledger) -> None:
     ],
 )
 def test_what_is_no_proof_is_a_named_refusal(data: bytes) -> None:
-    with pytest.raises(ProofUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         check_proof(data, [KEY.public])
 
 

@@ -20,7 +20,7 @@ from ledger.audit.checkpoints.note_files import publish_and_save, write_note
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, compute_seal, publish_checkpoint
 from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.audit.model.errors import CheckpointRefusedError, NoteContradictsError, NothingToSignError
+from ledger.audit.model.errors import CannotSignError, CheckpointRefusedError
 from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import NewEvent, new_event
@@ -176,7 +176,7 @@ async def test_g08_a_note_that_contradicts_a_kept_one_does_not_take_its_place(le
     kept = path.read_bytes()
     row = await _row(ledger)
     forged = Checkpoint(row.url, row.branch, done.position, b"r" * 32, b"h" * 32, datetime.now(UTC)).sign([KEY])
-    with pytest.raises(NoteContradictsError, match="two histories were signed") as refused:
+    with pytest.raises(CheckpointRefusedError, match="two histories were signed") as refused:
         write_note(tmp_path, replace(done, note=forged))
     assert refused.value.exit_code is ExitCode.TAMPERED
     assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [kept]
@@ -220,14 +220,14 @@ async def test_g08_a_log_without_an_event_is_not_signed_and_agrees_with_what_was
     ledger: Ledger, tmp_path: Path
 ) -> None:
     row = await _empty(ledger)
-    with pytest.raises(NothingToSignError):
+    with pytest.raises(CannotSignError):
         await publish_and_save(ledger, row, [KEY], tmp_path)
     empty = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC))
     kept = load_trusted_checkpoint(empty.sign([KEY]).encode(), "empty.note", [KEY.public])
     for start in (None, kept):
         report = await verify_binding(ledger, row.binding, checkpoints=[kept], resume_from=start)
         assert report.findings == ()
-        assert report.get_level(Level.CHECKPOINTS).status is Status.HELD
+        assert report.get_level(Level.CHECKPOINTS).status is Status.PASSED
     false = replace(empty, head_hash=b"h" * 32).sign([KEY])
     report = await verify_binding(
         ledger, row.binding, checkpoints=[load_trusted_checkpoint(false.encode(), "false.note", [KEY.public])]

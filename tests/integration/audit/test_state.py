@@ -10,7 +10,7 @@ import pytest
 
 from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolve_upper_bound
-from ledger.audit.model.errors import PlanOfRunMissingError
+from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.core.errors import UsageError
 from ledger.store.ledger import BindingRow, Ledger
 from tests.support.ledgers.store import connection_to
@@ -130,5 +130,5 @@ async def test_outcomes_without_their_plan_are_not_passed_over(
     async with connection_to(told_dsns["admin"]) as admin:
         await admin.execute("alter table ledger.artifact disable trigger all")
         await admin.execute("delete from ledger.artifact where run_id = 'run-update'")
-    with pytest.raises(PlanOfRunMissingError, match="run-update"):
+    with pytest.raises(StoredPlanMissingError, match="run-update"):
         await _states(ledger, row, row.head_position)

@@ -87,7 +87,7 @@ async def test_g08_the_first_event_that_was_changed_is_named_with_what_was_chang
 async def test_g08_events_that_were_taken_out_are_named_and_the_rest_is_found_again(
     told_dsns: dict[str, str], ledger: Ledger, exported: Path, monkeypatch: pytest.MonkeyPatch, ahead: int
 ) -> None:
-    monkeypatch.setattr(two_copies, "_AHEAD", ahead)
+    monkeypatch.setattr(two_copies, "_LOOKAHEAD", ahead)
     await _edited(told_dsns, "delete from ledger.event where kind = 'operation.failed'")
     found = await _compared(ledger, exported)
     assert not found.is_consistent

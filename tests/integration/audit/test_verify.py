@@ -7,7 +7,7 @@ import json
 import asyncpg
 import pytest
 
-from ledger.audit import LedgerTamperedError, Level, Status, UnknownBindingToVerifyError, verify_binding
+from ledger.audit import BindingNotFoundError, LedgerTamperedError, Level, Status, verify_binding
 from ledger.audit.model.records import event_to_dict
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
@@ -39,14 +39,14 @@ async def test_g08_an_untouched_ledger_holds_and_says_what_was_not_checked(recor
     )
     assert progress[-1] == (head.head_position, head.head_position)
     assert {level.level: level.status for level in report.levels} == {
-        Level.POSITIONS: Status.HELD,
-        Level.CHAIN: Status.HELD,
-        Level.HEAD: Status.HELD,
-        Level.CATALOGUE: Status.HELD,
-        Level.PLANS: Status.HELD,
-        Level.OUTCOMES: Status.HELD,
-        Level.COMMANDS: Status.HELD,
-        Level.GUARDS: Status.HELD,
+        Level.POSITIONS: Status.PASSED,
+        Level.CHAIN: Status.PASSED,
+        Level.HEAD: Status.PASSED,
+        Level.CATALOGUE: Status.PASSED,
+        Level.PLANS: Status.PASSED,
+        Level.OUTCOMES: Status.PASSED,
+        Level.COMMANDS: Status.PASSED,
+        Level.GUARDS: Status.PASSED,
         Level.CHECKPOINTS: Status.NOT_CHECKED,
         Level.PROJECTIONS: Status.NOT_CHECKED,
     }
@@ -259,7 +259,7 @@ async def test_g08_a_long_list_that_stands_apart_is_hashed_too(
 
 
 async def test_a_binding_that_is_not_there_is_no_intact_one(recording: Recorder) -> None:
-    with pytest.raises(UnknownBindingToVerifyError):
+    with pytest.raises(BindingNotFoundError):
         await verify_binding(recording.ledger, DestinationBinding(url="http://other.example", branch="main"))
 
 

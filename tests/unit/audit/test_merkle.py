@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.checkpoints.merkle import EMPTY_ROOT, Frontier, InclusionProof, leaf_hash, node_hash, root_from_path
+from ledger.audit.checkpoints.merkle import EMPTY_ROOT, Frontier, InclusionProof, compute_root, hash_leaf, hash_node
 
 
 def _root(leaves: list[bytes]) -> bytes:
@@ -16,11 +16,11 @@ def _root(leaves: list[bytes]) -> bytes:
     if not leaves:
         return hashlib.sha256(b"").digest()
     if len(leaves) == 1:
-        return leaf_hash(leaves[0])
+        return hash_leaf(leaves[0])
     half = 1
     while half * 2 < len(leaves):
         half *= 2
-    return node_hash(_root(leaves[:half]), _root(leaves[half:]))
+    return hash_node(_root(leaves[:half]), _root(leaves[half:]))
 
 
 _LEAVES = st.lists(st.binary(max_size=8), max_size=70)
@@ -57,14 +57,14 @@ def test_a_path_leads_from_its_leaf_to_the_root_and_from_no_other(leaves: list[b
     for leaf in leaves:
         proof.feed(leaf)
     path, root = proof.path, _root(leaves)
-    assert root_from_path(leaves[index], index, len(leaves), path) == root
-    assert root_from_path(leaves[index] + b"x", index, len(leaves), path) != root
-    assert root_from_path(leaves[index], index, len(leaves), [*path, bytes(32)]) is None
+    assert compute_root(leaves[index], index, len(leaves), path) == root
+    assert compute_root(leaves[index] + b"x", index, len(leaves), path) != root
+    assert compute_root(leaves[index], index, len(leaves), [*path, bytes(32)]) is None
     if path:
-        assert root_from_path(leaves[index], index, len(leaves), path[:-1]) is None
+        assert compute_root(leaves[index], index, len(leaves), path[:-1]) is None
         other = data.draw(st.integers(0, len(leaves) - 1).filter(lambda number: number != index))
         if leaves[other] != leaves[index]:
-            assert root_from_path(leaves[index], other, len(leaves), path) != root
+            assert compute_root(leaves[index], other, len(leaves), path) != root
 
 
 def test_what_is_no_tree_is_refused() -> None:
@@ -75,7 +75,7 @@ def test_what_is_no_tree_is_refused() -> None:
     for index, size in ((0, 0), (3, 3), (-1, 3)):
         with pytest.raises(ValueError):
             InclusionProof(index, size)
-        assert root_from_path(b"", index, size, []) is None
+        assert compute_root(b"", index, size, []) is None
     with pytest.raises(ValueError, match="only 0 leaves"):
         _ = InclusionProof(0, 2).path
 

@@ -11,12 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.audit.verification.batches import PlainEvents, Stretch
-from ledger.audit.verification.plan_lines import OutcomeOrder, PlannedOrder, planned_record
-from ledger.audit.verification.projections import FoldedProjection, Sum
+from ledger.audit.verification.batches import BatchParser
+from ledger.audit.verification.plan_lines import OutcomeDigest, PlanDigest, encode_success
+from ledger.audit.verification.projections import ProjectionCheck, SetDigest
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import ChainVerifier, event_hash
 from ledger.events.encoding import decode_event, decode_position, encode_event
+from ledger.projections.fold import AppliedBatch
 from ledger.projections.registry import PROJECTIONS
 from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog, operation_id, rechained
 
@@ -29,23 +30,23 @@ def _log(count: int = 6) -> list[StoredEvent]:
     return log.events
 
 
-def _stretch(events: list[StoredEvent]) -> Stretch | None:
+def _parse_batch(events: list[StoredEvent]) -> AppliedBatch | None:
     """What is made of the events behind the first one."""
     before = ChainVerifier(URL, BRANCH)
     before.feed(events[0])
-    plain = PlainEvents(URL, BRANCH)
+    plain = BatchParser(URL, BRANCH)
     hashed, hashes = [encode_event(event) for event in events[1:]], [event.hash for event in events[1:]]
-    return plain.stretch(hashed, hashes, before) if all(plain.marks(hashed)) else None
+    return plain.parse(hashed, hashes, before) if all(plain.find_candidates(hashed)) else None
 
 
 @pytest.mark.rules("G8")
 def test_g08_a_stretch_that_holds_says_what_its_events_say() -> None:
     events = _log()
-    stretch = _stretch(events)
-    assert stretch is not None
-    assert (stretch.run_id, stretch.first_position, stretch.last_position, stretch.first_ordinal) == (RUN, 2, 7, 0)
-    assert [name.decode() for name in stretch.operations] == [event.operation_id for event in events[1:]]
-    assert [stretch.event(number) for number in range(6)] == events[1:]
+    batch = _parse_batch(events)
+    assert batch is not None
+    assert (batch.run_id, batch.first_position, batch.last_position, batch.first_ordinal) == (RUN, 2, 7, 0)
+    assert [name.decode() for name in batch.operation_ids] == [event.operation_id for event in events[1:]]
+    assert [batch.decode(number) for number in range(6)] == events[1:]
 
 
 _OTHERWISE: dict[str, Callable[[StoredEvent], StoredEvent]] = {
@@ -71,7 +72,7 @@ _OTHERWISE: dict[str, Callable[[StoredEvent], StoredEvent]] = {
     "hash": lambda e: e._replace(hash=hashlib.sha256(b"x").digest()),
 }
 _NEVER_PLAIN = _OTHERWISE.keys() - {"event id", "operation", "time", "body", "link", "hash"}
-"""What is no stretch of one run either where somebody has computed every hash anew."""
+"""What is no batch of one run either where somebody has computed every hash anew."""
 
 
 @pytest.mark.rules("G8")
@@ -80,7 +81,7 @@ _NEVER_PLAIN = _OTHERWISE.keys() - {"event id", "operation", "time", "body", "li
 def test_g08_one_edited_field_of_one_event_is_no_stretch(what: str, place: int) -> None:
     events = _log()
     events[place] = _OTHERWISE[what](events[place])
-    assert _stretch(events) is None
+    assert _parse_batch(events) is None
 
 
 @pytest.mark.rules("G8")
@@ -88,7 +89,7 @@ def test_g08_one_edited_field_of_one_event_is_no_stretch(what: str, place: int) 
 def test_g08_hashes_that_were_computed_anew_do_not_make_it_one(what: str) -> None:
     events = _log()
     events[3] = _OTHERWISE[what](events[3])
-    assert _stretch(rechained(events, start=3)) is None
+    assert _parse_batch(rechained(events, start=3)) is None
 
 
 @pytest.mark.rules("G8")
@@ -96,12 +97,12 @@ def test_g08_an_event_that_links_to_another_one_is_no_stretch_though_every_hash_
     events = _log()
     linked = events[3]._replace(prev_hash=hashlib.sha256(b"x").digest())
     events[3] = linked._replace(hash=event_hash(linked))
-    assert _stretch(rechained(events, start=4)) is None
+    assert _parse_batch(rechained(events, start=4)) is None
 
 
 @pytest.mark.rules("G8")
 def test_g08_no_byte_of_an_event_can_be_another_without_being_read_as_what_it_is() -> None:
-    """Whoever computes the hash anew may make another event of it; a stretch then says just what that event says."""
+    """Whoever computes the hash anew may make another event of it; a batch then says just what that event says."""
     events = _log(1)
     before = ChainVerifier(URL, BRANCH)
     before.feed(events[0])
@@ -109,12 +110,12 @@ def test_g08_no_byte_of_an_event_can_be_another_without_being_read_as_what_it_is
     for at in range(len(whole)):
         data = whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
         own_hash = hashlib.sha256(data).digest()
-        stretch = PlainEvents(URL, BRANCH).stretch([data], [own_hash], before)
-        if stretch is not None:
+        batch = BatchParser(URL, BRANCH).parse([data], [own_hash], before)
+        if batch is not None:
             event = decode_event(data, own_hash)
             assert not ChainVerifier(URL, BRANCH, before.position, before.head).feed(event)
             said = (event.run_id, event.position, event.ordinal, (event.operation_id or "").encode(), event.kind)
-            told = (stretch.run_id, stretch.first_position, stretch.first_ordinal, stretch.operations[0])
+            told = (batch.run_id, batch.first_position, batch.first_ordinal, batch.operation_ids[0])
             assert said == (*told, "operation.applied"), at
 
 
@@ -126,7 +127,7 @@ def test_g08_a_time_that_no_calendar_has_is_left_to_who_can_say_so() -> None:
     far = far[:at] + (2**62).to_bytes(8, "big") + far[at + 8 :]
     before = ChainVerifier(URL, BRANCH)
     before.feed(events[0])
-    assert PlainEvents(URL, BRANCH).stretch([far], [hashlib.sha256(far).digest()], before) is None
+    assert BatchParser(URL, BRANCH).parse([far], [hashlib.sha256(far).digest()], before) is None
 
 
 @pytest.mark.parametrize(
@@ -135,7 +136,7 @@ def test_g08_a_time_that_no_calendar_has_is_left_to_who_can_say_so() -> None:
 def test_a_body_that_is_not_plain_is_looked_at_by_itself(body: bytes) -> None:
     events = _log()
     events[3] = events[3]._replace(body=body)
-    assert _stretch(rechained(events, start=3)) is None
+    assert _parse_batch(rechained(events, start=3)) is None
 
 
 @pytest.mark.rules("G9")
@@ -151,30 +152,30 @@ def test_g09_projections_make_the_same_of_a_stretch_and_of_its_events() -> None:
     for projection in PROJECTIONS:
         sums = []
         for first in (3, 5, 30, 43, 45):  # events before it are fed one by one
-            folded = FoldedProjection(projection, len(log.events), log.events[-1].hash, Sum(bytes(32)))
+            folded = ProjectionCheck(projection, len(log.events), log.events[-1].hash, SetDigest(bytes(32)))
             for event in log.events[:first]:
                 folded.feed(event)
             for start, end in ((first, 42), (max(first, 43), 45)):
                 if start < end:
-                    stretch = _behind(log.events[:start], log.events[start:end])
-                    assert folded.can_take(stretch)
-                    folded.take_stretch(stretch)
+                    batch = _behind(log.events[:start], log.events[start:end])
+                    assert folded.accepts(batch)
+                    folded.feed_batch(batch)
                 if end == 42 and first <= 42:
                     folded.feed(log.events[42])
-            folded.finish()
-            sums.append((folded.folded, folded.reached))
+            folded.documents.finish()
+            sums.append((folded.documents.digest, folded.reached_hash))
         assert len(set(map(str, sums))) == 1, projection.name
 
 
-def _behind(before: list[StoredEvent], events: list[StoredEvent]) -> Stretch:
+def _behind(before: list[StoredEvent], events: list[StoredEvent]) -> AppliedBatch:
     verifier = ChainVerifier(URL, BRANCH)
     for event in before:
         verifier.feed(event)
-    stretch = PlainEvents(URL, BRANCH).stretch(
+    batch = BatchParser(URL, BRANCH).parse(
         [encode_event(event) for event in events], [event.hash for event in events], verifier
     )
-    assert stretch is not None
-    return stretch
+    assert batch is not None
+    return batch
 
 
 @given(
@@ -211,33 +212,33 @@ def test_other_bytes_are_no_event(data: bytes) -> None:
 _IDS = [operation_id(number).encode() for number in range(5)]
 
 
-def _planned(wanted: int, actions: list[bytes]) -> PlannedOrder:
-    planned = PlannedOrder(wanted)
-    records = [planned_record(name, action) for name, action in zip(_IDS, actions, strict=False)]
-    planned.take(records[:2])
-    planned.take(records[2:])
+def _planned(wanted: int, actions: list[bytes]) -> PlanDigest:
+    planned = PlanDigest(wanted)
+    records = [encode_success(name, action) for name, action in zip(_IDS, actions, strict=False)]
+    planned.extend(records[:2])
+    planned.extend(records[2:])
     return planned
 
 
 @pytest.mark.rules("G3", "P112")
 def test_g03_outcomes_in_the_plans_order_have_its_digest_and_no_others() -> None:
     creates = [b"create"] * 5
-    order = OutcomeOrder()
-    order.applied(0, _IDS[:3])
-    assert order.is_order_of(_planned(3, creates))
-    assert not order.is_order_of(_planned(3, [b"create", b"delete", b"create", b"create", b"create"]))
-    order.applied(3, _IDS[3:])
-    assert order.is_order_of(_planned(5, creates))
-    assert not order.is_order_of(_planned(5, creates[:4]))
-    gap = OutcomeOrder()
-    gap.applied(1, _IDS[1:])
-    assert not gap.is_order_of(_planned(4, creates))
-    moved = OutcomeOrder()
-    moved.applied(1, _IDS[:3])
-    assert not moved.is_order_of(_planned(3, creates))
-    swapped = OutcomeOrder()
-    swapped.applied(0, [_IDS[1], _IDS[0]])
-    assert not swapped.is_order_of(_planned(2, creates))
+    order = OutcomeDigest()
+    order.add_applied(0, _IDS[:3])
+    assert order.matches(_planned(3, creates))
+    assert not order.matches(_planned(3, [b"create", b"delete", b"create", b"create", b"create"]))
+    order.add_applied(3, _IDS[3:])
+    assert order.matches(_planned(5, creates))
+    assert not order.matches(_planned(5, creates[:4]))
+    gap = OutcomeDigest()
+    gap.add_applied(1, _IDS[1:])
+    assert not gap.matches(_planned(4, creates))
+    moved = OutcomeDigest()
+    moved.add_applied(1, _IDS[:3])
+    assert not moved.matches(_planned(3, creates))
+    swapped = OutcomeDigest()
+    swapped.add_applied(0, [_IDS[1], _IDS[0]])
+    assert not swapped.matches(_planned(2, creates))
 
 
 @pytest.mark.rules("G3")
@@ -246,9 +247,9 @@ def test_g03_a_single_outcome_goes_the_same_way_and_a_failure_ends_it() -> None:
     log.commit(3)
     log.applied(0)
     log.skipped(1)
-    order = OutcomeOrder()
+    order = OutcomeDigest()
     for event in log.events[1:]:
-        order.take(event)
-    assert order.is_order_of(_planned(2, [b"create", b"delete"]))
-    order.take(log.unknown(2))
-    assert not order.is_order_of(_planned(3, [b"create", b"delete", b"create"]))
+        order.add(event)
+    assert order.matches(_planned(2, [b"create", b"delete"]))
+    order.add(log.unknown(2))
+    assert not order.matches(_planned(3, [b"create", b"delete", b"create"]))

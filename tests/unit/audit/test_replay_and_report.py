@@ -73,9 +73,13 @@ def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
     assert report.to_dict()["first_break"] is None
 
     for number in range(MAX_FINDINGS + 5):
-        levels[Level.CHAIN].add("ChainHash", checked=f"event {number}", expected="a", found="b", position=900 - number)
-    levels[Level.PLANS].add("StoredPlanMismatch", checked="run", expected="a", found="b", position=700)
-    levels[Level.GUARDS].add("GuardOffError", checked="triggers", expected="a", found="b")
+        levels[Level.CHAIN].add(
+            "ChainHash", "A check failed.", checked=f"event {number}", expected="a", found="b", position=900 - number
+        )
+    levels[Level.PLANS].add(
+        "StoredPlanMismatch", "A check failed.", checked="run", expected="a", found="b", position=700
+    )
+    levels[Level.GUARDS].add("GuardOffError", "A check failed.", checked="triggers", expected="a", found="b")
     assert levels[Level.CHAIN].total == MAX_FINDINGS + 5
     with pytest.raises(LedgerTamperedError) as refused:
         report.require_intact()
@@ -100,12 +104,12 @@ def test_g08_a_level_holds_only_where_it_came_to_its_end_and_looked_at_something
     seen.append(level.status)
     level.checked = 0
     seen.append(level.status)
-    assert seen == [Status.NOT_CHECKED, Status.NOT_CHECKED, Status.HELD, Status.HELD, Status.NOT_CHECKED]
+    assert seen == [Status.NOT_CHECKED, Status.NOT_CHECKED, Status.PASSED, Status.PASSED, Status.NOT_CHECKED]
     nothing = LevelReport(Level.PLANS)
     nothing.finish()
     seen = [nothing.status]
-    nothing.add("PlanMismatch", checked="a", expected="b", found="c")
-    assert [*seen, nothing.status] == [Status.NOTHING_THERE, Status.FAILED]
+    nothing.add("PlanMismatch", "A check failed.", checked="a", expected="b", found="c")
+    assert [*seen, nothing.status] == [Status.EMPTY, Status.FAILED]
 
 
 def test_what_is_skipped_very_often_is_counted() -> None:
@@ -123,7 +127,7 @@ def test_the_report_for_people_names_the_first_break_the_units_and_what_is_only_
     level = LevelReport(Level.CHAIN, checked=1_234)
     level.finish()
     for number in range(MAX_FINDINGS + 5):
-        level.add("ChainHash", checked="event", expected="a", found="b", position=7 + number)
+        level.add("ChainHash", "A check failed.", checked="event", expected="a", found="b", position=7 + number)
     report = VerifyReport(URL, BRANCH, 9, bytes(32), 9, (level, LevelReport(Level.PLANS)))
     print_report(report, recorded("a ledger", [], {}))
     shown = capsys.readouterr()

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
 from ledger.audit.checkpoints.keys import KeyFolder, load_trusted_keys
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse_note, parse_verifying_key, sign_note
-from ledger.audit.model.errors import KeyExistsError, KeyUnreadableError, NoSigningKeyError, NoteUnreadableError
+from ledger.audit.model.errors import AlreadyExistsError, CannotSignError, InvalidAuditFileError, KeyUnreadableError
 
 # The example of the format's first implementation (Go, golang.org/x/mod/sumdb/note).
 _NEUMANN = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"
@@ -33,9 +33,9 @@ def test_a_note_of_another_program_is_read_and_its_signature_holds() -> None:
 
 
 def test_a_note_that_came_by_mail_says_what_mail_did_to_it() -> None:
-    with pytest.raises(NoteUnreadableError, match="CR LF"):
+    with pytest.raises(InvalidAuditFileError, match="CR LF"):
         parse_note(_SAYING.replace("\n", "\r\n").encode())
-    with pytest.raises(NoteUnreadableError, match="the last line has no end"):
+    with pytest.raises(InvalidAuditFileError, match="the last line has no end"):
         parse_note(_SAYING.rstrip("\n").encode())
 
 
@@ -65,7 +65,7 @@ def test_a_note_may_have_signatures_of_keys_that_nobody_knows() -> None:
     ],
 )
 def test_what_is_no_note_is_a_named_refusal(data: bytes) -> None:
-    with pytest.raises(NoteUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         parse_note(data)
 
 
@@ -99,24 +99,24 @@ def test_a_checkpoint_reads_as_it_was_written() -> None:
 )
 def test_another_spelling_is_no_checkpoint(old: str, new: str) -> None:
     assert old in CHECKPOINT.to_text()
-    with pytest.raises(NoteUnreadableError):
+    with pytest.raises(InvalidAuditFileError):
         parse_checkpoint(sign_note(CHECKPOINT.to_text().replace(old, new, 1), [KEY]).encode())
 
 
 def test_keys_are_made_listed_and_retired(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path / "keys")
     assert folder.list_keys() == []
-    with pytest.raises(NoSigningKeyError):
+    with pytest.raises(CannotSignError):
         folder.load_signing_keys()
     first, second = folder.create("2026"), folder.create("2027")
     assert (tmp_path / "keys" / "2026.key").stat().st_mode & 0o777 == 0o600
     assert [key.public for key in folder.load_signing_keys()] == [first, second]
-    with pytest.raises(KeyExistsError):
+    with pytest.raises(AlreadyExistsError):
         folder.create("2026")
     assert folder.retire("2026") == first
     assert [key.public for key in folder.load_signing_keys()] == [second]
     assert [(known.key, known.signs) for known in folder.list_keys()] == [(first, False), (second, True)]
-    with pytest.raises(KeyExistsError):
+    with pytest.raises(AlreadyExistsError):
         folder.create("2026")  # a name stands for one key for good
     with pytest.raises(KeyUnreadableError):
         folder.retire("2026")

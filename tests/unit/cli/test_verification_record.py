@@ -50,7 +50,9 @@ def test_g08_a_report_has_its_reasons_and_its_circumstances_where_its_table_is(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     level = LevelReport(Level.CHECKPOINTS, checked=1)
-    level.add("CheckpointMismatch", checked="head.note", expected="a", found="b", position=9, after=4)
+    level.add(
+        "CheckpointMismatch", "A check failed.", checked="head.note", expected="a", found="b", position=9, after=4
+    )
     report = VerifyReport("http://infrahub.example", "main", 9, bytes(32), 9, (level,))
     record = recorded("the embedded ledger in /data", [KEY], {"head.note": b"signed"})
     print_report(report, record)
