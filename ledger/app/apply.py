@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from ledger.app.context import infrahub_settings, known_schemas, ledger_dsns
+from ledger.app.context import ProgressCallback, build_infrahub_settings, get_dsns, get_schema_cache
 from ledger.app.lookup import find_run_directory
 from ledger.app.runs import RunResult, order_document, run_result
-from ledger.cli.terminal.output import people
-from ledger.cli.terminal.progress import Report, progress
+from ledger.cli.terminal.output import stderr
+from ledger.cli.terminal.progress import progress
 from ledger.cli.terminal.runs import order_words
 from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.errors import ApplyLedgerError
@@ -77,7 +77,7 @@ async def carry_out(
     from ledger.store.ledger import ApiLedger
 
     say_ledger(settings)
-    dsns = await ledger_dsns(settings)
+    dsns = await get_dsns(settings)
     ends = _Ends(asyncio.Event(), asyncio.Event())
     async with await ApiLedger.open(dsns.writer) as ledger:
         await _say_what_comes_first(ledger, binding, run_id)
@@ -106,7 +106,7 @@ async def _say_what_comes_first(ledger: Ledger, binding: DestinationBinding, run
         commit = None if row is None else await ledger.get_run_commit(row.id, order.run_id)
         of = "" if commit is None else f" of {shorten_text(commit.source)}"
         asked = f"its {order.kind} was ordered {order_words(order_document(order))}"
-        people.print(Text.assemble(("waiting: ", "yellow"), f"run {order.run_id}{of} comes first: {asked}"))
+        stderr.print(Text.assemble(("waiting: ", "yellow"), f"run {order.run_id}{of} comes first: {asked}"))
 
 
 async def _goes_on(ledger: Ledger, binding: DestinationBinding, run_id: str) -> bool:
@@ -123,7 +123,7 @@ async def _write_or_watch(
     run_id: str,
     by: str,
     ends: _Ends,
-    report: Report,
+    report: ProgressCallback,
 ) -> None:
     """The writer may die while we watch; then its lease runs out and the next claim is ours.
 
@@ -145,7 +145,7 @@ async def _write_or_watch(
                 until = _lease_words(exc.facts.get("seconds"))
             if why != said:
                 said = why
-                people.print(Text.assemble(("waiting: ", "yellow"), why, until))
+                stderr.print(Text.assemble(("waiting: ", "yellow"), why, until))
         row = await ledger.get_binding(binding)
         if row is None or not await _goes_on(ledger, binding, run_id):
             return
@@ -198,7 +198,7 @@ def new_writer(
     settings: Settings,
     dsns: Dsns,
     binding: DestinationBinding,
-    report: Report | None,
+    report: ProgressCallback | None,
     *,
     run_id: str | None = None,
     turns: Balancer | None = None,
@@ -226,13 +226,13 @@ def new_writer(
             report(f"applying{other}", progress.done, progress.total)
         elif progress.phase in ("settling", "taking_over") and waits.is_new(progress.seconds):
             wait = f"no request to {binding} for {progress.seconds:.0f} s {progress.detail}"
-            people.print(Text.assemble(("settling: ", "yellow"), wait))
+            stderr.print(Text.assemble(("settling: ", "yellow"), wait))
 
     return BindingWriter(
         dsns.writer,
         binding,
         InfrahubOpener(
-            lambda asked: infrahub_settings(settings, settings.declared(asked)), schema_cache=known_schemas()
+            lambda asked: build_infrahub_settings(settings, settings.declared(asked)), schema_cache=get_schema_cache()
         ),
         WriterSettings(artifact_root=settings.artifact_root, **settings.writer.model_dump()),
         aliases=settings.declared(binding).other_names,
@@ -251,7 +251,7 @@ def finish_artifact(root: Path, run: str, result: RunResult) -> None:
     try:
         _finish_artifact(find_run_directory(root, run), result)
     except (ApplyLedgerError, OSError) as exc:
-        people.print(Text(f"warning: the files of run {run} were not completed: {exc}", style="yellow"))
+        stderr.print(Text(f"warning: the files of run {run} were not completed: {exc}", style="yellow"))
 
 
 def _finish_artifact(run_dir: Path, result: RunResult) -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from ledger.cli.terminal.output import people
+from ledger.cli.terminal.output import stderr
 from ledger.store.db.errors import LedgerPermissionError
 
 if TYPE_CHECKING:
@@ -34,5 +34,5 @@ async def current_projections(dsns: Dsns, *, tell: bool = True) -> AsyncIterator
             behind = await projections.get_max_lag()
             if behind and tell:
                 note = f"the last {behind:,} events are not counted here yet: this login may only read; `work`, `serve`"
-                people.print(Text.assemble(("note: ", "yellow"), note, " or any command of an operator counts them"))
+                stderr.print(Text.assemble(("note: ", "yellow"), note, " or any command of an operator counts them"))
         yield projections

@@ -1,187 +1,86 @@
-"""Finds the run that the user names: ``<sync-name>/<run-id>``, or a whole run id if only one sync has it."""
+"""Resolution of the runs, destinations and kinds that a user names."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Collection
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
 
-import typer
-
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable_error
+from ledger.review import EndpointCount, PlanOrigin
+from ledger.store.ledger import ApiLedger, BindingRow
+from producers.errors import RunDirectoryError
+from producers.runs.run_directory import read_run_record
 
-if TYPE_CHECKING:
-    from ledger.store.ledger import ApiLedger, BindingRow
+MAX_SUGGESTIONS = 5
+"""Number of recent plans that are listed when a plan is not found."""
 
-UrlOption = Annotated[str | None, typer.Option("--url", help="Only the binding with this url.")]
-BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the binding with this branch.")]
-
-
-def normalised_url(url: str) -> str:
-    """A url in the one spelling under which bindings are kept.
-
-    Raises:
-        UsageError: it is none.
-    """
-    try:
-        return DestinationBinding(url=url, branch="main").normalised().url
-    except ConfigurationError as exc:
-        raise UsageError(
-            checked="--url", expected=exc.expected, found=exc.found, next_action="name it in full"
-        ) from exc
-
-
-async def chosen_bindings(
-    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
-) -> list[BindingRow]:
-    """The bindings that were asked for: one by its run, or all that match url and branch.
-
-    Raises:
-        UsageError: url or branch match none.
-        RunNotFoundError: the run was never committed here.
-    """
-    if run_id is not None:
-        return [await binding_of_run(ledger, run_id)]
-    rows = await ledger.list_bindings()
-    wanted = None if url is None else normalised_url(url)
-    chosen = [row for row in rows if wanted in (None, row.url) and branch in (None, row.branch)]
-    if not chosen and (url is not None or branch is not None):
-        raise UsageError(
-            checked="--url and --branch",
-            expected=_listed(rows) or "a binding of this ledger; it has none yet",
-            found=f"{url or 'any url'} [{branch or 'any branch'}]",
-            next_action="apply-ledger runs lists what was committed where",
-        )
-    return chosen
-
-
-async def one_binding(ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None) -> BindingRow:
-    """The one binding that was asked for.
-
-    Raises:
-        UsageError: url and branch match none or several.
-        RunNotFoundError: the run was never committed here.
-    """
-    rows = await chosen_bindings(ledger, url, branch, run_id)
-    if len(rows) == 1:
-        return rows[0]
-    raise UsageError(
-        checked="which destination is meant",
-        expected="one binding",
-        found=_listed(rows) or "none in this ledger",
-        next_action="name it with --url and --branch"
-        if rows
-        else "commit a plan first; `apply-ledger runs` lists them",
-    )
-
-
-def _listed(rows: list[BindingRow]) -> str:
-    return ", ".join(str(row.binding) for row in rows)
-
-
-if TYPE_CHECKING:
-    from ledger.store.ledger import ApiLedger, BindingRow
-
-NEWEST = 5
-"""Saved plans that a refusal names."""
-LOOKED_AT = 1000
-"""Committed runs among which the one that was meant is looked for."""
+_MAX_CANDIDATES = 1000
+"""Number of committed runs that are searched for a close match."""
 
 
 class RunNotFoundError(ApplyLedgerError):
-    """No run, or several, have the name that was given."""
+    """The run does not exist, or its name is ambiguous."""
 
 
-def run_id_of(name: str) -> str:
-    """The run id in ``<sync-name>/<run-id>`` or ``<run-id>``."""
+def parse_run_id(name: str) -> str:
+    """Return the run ID in ``<sync-name>/<run-id>`` or ``<run-id>``."""
     return require_run_id(name.rsplit("/", 1)[-1])
 
 
 def find_run_directory(root: Path, name: str) -> Path:
-    """The run directory below ``root``; nothing outside of it is ever looked at.
+    """Return the directory of a saved plan below ``root``.
 
     Raises:
-        RunNotFoundError: none, or a bare run id that several syncs have.
-        PlanArtifactUnreadableError: the folders of the runs must not be read.
+        RunNotFoundError: There is no such plan, or several syncs have this run ID.
+        PlanArtifactUnreadableError: ``root`` cannot be read.
     """
-    run_id = run_id_of(name)
+    run_id = parse_run_id(name)
     sync = require_run_id(name.rsplit("/", 1)[0]) if "/" in name else None
     try:
-        named = [root / sync / run_id] if sync is not None else root.glob(f"*/{run_id}")
-        found = sorted(path for path in named if path.is_dir())
-    except OSError as exc:  # pathlib passes over what is not there, not over what must not be looked at
+        candidates = [root / sync / run_id] if sync is not None else root.glob(f"*/{run_id}")
+        matches = sorted(path for path in candidates if path.is_dir())
+    except OSError as exc:
         raise unreadable_error(root, exc.strerror or type(exc).__name__) from exc
-    if len(found) == 1:
-        return found[0]
-    if found:
+    if not matches:
+        raise _build_not_found_error(root, name)
+    if len(matches) > 1:
         raise RunNotFoundError(
+            f"Several syncs have a run {name!r}.",
             checked=f"the run {name!r} below {root}",
             expected="exactly one run directory",
-            found=", ".join(f"{path.parent.name}/{path.name}" for path in found),
+            found=", ".join(map(get_run_name, matches)),
             next_action="name it as <sync-name>/<run-id>",
         )
-    raise _no_such_plan(root, name)
+    return matches[0]
 
 
-def _no_such_plan(root: Path, name: str) -> RunNotFoundError:
-    """Names what the user may have meant: a slip of the hand, else the newest saved plans."""
-    saved = sorted((path for path in root.glob(f"*/*/{PLAN_DIRECTORY}")), key=lambda path: path.parent.name)
-    names = [f"{path.parent.parent.name}/{path.parent.name}" for path in reversed(saved)]
-    meant = with_close_match(name, names if "/" in name else [each.rsplit("/", 1)[-1] for each in names])
-    newest = f"the newest saved plans there: {', '.join(names[:NEWEST])}" if names else "nothing is planned there yet"
+def get_run_name(run_dir: Path) -> str:
+    """Return ``<sync-name>/<run-id>`` for a run directory."""
+    return f"{run_dir.parent.name}/{run_dir.name}"
+
+
+def _build_not_found_error(root: Path, name: str) -> RunNotFoundError:
+    run_dirs = sorted((path.parent for path in root.glob(f"*/*/{PLAN_DIRECTORY}")), key=lambda path: path.name)
+    names = [get_run_name(path) for path in reversed(run_dirs)]
+    suggestion = with_close_match(name, names if "/" in name else [path.name for path in run_dirs])
     return RunNotFoundError(
+        f"There is no saved plan {suggestion} in {root}.",
         checked=f"the run {name!r} below {root}",
         expected="exactly one run directory",
-        found="none" if meant == name else f"none of the name {meant}",
-        next_action=f"{newest}; `apply-ledger plan` makes one, and INFRAHUB_SYNC_CACHE_DIR moves the root",
+        found="none",
+        next_action=f"check INFRAHUB_SYNC_CACHE_DIR, or use a recent plan: {', '.join(names[:MAX_SUGGESTIONS])}"
+        if names
+        else "check INFRAHUB_SYNC_CACHE_DIR, or run `apply-ledger plan` first",
     )
 
 
-def plan_command(root: Path, run: str) -> str:
-    """The command that makes a fresh plan like that of a run: of the same file, as far as this host has the run."""
-    from ledger.review import PlanOrigin
-
-    try:
-        origin = origin_of(find_run_directory(root, run))
-    except ApplyLedgerError:
-        origin = PlanOrigin()
-    return fresh_plan(origin)
-
-
-async def binding_of_run(ledger: ApiLedger, run_id: str) -> BindingRow:
-    """The binding to which a run was committed.
-
-    Raises:
-        RunNotFoundError: it was never committed to this ledger.
-    """
-    for row in await ledger.list_bindings():
-        if await ledger.get_run_commit(row.id, run_id) is not None:
-            return row
-    committed = [row.run_id for row in await ledger.list_runs(behind=None, limit=LOOKED_AT)]
-    meant = with_close_match(run_id, committed)
-    raise RunNotFoundError(
-        checked=f"the run {run_id} in the ledger",
-        expected="a committed run, by its whole id",
-        found="no commit of it" if meant == run_id else f"no commit of {meant}",
-        next_action="`apply-ledger runs` lists what was committed",
-    )
-
-
-if TYPE_CHECKING:
-    from ledger.review import PlanOrigin
-
-
-def origin_of(run_dir: Path) -> PlanOrigin:
-    """The configuration, overrides and rows of a run; empty where there is no usable ``run.json``."""
-    from ledger.review import EndpointCount, PlanOrigin
-    from producers.errors import RunDirectoryError
-    from producers.runs.run_directory import read_run_record
-
+def read_plan_origin(run_dir: Path) -> PlanOrigin:
+    """Return the configuration, overrides and row counts of a plan, or an empty origin if ``run.json`` is unusable."""
     try:
         record = read_run_record(run_dir)
     except RunDirectoryError:
@@ -195,29 +94,106 @@ def origin_of(run_dir: Path) -> PlanOrigin:
     )
 
 
-if TYPE_CHECKING:
-    from ledger.review import PlanOrigin
+def format_plan_command(origin: PlanOrigin) -> str:
+    """Return the shell command that plans from the same origin again, with secret settings masked."""
+    arguments = ["apply-ledger", "plan", "--config-file", escape_text(origin.configuration or "FILE")]
+    for name, value in origin.record()["source_settings"].items():
+        arguments += ["--source-setting", f"{name}={value}"]
+    return shlex.join(arguments)
 
 
-def fresh_plan(origin: PlanOrigin) -> str:
-    """The command, ready to be copied as far as it is known what was read; a secret among the settings stays hidden."""
-    settings = origin.record()["source_settings"]
-    given = [word for name, value in settings.items() for word in ("--source-setting", f"{name}={value}")]
-    named = ("--config-file", escape_text(origin.configuration or "FILE"), *given)
-    return " ".join(("apply-ledger plan", *map(shlex.quote, named)))
+def get_replan_command(root: Path, run: str) -> str:
+    """Return the shell command that plans a run again, with a placeholder if this host does not have its files."""
+    try:
+        origin = read_plan_origin(find_run_directory(root, run))
+    except ApplyLedgerError:
+        origin = PlanOrigin()
+    return format_plan_command(origin)
 
 
-def require_kind(kind: str | None, kinds: Collection[str], *, option: str = "--kind", of: str = "this plan") -> None:
-    """Do nothing where no kind is named, or one that is there.
+async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:
+    """Return the binding that a run was committed to, or raise ``RunNotFoundError``."""
+    for row in await ledger.list_bindings():
+        if await ledger.get_run_commit(row.id, run_id) is not None:
+            return row
+    committed = [row.run_id for row in await ledger.list_runs(behind=None, limit=_MAX_CANDIDATES)]
+    raise RunNotFoundError(
+        f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
+        checked=f"the run {run_id} in the ledger",
+        expected="the full ID of a committed run",
+        found="no commit",
+        next_action="list the committed runs with `apply-ledger runs`",
+    )
+
+
+def parse_url_option(url: str) -> str:
+    """Return the normalised form of a destination URL, or raise ``UsageError``."""
+    try:
+        return normalise_url(url)
+    except ConfigurationError as exc:
+        raise UsageError(
+            "The destination URL is not valid.",
+            checked="--url",
+            expected=exc.expected,
+            found=exc.found,
+            next_action="give a full URL, such as https://infrahub.example.com",
+        ) from exc
+
+
+async def select_bindings(
+    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
+) -> list[BindingRow]:
+    """Return the binding of a run, or all bindings that match ``url`` and ``branch``.
 
     Raises:
-        UsageError: another one; the one that may have been meant is named.
+        UsageError: ``url`` or ``branch`` is given and matches nothing.
+        RunNotFoundError: The run has not been committed.
     """
+    if run_id is not None:
+        return [await find_run_binding(ledger, run_id)]
+    rows = await ledger.list_bindings()
+    url = None if url is None else parse_url_option(url)
+    matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
+    if not matches and (url is not None or branch is not None):
+        requested = f"{url or 'any url'} [{branch or 'any branch'}]"
+        raise UsageError(
+            f"No destination in the ledger matches {requested}.",
+            checked="--url and --branch",
+            expected=_format_bindings(rows) or "a destination in the ledger, which has none yet",
+            found=requested,
+            next_action="list the destinations with `apply-ledger runs`",
+        )
+    return matches
+
+
+async def select_binding(
+    ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
+) -> BindingRow:
+    """Return the only result of :func:`select_bindings`, or raise ``UsageError``."""
+    rows = await select_bindings(ledger, url, branch, run_id)
+    if len(rows) == 1:
+        return rows[0]
+    raise UsageError(
+        f"The ledger has {len(rows)} matching destinations." if rows else "The ledger has no destinations yet.",
+        checked="the destination",
+        expected="one binding",
+        found=_format_bindings(rows) or "none in this ledger",
+        next_action="choose one with --url and --branch" if rows else "commit a plan first",
+    )
+
+
+def _format_bindings(rows: list[BindingRow]) -> str:
+    return ", ".join(str(row.binding) for row in rows)
+
+
+def require_kind(kind: str | None, kinds: Collection[str], *, option: str = "--kind", scope: str = "this plan") -> None:
+    """Raise ``UsageError`` for an unknown kind, so that a typo does not look like a kind without changes."""
     if kind is None or kind in kinds:
         return
     raise UsageError(
+        f"There is no kind {with_close_match(kind, sorted(kinds))} in {scope}.",
         checked=option,
-        expected=f"a kind of {of}: {', '.join(sorted(kinds)) or 'it has none'}",
-        found=with_close_match(kind, sorted(kinds)),
-        next_action=f"name one of them, or leave {option} out",
+        expected=f"a kind of {scope}: {', '.join(sorted(kinds)) or 'it has none'}",
+        found=kind,
+        next_action=f"correct the name, or omit {option}",
     )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC
 from typing import TYPE_CHECKING
 
-from ledger.app.context import embedded, ledger_exists, occupied, open_ledger
-from ledger.cli.terminal.output import people
+from ledger.app.context import Context, get_embedded_server, is_occupied, ledger_exists, open_ledger
+from ledger.cli.terminal.output import stderr
 from ledger.core.errors import ApplyLedgerError
 from ledger.destination import IncompleteExtractionError
 
@@ -37,10 +37,10 @@ async def what_the_ledger_says(settings: Settings, saved: SavedPlan) -> ReviewCo
 
 def _warn_of_a_closed_folder(settings: Settings) -> None:
     """No ledger at all is how everybody begins; one that cannot be looked at must not pass for that."""
-    folder = None if settings.dsn is not None else embedded(settings).status().folder
-    if folder is not None and occupied(folder):
+    folder = None if settings.dsn is not None else get_embedded_server(settings).status().folder
+    if folder is not None and is_occupied(folder):
         what = "has no ledger, or none that this user may read: writes of other sources are not known"
-        people.print(f"warning: {folder} {what}", style="yellow")
+        stderr.print(f"warning: {folder} {what}", style="yellow")
 
 
 async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: DestinationBinding) -> ReviewContext:
@@ -102,7 +102,7 @@ async def _stale_findings(ledger: Ledger, binding_id: int, saved: SavedPlan, pos
 
 def warn_of_no_ledger(what: str, exc: ApplyLedgerError) -> None:
     """Say what is not known because the ledger cannot be reached."""
-    people.print(f"warning: the ledger cannot be reached, {what} ({exc.found})", style="yellow")
+    stderr.print(f"warning: the ledger cannot be reached, {what} ({exc.found})", style="yellow")
 
 
 if TYPE_CHECKING:
@@ -161,3 +161,10 @@ async def _newest_writer(ledger: Ledger, row: BindingRow, position: int) -> tupl
         return run_id, f"run {run_id}{source} wrote here meanwhile, last at {last:%Y-%m-%dT%H:%M:%SZ}"
     began = f", since {started[-1].recorded_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if started else ""
     return run_id, f"run {run_id}{source} is being applied to this destination{began}"
+
+
+class Plans:
+    """Creates and reviews plans."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledger.app.apply import new_writer
-from ledger.app.context import embedded, ledger_dsns
-from ledger.cli.terminal.output import people
+from ledger.app.context import get_dsns, get_embedded_server
+from ledger.cli.terminal.output import stderr
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.store.embedded.own_database import keep_running
@@ -61,20 +61,20 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
         )
     if not isinstance(settings.artifact_root, Path):
         await asyncio.to_thread(remove_abandoned, get_temp_folder())
-    service = _service(settings, await ledger_dsns(settings), wanted)
+    service = _service(settings, await get_dsns(settings), wanted)
     parts = service.parts()
-    stop = until_signalled()
+    stop = create_stop_event()
     more = []
     if settings.dsn is None:
-        more.append(Part("database", partial(keep_running, embedded(settings))))
+        more.append(Part("database", partial(keep_running, get_embedded_server(settings))))
     async with SampledLedger(service.dsn) as sampled:
         if wanted.metrics_port is not None:
             status = _status(service, parts, sampled, wanted.metrics_host, wanted.metrics_port)
             more.append(Part("status", status.run_until))
-            people.print(f"metrics and health at {status.address}")
+            stderr.print(f"metrics and health at {status.address}")
         _say_what_is_served(settings, service)
         await service.run_until(stop, parts, *more)
-    people.print("stopped; open runs are left for the next writer")
+    stderr.print("stopped; open runs are left for the next writer")
     return ExitCode.DONE
 
 
@@ -92,7 +92,7 @@ def _status(service: Service, parts: Sequence[Part], sampled: SampledLedger, hos
     )
 
 
-def until_signalled() -> asyncio.Event:
+def create_stop_event() -> asyncio.Event:
     """An event that SIGINT or SIGTERM sets."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -160,10 +160,10 @@ def _checkpoints(settings: Settings) -> CheckpointPolicy | None:
 
 def _say_what_is_served(settings: Settings, service: Service) -> None:
     for writer in service.writers:
-        people.print(f"serving {writer.binding}")
+        stderr.print(f"serving {writer.binding}")
     if service.intake is not None:
-        people.print(f"taking commits from topic {service.intake.topic} at {settings.kafka.brokers}")
+        stderr.print(f"taking commits from topic {service.intake.topic} at {settings.kafka.brokers}")
     if service.checkpoints is not None:
-        people.print(f"publishing checkpoints to {settings.checkpoint_dir}")
+        stderr.print(f"publishing checkpoints to {settings.checkpoint_dir}")
     if service.relay is not None:
-        people.print(f"relaying events to topic {service.relay.topic} at {settings.kafka.brokers}")
+        stderr.print(f"relaying events to topic {service.relay.topic} at {settings.kafka.brokers}")

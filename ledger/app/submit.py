@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, ClassVar
 from rich.text import Text
 
 from ledger.app.context import ledger_exists, open_ledger
-from ledger.cli.terminal.output import people
+from ledger.cli.terminal.output import stderr
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
@@ -121,7 +121,7 @@ async def _into_store(settings: Settings, commit: PlanCommit) -> None:
     from producers.runs.commit import store_run
 
     if await asyncio.to_thread(store_run, root, settings.cache_dir, commit):
-        people.print(f"run {commit.run_id} is stored at {root}/{commit.artifact}")
+        stderr.print(f"run {commit.run_id} is stored at {root}/{commit.artifact}")
 
 
 async def order_resume(
@@ -173,7 +173,7 @@ async def until_taken(settings: Settings, placed: PlacedCommit) -> None:
                 raise _not_taken(placed.commit, placed.place, waited)
             if waited > _SAY_AFTER and not said:
                 said = True
-                people.print(
+                stderr.print(
                     Text.assemble(
                         ("waiting: ", "yellow"),
                         f"the commit is message {placed.place}; an intake (`apply-ledger work`) takes it from there",

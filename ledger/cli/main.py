@@ -16,9 +16,9 @@ from typing import Annotated
 import typer
 from typer.exceptions import TyperException
 
-from ledger.app.context import Invocation
 from ledger.cli.commands import modules
-from ledger.cli.terminal.output import people, show_refusal
+from ledger.cli.terminal.invocation import Invocation
+from ledger.cli.terminal.output import print_error, stderr
 from ledger.cli.terminal.streams import prepare_streams
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
@@ -93,12 +93,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if show is not None:
             show()
         else:
-            people.print(exc.format_message(), style="red")
+            stderr.print(exc.format_message(), style="red")
         return ExitCode.USAGE
     except typer.Abort:
         return ExitCode.INTERRUPTED
     except KeyboardInterrupt:
-        people.print("interrupted", style="yellow")
+        stderr.print("interrupted", style="yellow")
         return ExitCode.INTERRUPTED
     except BrokenPipeError:
         # the reader of our stdout went away (`| head`): nothing is wrong with the ledger
@@ -111,7 +111,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except ApplyLedgerError as exc:
         if exc.exit_code is ExitCode.BUSY and find_resource_error(exc) is not None:
             return _machine_too_small(exc)  # what this process lacks does not come back by trying again
-        show_refusal(exc)
+        print_error(exc)
         return exc.exit_code
     except Exception as exc:  # noqa: BLE001 - raised again where the machine is not to blame
         return _machine_too_small(exc)
@@ -121,7 +121,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _output_lost(exc: OSError) -> int:
     """What was asked for is done and recorded; only the words about it found no place."""
     sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
-    people.print(f"the output could not be written: {exc.strerror}", style="red")
+    stderr.print(f"the output could not be written: {exc.strerror}", style="red")
     return ExitCode.ERROR
 
 
@@ -130,7 +130,7 @@ def _machine_too_small(exc: Exception) -> int:
     shortage = find_resource_error(exc)
     if shortage is None:
         raise exc
-    show_refusal(shortage)
+    print_error(shortage)
     return ExitCode.ERROR
 
 

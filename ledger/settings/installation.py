@@ -240,7 +240,7 @@ _TABLES: Mapping[str, type[BaseModel]] = {
 """The tables of the file. Destinations are the one that no variable sets."""
 
 
-def load_settings(*, config: Path | None) -> Settings:
+def load_settings(*, config: Path | None = None) -> Settings:
     """Read the file and lay the environment over it.
 
     Args:

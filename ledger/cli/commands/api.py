@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.app.context import ledger_dsns, require_ledger, run_async, run_traced, settings_of
+from ledger.app.context import get_dsns, require_ledger
 from ledger.app.tokens import Role, new_token
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, next_command, people, write_document, write_records, write_rows
+from ledger.cli.terminal.invocation import get_settings, run_async, run_traced
+from ledger.cli.terminal.options import OutputOption
+from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_document, write_records, write_rows
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 
@@ -65,7 +66,7 @@ def serve(
             next_action="name both files",
         )
     tls = None if certificate is None or key is None else (certificate, key)
-    return run_traced(_serve(settings_of(context), host, port, local, read_only, tls))
+    return run_traced(_serve(get_settings(context), host, port, local, read_only, tls))
 
 
 async def _serve(
@@ -73,14 +74,14 @@ async def _serve(
 ) -> int:
     from ledger.api.serving import Connections, listen, open_api, serve_until
     from ledger.app.api_orders import CommandOrders
-    from ledger.app.service import until_signalled
     from ledger.cli.commands.checkpoint import key_folder
+    from ledger.cli.terminal.invocation import create_stop_event
     from ledger.dashboard.application import Dashboard
     from ledger.runtime.http_server import Certificate, get_listener_url
 
     listener = listen(host, port, local=local)
     try:
-        dsns = await ledger_dsns(settings)
+        dsns = await get_dsns(settings)
         async with await _opened(dsns) as ledger:
             orders = None if read_only else CommandOrders(settings, ledger)
             connections = Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector)
@@ -93,16 +94,16 @@ async def _serve(
                 pages=Dashboard,
             )
             async with opened as (app, service):
-                stop = until_signalled()
+                stop = create_stop_event()
                 address = get_listener_url(listener, tls=tls is not None)
-                people.print(f"the ledger at {address}/api/v1")
-                people.print(f"its pages at {address}/")
+                stderr.print(f"the ledger at {address}/api/v1")
+                stderr.print(f"its pages at {address}/")
                 _warn_of_plain_http(host, settings, tls)
                 _say_who_may_ask(local=local, any_works=any(item.works for item in await ledger.list_tokens()))
                 await serve_until(stop, app, service, listener, certificate=tls and Certificate(*tls))
     finally:
         listener.close()
-    people.print("stopped")
+    stderr.print("stopped")
     return ExitCode.DONE
 
 
@@ -111,7 +112,7 @@ def _warn_of_plain_http(host: str, settings: Settings, tls: tuple[Path, Path] | 
     from ledger.api.serving import is_loopback
 
     if tls is None and not settings.api.secure_cookies and not is_loopback(host):
-        people.print(
+        stderr.print(
             "warning: tokens and pages pass the network in clear; give --tls-certificate and --tls-key or, if something"
             " in front speaks TLS, set api.secure_cookies",
             style="yellow",
@@ -120,10 +121,10 @@ def _warn_of_plain_http(host: str, settings: Settings, tls: tuple[Path, Path] | 
 
 def _say_who_may_ask(*, local: bool, any_works: bool) -> None:
     if local:
-        people.print("local mode: everybody who can reach this address may read and order everything", style="yellow")
+        stderr.print("local mode: everybody who can reach this address may read and order everything", style="yellow")
     elif not any_works:
-        people.print("there is no valid token yet, so nobody can use the API", style="yellow")
-        next_command("apply-ledger token create NAME --role reader")
+        stderr.print("there is no valid token yet, so nobody can use the API", style="yellow")
+        print_next("apply-ledger token create NAME --role reader")
 
 
 async def _opened(dsns: Dsns) -> ApiLedger:
@@ -144,14 +145,14 @@ def create(
         float | None,
         typer.Option("--expires-in", min=0.001, max=MAX_DAYS, help="Days until it expires; default: never."),
     ] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Create a token for the HTTP API and print it. Only a digest of it is stored."""
     wanted = _printable(name)
     made = new_token()
 
     async def work() -> datetime | None:
-        async with await _opened(await ledger_dsns(settings_of(context))) as ledger:
+        async with await _opened(await get_dsns(get_settings(context))) as ledger:
             return await ledger.create_token(
                 made.token_id,
                 name=wanted,
@@ -161,10 +162,10 @@ def create(
             )
 
     until = run_async(work())
-    if output is OutputForm.TABLE:
+    if output is OutputFormat.TABLE:
         typer.echo(made.text)
-        people.print(f"token {made.token_id} of {wanted}, {role.value}, " + _until(until))
-        people.print("it is shown this once; store it as a secret", style="yellow")
+        stderr.print(f"token {made.token_id} of {wanted}, {role.value}, " + _until(until))
+        stderr.print("it is shown this once; store it as a secret", style="yellow")
         return ExitCode.DONE
     record = {
         "token_id": made.token_id,
@@ -173,7 +174,7 @@ def create(
         "role": role.value,
         "expires_at": None if until is None else until.isoformat(),
     }
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document(record)
     else:
         write_records([record], stream="token")
@@ -181,15 +182,15 @@ def create(
 
 
 @token.command("list", short_help="List tokens.")
-def list_tokens(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> int:
+def list_tokens(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """List tokens, including revoked and expired ones. The tokens themselves are not stored and cannot be shown."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     rows = [_row(item) for item in run_async(_tokens(settings))]
     write_rows(rows, form=output, stream="tokens", columns=COLUMNS, total=len(rows), spare=("created_by", "created_at"))
     if not rows:
-        people.print("there are no tokens")
-        next_command("apply-ledger token create NAME --role reader")
+        stderr.print("there are no tokens")
+        print_next("apply-ledger token create NAME --role reader")
     return ExitCode.DONE
 
 
@@ -198,11 +199,11 @@ def revoke(
     context: typer.Context, which: Annotated[str, typer.Argument(help="Its id, or its name.", metavar="TOKEN")]
 ) -> int:
     """Revoke a token at once. Its row is kept, because the record refers to it."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
 
     async def work() -> StoredToken | None:
-        async with await _opened(await ledger_dsns(settings)) as ledger:
+        async with await _opened(await get_dsns(settings)) as ledger:
             found = _named(await ledger.list_tokens(), which)
             return found if found is not None and await ledger.revoke_token(found.token_id) else None
 
@@ -214,12 +215,12 @@ def revoke(
             found="none",
             next_action="`apply-ledger token list` shows them",
         )
-    people.print(f"token {found.token_id} of {found.name} is revoked")
+    stderr.print(f"token {found.token_id} of {found.name} is revoked")
     return ExitCode.DONE
 
 
 async def _tokens(settings: Settings) -> list[StoredToken]:
-    async with await _opened(await ledger_dsns(settings)) as ledger:
+    async with await _opened(await get_dsns(settings)) as ledger:
         return await ledger.list_tokens()
 
 

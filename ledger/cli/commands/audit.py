@@ -11,14 +11,15 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.text import Text
 
-from ledger.app.context import ledger_dsns, open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings, normalised_url
-from ledger.cli.commands.plan import OutputOption
+from ledger.app.context import get_dsns, open_ledger, require_ledger
+from ledger.app.lookup import parse_url_option, select_bindings
 from ledger.cli.terminal.compared_copies import compare_copies
+from ledger.cli.terminal.invocation import get_settings, run_async
 from ledger.cli.terminal.offline_verification import read_file, show_proof, trusted_of, verify_files
+from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
 from ledger.cli.terminal.output import (
-    OutputForm,
-    people,
+    OutputFormat,
+    stderr,
     write_document,
     write_records,
     write_rows,
@@ -75,10 +76,10 @@ def verify(
         Path | None,
         typer.Option("--against", help="An export of another copy: list the events that differ, instead of verifying."),
     ] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Check the chain of events, the stored plans and the outcomes; report what holds and what was not checked."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     _refuse_unused(
         {
             "--from-kafka": from_kafka,
@@ -93,7 +94,7 @@ def verify(
         }
     )
     if from_kafka:
-        wanted = None if url is None else DestinationBinding(url=normalised_url(url), branch=branch or "main")
+        wanted = None if url is None else DestinationBinding(url=parse_url_option(url), branch=branch or "main")
         return show_topic_audit(run_async(audit_topic(settings)), wanted, branch, output)
     if proof is not None:
         return show_proof(proof, trusted_of(settings, key), output)
@@ -170,12 +171,12 @@ def _refuse_unused(given: Mapping[str, object]) -> None:
             )
 
 
-def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: OutputForm) -> int:
+def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: OutputFormat) -> int:
     documents = [report.to_dict() | {"verification": record.document()} for report in reports]
-    if output is OutputForm.TABLE:
+    if output is OutputFormat.TABLE:
         for report in reports:
             print_report(report, record)
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records(documents, stream="verify")
     else:
         write_document(documents)
@@ -188,9 +189,9 @@ def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: O
         )
     if all(report.is_intact for report in reports):
         return ExitCode.DONE
-    if output is not OutputForm.TABLE or not sys.stdout.isatty():
+    if output is not OutputFormat.TABLE or not sys.stdout.isatty():
         for report in reports:
-            print_findings(report, people)  # whoever has the report go to a file is told at once as well
+            print_findings(report, stderr)  # whoever has the report go to a file is told at once as well
     return ExitCode.TAMPERED
 
 
@@ -203,7 +204,7 @@ async def _verify(settings: Settings, url: str | None, branch: str | None, given
     checkpoints = [*given.kept, *([start] if start is not None else [])]
     async with open_ledger(settings) as ledger:
         reports = []
-        rows = await chosen_bindings(ledger, url, branch)
+        rows = await select_bindings(ledger, url, branch)
         # one that somebody put in under another spelling is a finding of every other one
         rows = [row for row in rows if is_normalised(row)] or rows
         require_known_bindings(checkpoints, rows)
@@ -221,9 +222,9 @@ async def _verify(settings: Settings, url: str | None, branch: str | None, given
         return reports
 
 
-def rebuild(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> int:
+def rebuild(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """Recompute every projection from the first event and compare it with the live one, byte for byte."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     found, names = run_async(_rebuild(settings))
     rows = [
@@ -240,7 +241,7 @@ def rebuild(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> 
     write_rows(rows, form=output, stream="rebuild", columns=REBUILD_COLUMNS, spare=("digest",))
     differing = [row for row in rows if row["equal"] is False]
     if differing:
-        people.print(
+        stderr.print(
             f"{len(differing)} live projections differed from the log and were replaced",
             style="yellow",
         )
@@ -253,13 +254,13 @@ async def _rebuild(settings: Settings) -> tuple[list[RebuildResult], dict[int, s
     from ledger.store.projection_rebuild import rebuild as rebuild_projections
     from ledger.store.projections import ProjectionStore
 
-    dsns = await ledger_dsns(settings)
+    dsns = await get_dsns(settings)
     async with await ProjectionStore.open(dsns.projector) as projections:
         try:
             await projections.catch_up()
         except ProjectionDriftedError as exc:
             # after a restored backup the log lies behind the projection, and this command is the cure
-            people.print(Text(f"the live projections do not follow from this log: {exc.found}", style="yellow"))
+            stderr.print(Text(f"the live projections do not follow from this log: {exc.found}", style="yellow"))
     found = await rebuild_projections(dsns.projector)
     async with await Ledger.open(dsns.reader) as ledger:
         return found, {row.id: str(row.binding) for row in await ledger.list_bindings()}

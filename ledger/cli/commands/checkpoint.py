@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, clock, next_command, people, write_rows
+from ledger.app.context import open_ledger, require_ledger
+from ledger.app.lookup import select_bindings
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.terminal.output import OutputFormat, format_timestamp, print_next, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -43,23 +44,23 @@ def publish(
     to: Annotated[
         Path | None, typer.Option("--to", help="Folder for the signed notes; default: the setting checkpoint_dir.")
     ] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Sign the head of each binding, record it as an event, and write it to a file.
 
     Copy the files to a place where the owner of the database cannot change them; otherwise they prove nothing.
     """
-    settings = settings_of(context)
+    settings = get_settings(context)
     keys = key_folder(settings).load_signing_keys()
     require_ledger(settings)
     published = run_async(_publish(settings, keys, to or settings.checkpoint_dir, url, branch))
     rows = [_row(done, path) for done, path in published]
     write_rows(rows, form=output, stream="checkpoints", columns=PUBLISH_COLUMNS, spare=("sealed_plans", "keys"))
     if rows:
-        people.print(
+        stderr.print(
             "store these files elsewhere, and give auditors the public key (apply-ledger checkpoint key public)"
         )
-        next_command(f"apply-ledger verify --checkpoint {rows[-1]['file']}")
+        print_next(f"apply-ledger verify --checkpoint {rows[-1]['file']}")
     return ExitCode.DONE
 
 
@@ -69,43 +70,43 @@ def list_checkpoints(
     url: UrlOption = None,
     branch: BranchOption = None,
     limit: Annotated[int, typer.Option("--limit", min=1, help="How many at most.")] = 20,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """List the checkpoints in the ledger, newest first; `verify` checks whether the ledger still extends them."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     rows = run_async(_listed(settings, url, branch))
     shown = rows[:limit]
-    if output is OutputForm.TABLE:
-        shown = [{**row, "signed_at": clock(str(row["signed_at"]))} for row in shown]
+    if output is OutputFormat.TABLE:
+        shown = [{**row, "signed_at": format_timestamp(str(row["signed_at"]))} for row in shown]
     write_rows(shown, form=output, stream="checkpoints", columns=LIST_COLUMNS, total=len(rows))
     if not rows:
-        next_command("apply-ledger checkpoint publish")
+        print_next("apply-ledger checkpoint publish")
     return ExitCode.DONE
 
 
 @key.command("new", short_help="Create a key pair.")
-def new_key(context: typer.Context, name: NameArgument, output: OutputOption = OutputForm.TABLE) -> int:
+def new_key(context: typer.Context, name: NameArgument, output: OutputOption = OutputFormat.TABLE) -> int:
     """Create a key pair; every private key of the folder signs each checkpoint from now on.
 
     To replace a key without a gap, create the new one, let both sign until auditors have it, then retire the old one.
     """
-    folder = key_folder(settings_of(context))
+    folder = key_folder(get_settings(context))
     made = folder.create(name)
     write_rows([{"name": name, "signs": True, "key": made.to_text()}], form=output, stream="keys", columns=KEY_COLUMNS)
-    people.print(f"the private key is {folder.path / name}.key; whoever has it can sign in this ledger's name")
+    stderr.print(f"the private key is {folder.path / name}.key; whoever has it can sign in this ledger's name")
     return ExitCode.DONE
 
 
 @key.command("list", short_help="List keys.")
-def list_keys(context: typer.Context, output: OutputOption = OutputForm.TABLE) -> int:
+def list_keys(context: typer.Context, output: OutputOption = OutputFormat.TABLE) -> int:
     """List keys, and which of them sign."""
-    folder = key_folder(settings_of(context))
+    folder = key_folder(get_settings(context))
     rows = [{"name": known.key.name, "signs": known.signs, "key": known.key.to_text()} for known in folder.list_keys()]
     write_rows(rows, form=output, stream="keys", columns=KEY_COLUMNS)
     if not rows:
-        people.print(f"none in {folder.path}")
-        next_command("apply-ledger checkpoint key new NAME")
+        stderr.print(f"none in {folder.path}")
+        print_next("apply-ledger checkpoint key new NAME")
     return ExitCode.DONE
 
 
@@ -115,7 +116,7 @@ def public_key(
     name: Annotated[str | None, typer.Argument(metavar="NAME", help="Name of the key; default: all that sign.")] = None,
 ) -> int:
     """Print public keys, one per line, as auditors need them for `verify --key`."""
-    folder = key_folder(settings_of(context))
+    folder = key_folder(get_settings(context))
     found = (
         [folder.load_public_key(name)]
         if name is not None
@@ -124,7 +125,7 @@ def public_key(
     for public in found:
         typer.echo(public.to_text())
     if not found:
-        next_command("apply-ledger checkpoint key new NAME")
+        print_next("apply-ledger checkpoint key new NAME")
     return ExitCode.DONE
 
 
@@ -135,13 +136,13 @@ def retire_key(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation; required in scripts.")] = False,
 ) -> int:
     """Remove a private key for ever; the public key is kept, so that its checkpoints can still be checked."""
-    folder = key_folder(settings_of(context))
+    folder = key_folder(get_settings(context))
     folder.load_public_key(name)
     if not yes and typer.prompt(f"type {name} to remove its private key") != name:
-        people.print("nothing was removed")
+        stderr.print("nothing was removed")
         return ExitCode.ERROR
     folder.retire(name)
-    people.print(f"{name} no longer signs checkpoints")
+    stderr.print(f"{name} no longer signs checkpoints")
     return ExitCode.DONE
 
 
@@ -159,7 +160,7 @@ async def _publish(
 
     known = key_folder(settings).load_public_keys()
     async with open_ledger(settings) as ledger:
-        rows = await chosen_bindings(ledger, url, branch)
+        rows = await select_bindings(ledger, url, branch)
         # A destination that was registered and never written to has no head; it is no fault of the others.
         signable = [row for row in rows if row.head_position or url is not None]
         return [await publish_and_save(ledger, row, keys, folder, known=known) for row in signable]
@@ -170,7 +171,7 @@ async def _listed(settings: Settings, url: str | None, branch: str | None) -> li
 
     found: list[dict[str, Any]] = []
     async with open_ledger(settings) as ledger:
-        for row in await chosen_bindings(ledger, url, branch):
+        for row in await select_bindings(ledger, url, branch):
             known = await list_all_checkpoints(ledger, row)
             found += [{"binding": str(row.binding), "event": item.event_position, **item.raw_body} for item in known]
     return sorted(found, key=lambda record: str(record.get("signed_at")), reverse=True)

@@ -14,12 +14,12 @@ import typer
 from rich.text import Text
 
 from ledger.app.apply import carry_out, finish_artifact
-from ledger.app.context import open_ledger, run_async, run_traced, settings_of
-from ledger.app.lookup import binding_of_run, find_run_directory, plan_command, run_id_of
+from ledger.app.context import open_ledger
+from ledger.app.lookup import find_run_binding, find_run_directory, get_replan_command, parse_run_id
 from ledger.app.runs import RunResult, is_served, order_document
 from ledger.app.submit import PlacedCommit, order_resume, place_commit, until_taken
 from ledger.app.validation import refuse_secrets, require_reason
-from ledger.cli.commands.plan import OutputOption, RunArgument
+from ledger.cli.terminal.invocation import get_settings, run_async, run_traced
 from ledger.cli.terminal.options import (
     ActorOption,
     AllowChangeAgain,
@@ -37,10 +37,12 @@ from ledger.cli.terminal.options import (
     OnUnknown,
     OnUnknownAgain,
     OnUnknownOption,
+    OutputOption,
     ReasonOption,
+    RunArgument,
     WaitTimeoutOption,
 )
-from ledger.cli.terminal.output import OutputForm, next_command, people, write_document, write_records
+from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_document, write_records
 from ledger.cli.terminal.runs import order_words, show_result
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
@@ -74,11 +76,11 @@ def commit(
     allow_stale: AllowStaleOption = False,
     allow_destination_change: AllowChangeOption = False,
     config_file: ConfigFileOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Give the order to apply a reviewed plan; the writer of the destination carries orders out one after the other."""
     policy = _policy(on_unknown, on_crash, on_overlap, allow_stale, allow_destination_change)
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_reason(settings, reason)
     refuse_secrets(settings, config_file=config_file, reason=reason, actor=actor)
 
@@ -88,7 +90,7 @@ def commit(
 
     placed, served = run_traced(work())
     _write_record(_document(placed), output, stream="commit")
-    _say_committed(placed, run, table=output is OutputForm.TABLE, served=served)
+    _say_committed(placed, run, table=output is OutputFormat.TABLE, served=served)
     return ExitCode.DONE
 
 
@@ -105,11 +107,11 @@ def apply(
     allow_destination_change: AllowChangeOption = False,
     config_file: ConfigFileOption = None,
     wait_timeout: WaitTimeoutOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Commit a reviewed plan and wait for its end; if no process serves the destination, be its writer."""
     policy = _policy(on_unknown, on_crash, on_overlap, allow_stale, allow_destination_change)
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_reason(settings, reason)
     refuse_secrets(settings, config_file=config_file, reason=reason, actor=actor)
 
@@ -140,7 +142,7 @@ def resume(
         bool, typer.Option("--wait/--no-wait", help="Wait for the run (and write, if no other process does).")
     ] = True,
     wait_timeout: WaitTimeoutOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Continue a stopped, failed, interrupted or refused run with its first operation that has not succeeded.
 
@@ -153,15 +155,15 @@ def resume(
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_reason(settings, reason)
     refuse_secrets(settings, reason=reason, actor=actor)
-    run_id = run_id_of(run)
+    run_id = parse_run_id(run)
     by = actor or _this_user()
 
     async def work() -> RunResult | None:
         async with open_ledger(settings) as ledger:
-            row = await binding_of_run(ledger, run_id)
+            row = await find_run_binding(ledger, run_id)
             receipt, _ = await order_resume(settings, ledger, row, run_id, by=by, reason=reason, changes=changes)
             await _say_ordered(ledger, row.id, receipt, run_id, "resume")
             if not wait:
@@ -175,27 +177,27 @@ def resume(
 
     result = run_traced(work())
     if result is None:
-        next_command(f"apply-ledger runs show {run_id}")
+        print_next(f"apply-ledger runs show {run_id}")
         return ExitCode.DONE
     return _report(settings, result, run, output)
 
 
 def stop(context: typer.Context, run: RunArgument, reason: ReasonOption = "", actor: ActorOption = None) -> int:
     """Stop a run between two operations. What was written stays written; `resume` continues the run."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_reason(settings, reason)
     refuse_secrets(settings, reason=reason, actor=actor)
-    run_id = run_id_of(run)
+    run_id = parse_run_id(run)
 
     async def work() -> None:
         async with open_ledger(settings) as ledger:
-            row = await binding_of_run(ledger, run_id)
+            row = await find_run_binding(ledger, run_id)
             receipt = await ledger.submit_stop(row.id, run_id=run_id, by=actor or _this_user(), reason=reason)
             await _say_ordered(ledger, row.id, receipt, run_id, "stop")
             await _say_who_carries_out(ledger, row.binding)
 
     run_async(work())
-    next_command(f"apply-ledger runs show {run_id}")
+    print_next(f"apply-ledger runs show {run_id}")
     return ExitCode.DONE
 
 
@@ -203,11 +205,11 @@ async def _say_ordered(ledger: ApiLedger, binding_id: int, receipt: Receipt, run
     """Say that an order stands, or that one stood already: then by whom, and that nothing of this one is recorded."""
     if receipt.first:
         ends = "; its writer stops after the operation in flight" if kind == "stop" else ""
-        people.print(f"run {run_id}: {kind} ordered{ends}")
+        stderr.print(f"run {run_id}: {kind} ordered{ends}")
         return
     known = await ledger.get_command(binding_id, receipt.command_id)
     told = "" if known is None else f", {order_words(order_document(known))}"
-    people.print(
+    stderr.print(
         Text.assemble(
             ("note: ", "yellow"),
             f"run {run_id}: a {kind} was ordered before{told}; nothing changed, and this reason is not recorded",
@@ -220,7 +222,7 @@ async def _say_who_carries_out(ledger: ApiLedger, binding: DestinationBinding) -
     row = await ledger.get_binding(binding)
     if row is None or await is_served(ledger, row):
         return
-    people.print(
+    stderr.print(
         Text.assemble(
             ("warning: ", "yellow"),
             f"no process serves {binding} now; the order waits for the next writer: `apply-ledger work`, or any `apply`"
@@ -280,17 +282,17 @@ async def _is_taken_up(settings: Settings, binding: DestinationBinding) -> bool:
 def _say_committed(placed: PlacedCommit, run: str, *, table: bool, served: bool) -> None:
     order, receipt = placed.commit, placed.receipt
     if table and receipt is None:
-        people.print(f"run {order.run_id} published as message {placed.place}")
+        stderr.print(f"run {order.run_id} published as message {placed.place}")
     elif table and receipt is not None:
         again = "committed" if receipt.first else "had been committed before; nothing changed"
-        people.print(f"run {order.run_id} {again} (ledger position {receipt.position})")
+        stderr.print(f"run {order.run_id} {again} (ledger position {receipt.position})")
     if receipt is not None and served:
-        next_command(f"apply-ledger runs show {order.run_id}   (a process serves the destination and carries it out)")
+        print_next(f"apply-ledger runs show {order.run_id}   (a process serves the destination and carries it out)")
     elif receipt is None or receipt.first:
-        next_command(f"apply-ledger apply {run} --expected-checksum {order.plan_checksum}")
-        people.print("      or let a running `apply-ledger work` take it", style="dim")
+        print_next(f"apply-ledger apply {run} --expected-checksum {order.plan_checksum}")
+        stderr.print("      or let a running `apply-ledger work` take it", style="dim")
     else:
-        next_command(f"apply-ledger runs show {order.run_id}")
+        print_next(f"apply-ledger runs show {order.run_id}")
 
 
 def _reviewed(checksum: str | None) -> str | None:
@@ -326,14 +328,14 @@ def _this_user() -> str:
         return "unknown"
 
 
-def _report(settings: Settings, result: RunResult, run: str, output: OutputForm) -> int:
+def _report(settings: Settings, result: RunResult, run: str, output: OutputFormat) -> int:
     _write_record(result.document, output, stream="run-summary")
-    show_result(result, run, table=output is OutputForm.TABLE, fresh=plan_command(settings.cache_dir, run))
+    show_result(result, run, table=output is OutputFormat.TABLE, fresh=get_replan_command(settings.cache_dir, run))
     return result.exit_code
 
 
-def _write_record(record: dict[str, object], output: OutputForm, *, stream: str) -> None:
-    if output is OutputForm.JSON:
+def _write_record(record: dict[str, object], output: OutputFormat, *, stream: str) -> None:
+    if output is OutputFormat.JSON:
         write_document(record)
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records([record], stream=stream)

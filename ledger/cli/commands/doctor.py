@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.app.context import embedded, infrahub_settings, ledger_dsns, ledger_exists, occupied, run_async, settings_of
+from ledger.app.context import build_infrahub_settings, get_dsns, get_embedded_server, is_occupied, ledger_exists
 from ledger.app.doctor import of_kafka, of_source, of_store
-from ledger.cli.commands.plan import OutputOption
 from ledger.cli.terminal.doctor import DoctorPage
-from ledger.cli.terminal.output import OutputForm, write_document, write_record_line, write_stream_head
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import OutputOption
+from ledger.cli.terminal.output import OutputFormat, write_document, write_record_line, write_stream_header
 from ledger.core.diagnostics import CheckResult, Diagnosis, Verdict, failure, good, run_checks
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -45,7 +46,7 @@ def doctor(
     ] = None,
     directory: Annotated[Path, typer.Option("--directory", help="Where config.yml files are looked for.")] = Path(),
     branch: Annotated[str | None, typer.Option("--branch", help="Branch of the sync's destination.")] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Check the declared destinations and the ledger. Nothing is written, and no secret is shown.
 
@@ -60,7 +61,7 @@ def doctor(
             found="both",
             next_action="apply-ledger doctor --config-file FILE",
         )
-    settings = settings_of(context)
+    settings = get_settings(context)
     loaded = _configuration(name, config_file, directory)
     results = run_async(_report(settings, loaded, branch, output))
     return ExitCode.ERROR if any(result.diagnosis.verdict is Verdict.FAILURE for result in results) else ExitCode.DONE
@@ -75,24 +76,24 @@ def _configuration(name: str | None, config_file: Path | None, directory: Path) 
 
 
 async def _report(
-    settings: Settings, loaded: LoadedConfiguration | None, branch: str | None, form: OutputForm
+    settings: Settings, loaded: LoadedConfiguration | None, branch: str | None, form: OutputFormat
 ) -> list[CheckResult]:
     """Every result, shown as it comes."""
     results: list[CheckResult] = []
-    page = DoctorPage() if form is OutputForm.TABLE else None
-    if form is OutputForm.NDJSON:
-        write_stream_head(STREAM)
+    page = DoctorPage() if form is OutputFormat.TABLE else None
+    if form is OutputFormat.NDJSON:
+        write_stream_header(STREAM)
     async with aclosing(_results(settings, loaded, branch)) as found:
         async for result in found:
             results.append(result)
             if page is not None:
                 page.show(result)
-            elif form is OutputForm.NDJSON:
+            elif form is OutputFormat.NDJSON:
                 write_record_line(result.to_dict())
     counts = Counter(result.diagnosis.verdict for result in results)
     if page is not None:
         page.end(counts)
-    elif form is OutputForm.JSON:
+    elif form is OutputFormat.JSON:
         document = {
             "document": DOCUMENT,
             "version": DOCUMENT_VERSION,
@@ -159,7 +160,7 @@ async def _of_destination(
     others = {key: value for key, value in os.environ.items() if key != TOKEN_VARIABLE}
     in_file = None if loaded is None else resolve_token(loaded.config, environ=others)
     try:
-        reach = infrahub_settings(settings, destination, fallback=in_file)
+        reach = build_infrahub_settings(settings, destination, fallback=in_file)
     except ApplyLedgerError as exc:
         yield CheckResult(subject, "settings", failure(f"{exc.checked}: {exc.found}", exc.next_action))
         return
@@ -185,12 +186,16 @@ def _identities(loaded: LoadedConfiguration) -> Identities:
 async def _of_ledger(settings: Settings) -> AsyncGenerator[CheckResult, None]:
     from ledger.store.diagnostics import DatabaseDiagnostics
 
-    subject = _LEDGER if settings.dsn is not None else f"{_LEDGER} ({embedded(settings).status().folder}, embedded)"
+    subject = (
+        _LEDGER
+        if settings.dsn is not None
+        else f"{_LEDGER} ({get_embedded_server(settings).status().folder}, embedded)"
+    )
     if not ledger_exists(settings):
         yield CheckResult(subject, "database", _no_ledger(settings))
         return
     try:
-        dsns = await ledger_dsns(settings)
+        dsns = await get_dsns(settings)
     except ApplyLedgerError as exc:
         yield CheckResult(subject, "database", failure(f"{exc.checked}: {exc.found}", exc.next_action))
         return
@@ -204,8 +209,8 @@ async def _of_ledger(settings: Settings) -> AsyncGenerator[CheckResult, None]:
 
 
 def _no_ledger(settings: Settings) -> Diagnosis:
-    folder = embedded(settings).status().folder
-    if occupied(folder):
+    folder = get_embedded_server(settings).status().folder
+    if is_occupied(folder):
         return failure(
             "a folder that holds no ledger, or that this user may not read",
             "run this as the user whose ledger it is, or check APPLY_LEDGER_DATA_DIR or APPLY_LEDGER_DSN",

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import infrahub_settings, run_async, settings_of
+from ledger.app.context import build_infrahub_settings
 from ledger.app.lookup import find_run_directory, require_kind
-from ledger.cli.commands.plan import OutputOption, RunArgument
 from ledger.cli.terminal.dry_run import Told
-from ledger.cli.terminal.output import OutputForm, clock, next_command
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import OutputOption, RunArgument
+from ledger.cli.terminal.output import OutputFormat, format_timestamp, print_next
 from ledger.cli.terminal.progress import progress
 from ledger.core.exit_codes import ExitCode
 
@@ -60,7 +61,7 @@ def rehearse(
     ] = None,
     detail: Annotated[bool, typer.Option("--detail", help="Show every operation with its fields, old → new.")] = False,
     kind: Annotated[str | None, typer.Option("--kind", help="List only operations on this kind.")] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Dry run: apply a saved plan to a sandbox with the destination's schema and the plan's snapshot.
 
@@ -68,7 +69,7 @@ def rehearse(
     carry out everything, 3 if the writer would refuse the plan before its first write, 4 if an operation would be
     refused.
     """
-    settings = settings_of(context)
+    settings = get_settings(context)
     summary = run_async(_rehearse(settings, run, schema, config_file, output, detail=detail, kind=kind))
     if summary.stopped_at is not None:
         return ExitCode.STOPPED_UNWRITTEN
@@ -80,7 +81,7 @@ async def _rehearse(
     run: str,
     schema_file: Path | None,
     config_file: Path | None,
-    form: OutputForm,
+    form: OutputFormat,
     *,
     detail: bool,
     kind: str | None,
@@ -112,8 +113,8 @@ async def _rehearse(
     told = Told(form, kind=kind, detail=detail, head=head, schema=stage.schema)
     summary, notes = await _perform(stage, artifact, commit, told)
     told.end(summary, notes)
-    if summary.stopped_at is None and summary.operations and form is OutputForm.TABLE:
-        next_command(f"apply-ledger apply {head['run']} --expected-checksum {commit.plan_checksum}")
+    if summary.stopped_at is None and summary.operations and form is OutputFormat.TABLE:
+        print_next(f"apply-ledger apply {head['run']} --expected-checksum {commit.plan_checksum}")
     return summary
 
 
@@ -169,7 +170,7 @@ async def _stage(
             document, schema, f"from the file {schema_file}; the destination was not contacted", observed, origin
         )
     destination = settings.declared(commit.binding)
-    async with open_reader(infrahub_settings(settings, destination)) as reader:
+    async with open_reader(build_infrahub_settings(settings, destination)) as reader:
         document = await reader.schema_document()
         schema = parse_schema(document)
         if _was_observed(run_dir, artifact):
@@ -193,7 +194,7 @@ def _snapshot(run_dir: Path, artifact: PlanArtifact, schema: DestinationSchema) 
         return [], "because the plan has no snapshot and the destination was not contacted"
     return list(
         read_snapshot_objects(run_dir, schema)
-    ), f"as observed for the plan at {clock(artifact.manifest.created_at)}"
+    ), f"as observed for the plan at {format_timestamp(artifact.manifest.created_at)}"
 
 
 async def _read(reader: InfrahubReader, schema: DestinationSchema, artifact: PlanArtifact) -> Sequence[ObservedObject]:

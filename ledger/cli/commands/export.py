@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import BranchOption, UrlOption, one_binding, run_id_of
+from ledger.app.context import open_ledger, require_ledger
+from ledger.app.lookup import parse_run_id, select_binding
 from ledger.cli.commands.checkpoint import key_folder
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, next_command, people, write_document, write_records, write_rows
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_document, write_records, write_rows
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
@@ -39,13 +40,13 @@ def export(
         int, typer.Option("--row-group", min=1, max=1_000_000, help="Events per row group of the Parquet file.")
     ] = 50_000,
     lines: Annotated[bool, typer.Option("--ndjson/--no-ndjson", help="Also write the events as NDJSON.")] = True,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Write the whole record of one binding to files: events, runs, plans with coverage reports, the last checkpoint.
 
     `verify --export DIR` checks them without database or service; DuckDB and other tools can read them.
     """
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     manifest = run_async(_export(settings, folder, url, branch, row_group, lines=lines))
     row = {
@@ -60,11 +61,11 @@ def export(
     }
     write_rows([row], form=output, stream="exports", columns=EXPORT_COLUMNS)
     if not row["checkpoint"]:
-        people.print(
+        stderr.print(
             "without a checkpoint nobody can tell this export from a forged one. If any was ever published of this"
             " binding, find out why the log has none, and publish none before: it would sign what the log is now"
         )
-    next_command(
+    print_next(
         shlex.join(
             ["apply-ledger", "verify", "--export", str(folder), *(_key_options(settings) if row["checkpoint"] else [])]
         )
@@ -84,7 +85,7 @@ async def _export(
     from ledger.audit.export.writing import export_binding
 
     async with open_ledger(settings) as ledger:
-        row = await one_binding(ledger, url, branch)
+        row = await select_binding(ledger, url, branch)
         with progress("events") as report:
             return await export_binding(
                 ledger,
@@ -101,7 +102,7 @@ def prove(
     run: Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or a run id.")],
     operation: Annotated[str, typer.Argument(metavar="OPERATION", help="The operation's id.")],
     to: Annotated[Path, typer.Option("--to", help="The file to write.")] = Path("proof.json"),
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Write a proof of one operation's outcome to a file, without the rest of its plan.
 
@@ -112,7 +113,7 @@ def prove(
     from ledger.audit.checkpoints.proof import encode_proof
     from ledger.plan.storage.files import write_durably
 
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     if to.exists():
         raise UsageError(
@@ -121,16 +122,16 @@ def prove(
             found="one that is there",
             next_action="name another one with --to",
         )
-    proof = run_async(_prove(settings, run_id_of(run), operation))
+    proof = run_async(_prove(settings, parse_run_id(run), operation))
     write_durably(to, encode_proof(proof))
     summary = {"file": str(to), **proof["about"]}
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document(summary)
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records([summary], stream="proofs")
     else:
         write_rows([summary], form=output, stream="proofs", columns=("file", "run_id", "operation_id", "events"))
-    next_command(shlex.join(["apply-ledger", "verify", "--proof", str(to), *_key_options(settings)]))
+    print_next(shlex.join(["apply-ledger", "verify", "--proof", str(to), *_key_options(settings)]))
     return ExitCode.DONE
 
 
@@ -138,4 +139,4 @@ async def _prove(settings: Settings, run_id: str, operation_id: str) -> dict[str
     from ledger.audit.checkpoints.proof import prove_operation
 
     async with open_ledger(settings) as ledger:
-        return await prove_operation(ledger, await one_binding(ledger, None, None, run_id), run_id, operation_id)
+        return await prove_operation(ledger, await select_binding(ledger, None, None, run_id), run_id, operation_id)

@@ -8,11 +8,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.text import Text
 
-from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings
+from ledger.app.context import open_ledger, require_ledger
+from ledger.app.lookup import select_bindings
 from ledger.audit.history.lookup import parse_identity
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, clock, data_console, write_document, write_records, write_rows
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
+from ledger.cli.terminal.output import (
+    OutputFormat,
+    format_timestamp,
+    get_stdout_console,
+    write_document,
+    write_records,
+    write_rows,
+)
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import escape_text
 from ledger.plan.format.describe import format_object, format_value
@@ -49,16 +57,16 @@ def history(
     identity: IdentityArgument,
     url: UrlOption = None,
     branch: BranchOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Show every attempt to write one object, oldest first, whether applied, failed or unknown.
 
     Values are those that plans wrote and those that they had observed before; the destination is not read.
     """
     found = _found(context, kind, identity, url, branch)
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document([entry.to_dict() for entry in found])
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records(_flat(found, "assertions", [entry.to_dict() for entry in found]), stream="history")
     else:
         for entry in found:
@@ -75,7 +83,7 @@ def blame(
     identity: IdentityArgument,
     url: UrlOption = None,
     branch: BranchOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Show for each attribute of one object its value, and the event, run, plan, source, actor and reason that set it.
 
@@ -84,9 +92,9 @@ def blame(
     """
     found = _found(context, kind, identity, url, branch)
     documents = [entry.blame() for entry in found]
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document(documents)
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records(_flat(found, "attributes", documents), stream="blame")
     else:
         for entry, document in zip(found, documents, strict=True):
@@ -107,7 +115,7 @@ def blame(
 def _found(
     context: typer.Context, kind: str, identity: Sequence[str], url: str | None, branch: str | None
 ) -> list[ObjectHistory]:
-    settings = settings_of(context)
+    settings = get_settings(context)
     identities = parse_identity(identity)
     require_ledger(settings)
     return run_async(_histories(settings, kind, identities, url, branch))
@@ -119,7 +127,7 @@ async def _histories(
     from ledger.audit.history.objects import require_histories
 
     async with open_ledger(settings) as ledger:
-        return await require_histories(ledger, await chosen_bindings(ledger, url, branch), kind, identities)
+        return await require_histories(ledger, await select_bindings(ledger, url, branch), kind, identities)
 
 
 def _flat(
@@ -149,7 +157,11 @@ def _tell_other_nodes(entry: ObjectHistory) -> None:
 
 def _history_row(assertion: Mapping[str, Any]) -> dict[str, Any]:
     changes = ", ".join(_change(name, change) for name, change in assertion["fields"].items())
-    return {**assertion, "recorded_at": clock(assertion["recorded_at"]), "changes": changes or assertion["error"]}
+    return {
+        **assertion,
+        "recorded_at": format_timestamp(assertion["recorded_at"]),
+        "changes": changes or assertion["error"],
+    }
 
 
 def _blame_row(attribute: Mapping[str, Any]) -> dict[str, Any]:
@@ -158,7 +170,7 @@ def _blame_row(attribute: Mapping[str, Any]) -> dict[str, Any]:
         **attribute,
         "attribute": attribute["name"],
         "value": format_value(attribute["value"]),
-        "recorded_at": clock(attribute.get("recorded_at")),
+        "recorded_at": format_timestamp(attribute.get("recorded_at")),
         "in_doubt": doubts or None,
     }
 
@@ -173,4 +185,4 @@ def _change(name: str, change: Mapping[str, Any]) -> str:
 
 def _say(text: str, *, style: str = "") -> None:
     """What belongs to the answer, so that it stays with the table when that goes to a file."""
-    data_console().print(Text(text, style=style), soft_wrap=True)
+    get_stdout_console().print(Text(text, style=style), soft_wrap=True)

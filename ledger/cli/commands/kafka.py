@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ledger.app.context import run_async, settings_of
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, next_command, people, write_rows
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import OutputOption
+from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_rows
 from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -72,13 +72,13 @@ def init(
         int | None,
         typer.Option("--commit-retention-days", min=1, help="How long commits wait for an intake; default 30."),
     ] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Create missing topics, and report settings of existing ones that differ. Repeating it is harmless."""
     from consumers.service.topics import create_topics
 
     settings = topic_settings(
-        settings_of(context).kafka,
+        get_settings(context).kafka,
         partitions=partitions,
         replication=replication,
         commit_retention_days=commit_retention_days,
@@ -96,6 +96,6 @@ def init(
     ]
     write_rows(rows, form=output, stream="topics", columns=_COLUMNS, spare=("max.message.bytes", "retention.ms"))
     if any(state.replication == 1 for state in states):
-        people.print("each message has only one copy: it is lost if the disk of its broker fails", style="yellow")
-    next_command("apply-ledger work")
+        stderr.print("each message has only one copy: it is lost if the disk of its broker fails", style="yellow")
+    print_next("apply-ledger work")
     return ExitCode.DONE

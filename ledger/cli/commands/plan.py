@@ -12,16 +12,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import (
-    infrahub_settings,
-    known_schemas,
-    open_ledger,
-    run_async,
-    settings_of,
-)
-from ledger.app.lookup import find_run_directory, fresh_plan, origin_of, require_kind
+from ledger.app.context import build_infrahub_settings, get_schema_cache, open_ledger
+from ledger.app.lookup import find_run_directory, format_plan_command, read_plan_origin, require_kind
 from ledger.app.plans import warn_of_no_ledger, what_the_ledger_says, with_the_writer
-from ledger.cli.terminal.output import OutputForm, data_console, next_command, people, write_document, write_records
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import OutputOption, RunArgument
+from ledger.cli.terminal.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_next,
+    stderr,
+    write_document,
+    write_records,
+)
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -34,11 +37,6 @@ if TYPE_CHECKING:
     from ledger.store.ledger import Ledger
     from producers.config.loader import LoadedConfiguration
     from producers.planning.sync import PlannedRun
-
-OutputOption = Annotated[OutputForm, typer.Option("--output", "-o", help="Format of the data on stdout.")]
-RunArgument = Annotated[
-    str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or the whole run id if only one sync has it.")
-]
 
 
 def register(app: typer.Typer) -> None:
@@ -76,7 +74,7 @@ def plan(
     detailed_exitcode: Annotated[
         bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
     ] = False,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Compare a source with its destination and save the changes as a plan; the destination is only read."""
     from producers.config.loader import find_configuration, load_configuration
@@ -91,10 +89,10 @@ def plan(
     path = config_file or find_configuration(directory, name or "")
     loaded = load_configuration(path, source_settings=_source_settings(source_setting or []))
     for warning in loaded.warnings:
-        people.print(f"warning: {warning}", style="yellow")
+        stderr.print(f"warning: {warning}", style="yellow")
     for kind in allow_rowcount_drop_of or []:
-        require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", of="this configuration")
-    settings = settings_of(context)
+        require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
+    settings = get_settings(context)
     options = {
         "continue_on_error": continue_on_error,
         "allow_rowcount_drop": allow_rowcount_drop,
@@ -112,23 +110,23 @@ def show(
     run: RunArgument,
     detail: Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")] = False,
     kind: Annotated[str | None, typer.Option("--kind", help="Only resources of this kind.")] = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Show a saved plan: what it would change, who wrote that last, whether it is stale. Nothing is written."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     saved = _saved(find_run_directory(settings.cache_dir, run))
     require_kind(kind, saved.kinds)
-    told, origin = run_async(what_the_ledger_says(settings, saved)), origin_of(saved.run_dir)
-    if output is OutputForm.TABLE:
+    told, origin = run_async(what_the_ledger_says(settings, saved)), read_plan_origin(saved.run_dir)
+    if output is OutputFormat.TABLE:
         from ledger.review import render_review
 
-        render_review(saved, data_console(), detail=detail, kind=kind, ledger=told, origin=origin)
+        render_review(saved, get_stdout_console(), detail=detail, kind=kind, ledger=told, origin=origin)
         _say_how_it_goes_on(saved, told, origin)
         return ExitCode.REFUSED if saved.problems else ExitCode.DONE
     from ledger.review import build_review_document
 
     document = build_review_document(saved, kind=kind, ledger=told, origin=origin)
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document(document)
     else:
         write_records(document["resources"], stream="plan-review")
@@ -141,11 +139,11 @@ def _say_how_it_goes_on(saved: SavedPlan, told: ReviewContext, origin: PlanOrigi
 
     run = f"{saved.run_dir.parent.name}/{saved.run_dir.name}"
     if told.committed:
-        next_command(f"apply-ledger runs show {run}")
+        print_next(f"apply-ledger runs show {run}")
     elif saved.problems or told.stale or saved.manifest.format_version not in APPLICABLE_FORMATS:
-        next_command(fresh_plan(origin))
+        print_next(format_plan_command(origin))
     elif not saved.summary.in_sync:
-        next_command(_apply_command(run, saved.manifest.plan_checksum))
+        print_next(_apply_command(run, saved.manifest.plan_checksum))
 
 
 def _apply_command(run: str, checksum: str) -> str:
@@ -180,8 +178,8 @@ async def _plan(
     # a destination that names another variable must not get the usual one's token: that may be another server's
     others = {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
     in_file = resolve_token(loaded.config, environ=others)
-    infrahub = infrahub_settings(settings, destination, fallback=in_file)
-    async with open_reader(infrahub, schema_cache=known_schemas()) as reader:
+    infrahub = build_infrahub_settings(settings, destination, fallback=in_file)
+    async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
         # Before anything is read there: what is written while we read must count as written since.
         position, baseline = await _position_and_baseline(settings, reader.binding, loaded.config.name)
         plan_options = PlanOptions(**options, baseline=baseline, ledger_position=position)
@@ -236,7 +234,7 @@ def _say_what_decides(loaded: LoadedConfiguration, binding: DestinationBinding) 
         named = "no usable address"
     if named != binding.url:
         note = f"note: planning for {binding.url} from the environment; the file says {named}"
-        people.print(note, style="yellow")
+        stderr.print(note, style="yellow")
 
 
 def _saved(run_dir: Path) -> SavedPlan:
@@ -245,17 +243,17 @@ def _saved(run_dir: Path) -> SavedPlan:
     return read_saved_plan(run_dir)
 
 
-def _show_planned(settings: Settings, planned: PlannedRun, output: OutputForm, *, warnings: Sequence[str]) -> None:
+def _show_planned(settings: Settings, planned: PlannedRun, output: OutputFormat, *, warnings: Sequence[str]) -> None:
     run = f"{planned.run_dir.parent.name}/{planned.run_id}"
     for warning in warnings:
-        people.print(f"warning: {warning}", style="yellow")
-    if output is OutputForm.TABLE:
+        stderr.print(f"warning: {warning}", style="yellow")
+    if output is OutputFormat.TABLE:
         from ledger.review import render_review
 
         saved = _saved(planned.run_dir)
         told = run_async(what_the_ledger_says(settings, saved))
-        origin = replace(origin_of(saved.run_dir), warnings=())  # they were just printed
-        render_review(saved, data_console(), listed=False, ledger=told, origin=origin)
+        origin = replace(read_plan_origin(saved.run_dir), warnings=())  # they were just printed
+        render_review(saved, get_stdout_console(), listed=False, ledger=told, origin=origin)
     else:
         record = {
             "run": run,
@@ -268,10 +266,10 @@ def _show_planned(settings: Settings, planned: PlannedRun, output: OutputForm, *
             "source_rows": {name: rows.model_dump() for name, rows in planned.source_rows.items()},
             "findings": [finding.model_dump() for finding in planned.findings],
         }
-        if output is OutputForm.JSON:
+        if output is OutputFormat.JSON:
             write_document(record)
         else:
             write_records([record], stream="planned-run")
-    next_command(f"apply-ledger show {run} --detail")
+    print_next(f"apply-ledger show {run} --detail")
     if planned.counts["create"] or planned.counts["update"]:
-        next_command(_apply_command(run, planned.manifest.plan_checksum))
+        print_next(_apply_command(run, planned.manifest.plan_checksum))

@@ -9,20 +9,21 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import open_ledger, require_ledger, run_async, settings_of
-from ledger.app.lookup import BranchOption, UrlOption, chosen_bindings, one_binding, run_id_of
+from ledger.app.context import open_ledger, require_ledger
+from ledger.app.lookup import parse_run_id, select_binding, select_bindings
 from ledger.audit.history.lookup import parse_identity
-from ledger.cli.commands.plan import OutputOption
 from ledger.cli.commands.restore_test import drill
 from ledger.cli.terminal.events import event_words
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
 from ledger.cli.terminal.output import (
-    OutputForm,
-    clock,
-    people,
+    OutputFormat,
+    format_timestamp,
+    stderr,
     write_document,
     write_record_line,
     write_rows,
-    write_stream_head,
+    write_stream_header,
 )
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import UsageError
@@ -117,7 +118,7 @@ def replay(
     onto: OntoOption = None,
     record_branch: RecordBranchOption = None,
     limit: LimitOption = None,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """List events exactly as they were recorded, in order; or, with --state, the resulting state of the objects.
 
@@ -128,7 +129,7 @@ def replay(
     """
     from ledger.audit.history.window import parse_bound
 
-    settings = settings_of(context)
+    settings = get_settings(context)
     if onto is not None:
         filters: dict[str, object] = {"--run": run, "--operation": operation, "--kind": kind, "--identity": identity}
         ranges: dict[str, object] = {"--after": after, "--from": start, "--to": end, "--limit": limit}
@@ -140,7 +141,7 @@ def replay(
     wanted = _Wanted(
         url=url,
         branch=branch,
-        run_id=None if run is None else run_id_of(run),
+        run_id=None if run is None else parse_run_id(run),
         operation_id=operation,
         after=after,
         start=None if start is None else parse_bound(start, option="--from"),
@@ -221,15 +222,15 @@ class _Shape:
 
 
 async def _write(
-    records: AsyncGenerator[dict[str, Any], None], shape: _Shape, limit: int | None, form: OutputForm
+    records: AsyncGenerator[dict[str, Any], None], shape: _Shape, limit: int | None, form: OutputFormat
 ) -> None:
     # closed here: what is left to the end of the loop is closed beside the connections that it reads from
     async with aclosing(records):
-        if form is OutputForm.NDJSON:
-            write_stream_head(shape.stream)
+        if form is OutputFormat.NDJSON:
+            write_stream_header(shape.stream)
             async for record in _first(records, limit):
                 write_record_line(record)
-        elif form is OutputForm.JSON:
+        elif form is OutputFormat.JSON:
             write_document([record async for record in _first(records, limit)])
         else:
             await _print(records, shape, limit or _SHOWN)
@@ -240,7 +241,7 @@ async def _print(records: AsyncIterator[dict[str, Any]], shape: _Shape, limit: i
     shown = rows[:limit]
     write_rows(
         shown,
-        form=OutputForm.TABLE,
+        form=OutputFormat.TABLE,
         stream=shape.stream,
         columns=shape.columns,
         spare=shape.spare,
@@ -248,7 +249,7 @@ async def _print(records: AsyncIterator[dict[str, Any]], shape: _Shape, limit: i
     )
     _tell_place(shape.stream, rows)
     if len(rows) > len(shown):  # to say how many there are would mean to read them all
-        people.print(f"the first {len(shown):,}, and more follow; --limit shows more, --from later ones", style="dim")
+        stderr.print(f"the first {len(shown):,}, and more follow; --limit shows more, --from later ones", style="dim")
 
 
 def _tell_place(stream: str, rows: Sequence[Mapping[str, Any]]) -> None:
@@ -256,11 +257,15 @@ def _tell_place(stream: str, rows: Sequence[Mapping[str, Any]]) -> None:
     ends = {(row["url"], row["branch"]): row for row in rows} if stream != "events" else {}
     for (url, branch), row in ends.items():
         place = f"as of event {row['as_of']:,}" if stream == "state" else f"from event {row['from']:,} to {row['to']:,}"
-        people.print(f"{url} [{branch}]: {place}", style="dim")
+        stderr.print(f"{url} [{branch}]: {place}", style="dim")
 
 
 def _shown(record: dict[str, Any]) -> dict[str, Any]:
-    shown = {**record, "recorded_at": clock(record["recorded_at"]), "in_doubt": record.get("in_doubt") or None}
+    shown = {
+        **record,
+        "recorded_at": format_timestamp(record["recorded_at"]),
+        "in_doubt": record.get("in_doubt") or None,
+    }
     if "body" in record:
         return shown | {"says": event_words(record["kind"], record["body"]) or None}
     if not record["fields"] and record.get("delete_recorded"):
@@ -282,7 +287,7 @@ async def _events(settings: Settings, wanted: _Wanted) -> AsyncGenerator[dict[st
     from ledger.audit.history.window import resolve_lower_bound, resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
-        rows = await chosen_bindings(ledger, wanted.url, wanted.branch, wanted.run_id)
+        rows = await select_bindings(ledger, wanted.url, wanted.branch, wanted.run_id)
         positions = await _positions_of_object(ledger, rows, wanted)
         for row in rows:
             after = max(wanted.after, await resolve_lower_bound(ledger, row, wanted.start))
@@ -335,7 +340,7 @@ async def _states(settings: Settings, wanted: _Wanted, at: Bound | None) -> Asyn
     from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
-        rows, found = await chosen_bindings(ledger, wanted.url, wanted.branch), False
+        rows, found = await select_bindings(ledger, wanted.url, wanted.branch), False
         for row in rows:
             until = await resolve_upper_bound(ledger, row, at)
             with progress("events") as report:
@@ -361,7 +366,7 @@ async def _changes(
     from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
-        row = await one_binding(ledger, wanted.url, wanted.branch)
+        row = await select_binding(ledger, wanted.url, wanted.branch)
         first, second = [await resolve_upper_bound(ledger, row, place) for place in places]
         found = False
         with progress("events") as report:

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from rich.text import Text
 
-from ledger.app.context import infrahub_settings, open_ledger, run_async
-from ledger.app.lookup import one_binding
-from ledger.cli.terminal.output import OutputForm, data_console, people, write_document, write_records
+from ledger.app.context import build_infrahub_settings, open_ledger
+from ledger.app.lookup import select_binding
+from ledger.cli.terminal.invocation import run_async
+from ledger.cli.terminal.output import OutputFormat, get_stdout_console, stderr, write_document, write_records
 from ledger.cli.terminal.progress import progress
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -39,13 +40,13 @@ def drill(
     url: str | None,
     record_branch: str | None,
     at: Bound | None,
-    output: OutputForm,
+    output: OutputFormat,
 ) -> int:
     """Rebuild what was applied up to a place, or the head; compare, say what came of it."""
     document = run_async(_drill(settings, onto, branch, url, record_branch, at))
-    if output is OutputForm.JSON:
+    if output is OutputFormat.JSON:
         write_document(document)
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records([document], stream="drill")
     else:
         _print(document)
@@ -64,7 +65,7 @@ async def _drill(
     from ledger.audit.history.window import resolve_upper_bound
 
     async with open_ledger(settings) as ledger:
-        row = await one_binding(ledger, url, record_branch)
+        row = await select_binding(ledger, url, record_branch)
         target = _target(settings, onto, branch)
         _require_no_record(await ledger.list_bindings(), target)
         until = row.head_position if at is None else await resolve_upper_bound(ledger, row, at)
@@ -107,7 +108,7 @@ def _target(settings: Settings, onto: str, branch: str) -> InfrahubSettings:
     """A declared destination, else one that is reached with the token of the environment."""
     wanted = DestinationBinding(url=onto, branch=branch)
     known = next((found for found in settings.destination if found.names(wanted)), None)
-    return infrahub_settings(settings, known or DestinationSettings(url=onto, branch=branch))
+    return build_infrahub_settings(settings, known or DestinationSettings(url=onto, branch=branch))
 
 
 def _require_no_record(rows: list[BindingRow], target: InfrahubSettings) -> None:
@@ -146,7 +147,7 @@ async def _applied(ledger: Ledger, row: BindingRow, until: int) -> AsyncIterator
 
 
 def _print(document: dict[str, Any]) -> None:
-    console = data_console()
+    console = get_stdout_console()
     counts = ", ".join(f"{document[name]:,} {name.replace('_', ' ')}" for name in ("equal", "different", "passed_over"))
     whole = not document["different"] and not document["not_rebuilt_total"]
     verdict = ("rebuilt, and equal", "bold green") if whole else ("not rebuilt as it was", "bold red")
@@ -155,14 +156,14 @@ def _print(document: dict[str, Any]) -> None:
     console.print(Text(f"{document['not_rebuilt_total']:,} not rebuilt; objects: {counts}"))
     for entry in document["not_rebuilt"]:
         where = f"{format_object(entry['kind'], entry['identity'])} (position {entry['position']:,})"
-        people.print(escape_text(f"not rebuilt: {where}: {entry['why']}"))
+        stderr.print(escape_text(f"not rebuilt: {where}: {entry['why']}"))
     for entry in document["differences"]:
         fields = "; ".join(
             f"{name or 'the object'}: asserted {format_value(told['asserted'])}, found {format_value(told['found'])}"
             for name, told in entry["fields"].items()
         )
-        people.print(escape_text(f"differs: {format_object(entry['kind'], entry['identity'])}: {fields}"))
+        stderr.print(escape_text(f"differs: {format_object(entry['kind'], entry['identity'])}: {fields}"))
     unnamed = document["not_rebuilt_total"] - len(document["not_rebuilt"])
     unnamed += document["different"] - len(document["differences"])
     if unnamed:
-        people.print(f"and {unnamed:,} more that are not named")
+        stderr.print(f"and {unnamed:,} more that are not named")

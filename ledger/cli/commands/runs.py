@@ -6,16 +6,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import ledger_dsns, require_ledger, run_async, settings_of
+from ledger.app.context import get_dsns, require_ledger
 from ledger.app.current_projections import current_projections
-from ledger.app.lookup import binding_of_run, plan_command, run_id_of
+from ledger.app.lookup import find_run_binding, get_replan_command, parse_run_id
 from ledger.app.runs import RunResult, order_document, run_result, state_word, writer_document
-from ledger.cli.commands.plan import OutputOption, RunArgument
+from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.cli.terminal.options import OutputOption, RunArgument
 from ledger.cli.terminal.output import (
-    OutputForm,
-    clock,
-    next_command,
-    people,
+    OutputFormat,
+    format_timestamp,
+    print_next,
+    stderr,
     write_document,
     write_records,
     write_rows,
@@ -59,43 +60,43 @@ def register(app: typer.Typer) -> None:
 def list_runs(
     context: typer.Context,
     limit: Annotated[int, typer.Option("--limit", min=1, help="Maximum number of runs.")] = 20,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int | None:
     """List runs, newest first."""
     if context.invoked_subcommand is not None:
         return None
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
     rows, bindings = run_async(_overviews(settings))
     shown = rows[:limit]
     left_out = set() if len(bindings) > 1 else {"destination"}
-    if output is OutputForm.TABLE:
+    if output is OutputFormat.TABLE:
         say_ledger(settings)
         for binding, orders in bindings:
-            people.print(binding_line(binding, orders))
+            stderr.print(binding_line(binding, orders))
         shown = [_table_row(row) for row in shown]
         if not any(row["waiting"] for row in shown):
             left_out.add("waiting")
     columns = [column for column in COLUMNS if column not in left_out]
     write_rows(shown, form=output, stream="runs", columns=columns, total=len(rows), spare=SPARE)
     if not rows:
-        people.print("nothing has been committed to this ledger yet")
-        next_command("apply-ledger plan --config-file FILE")
+        stderr.print("nothing has been committed to this ledger yet")
+        print_next("apply-ledger plan --config-file FILE")
     return ExitCode.DONE
 
 
 @runs.command("show", short_help="Show one run: counts, positions, what failed.")
-def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputForm.TABLE) -> int:
+def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
     """Show one run: counts that add up to its plan, positions, what failed, what it overwrote."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     require_ledger(settings)
-    result = run_async(_one(settings, run_id_of(run)))
-    if output is OutputForm.JSON:
+    result = run_async(_one(settings, parse_run_id(run)))
+    if output is OutputFormat.JSON:
         write_document({**result.document, "findings": [finding.model_dump() for finding in result.findings]})
-    elif output is OutputForm.NDJSON:
+    elif output is OutputFormat.NDJSON:
         write_records([result.document], stream="run-summary")
     else:
-        show_result(result, run, table=True, fresh=plan_command(settings.cache_dir, run))
+        show_result(result, run, table=True, fresh=get_replan_command(settings.cache_dir, run))
     return ExitCode.DONE
 
 
@@ -104,13 +105,13 @@ def _table_row(row: dict[str, Any]) -> dict[str, Any]:
     begun = ("commit", "resume") if row["running"] else ("commit",)
     waits = [f"{order['kind']} by {order['by']}" for order in row["open_commands"] if order["kind"] not in begun]
     word = state_word(row["state"], running=row["running"], written=row["writer"] is not None)
-    return {**row, "state": word, "waiting": ", ".join(waits), "committed_at": clock(row["committed_at"])}
+    return {**row, "state": word, "waiting": ", ".join(waits), "committed_at": format_timestamp(row["committed_at"])}
 
 
 async def _overviews(settings: Settings) -> tuple[list[dict[str, Any]], list[tuple[BindingRow, int]]]:
     from ledger.store.ledger import Ledger
 
-    dsns = await ledger_dsns(settings)
+    dsns = await get_dsns(settings)
     found: list[dict[str, Any]] = []
     bindings = []
     async with await Ledger.open(dsns.reader) as ledger, current_projections(dsns) as projections:
@@ -144,7 +145,7 @@ def _record(overview: RunOverview, row: BindingRow, orders: Sequence[RunCommand]
 async def _one(settings: Settings, run_id: str) -> RunResult:
     from ledger.store.ledger import ApiLedger
 
-    dsns = await ledger_dsns(settings)
+    dsns = await get_dsns(settings)
     async with await ApiLedger.open(dsns.reader) as ledger:
-        row = await binding_of_run(ledger, run_id)
+        row = await find_run_binding(ledger, run_id)
         return await run_result(dsns, ledger, row.binding, run_id)

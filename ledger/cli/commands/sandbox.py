@@ -10,8 +10,8 @@ from typing import Annotated
 
 import typer
 
-from ledger.cli.commands.plan import OutputOption
-from ledger.cli.terminal.output import OutputForm, next_command, people, write_record_line
+from ledger.cli.terminal.options import OutputOption
+from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_record_line
 from ledger.core.exit_codes import ExitCode
 
 
@@ -26,7 +26,7 @@ def sandbox(
     ],
     host: Annotated[str, typer.Option("--host", help="Address to listen on.")] = "127.0.0.1",
     port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 takes a free one.")] = 8000,
-    output: OutputOption = OutputForm.TABLE,
+    output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Serve an in-memory Infrahub sandbox until Ctrl-C.
 
@@ -38,13 +38,13 @@ def sandbox(
     token = given or secrets.token_urlsafe(24)
 
     def started(url: str) -> None:
-        if output is not OutputForm.TABLE:
+        if output is not OutputFormat.TABLE:
             write_record_line({"url": url, "pid": os.getpid()})
             sys.stdout.flush()
-        people.print(f"sandbox Infrahub at {url}; all data is lost when it stops")
+        stderr.print(f"sandbox Infrahub at {url}; all data is lost when it stops")
         if not given:
             # a token of a throw-away server on this machine, made a moment ago: showing it is how one gets in
-            next_command(f"export INFRAHUB_ADDRESS={url} INFRAHUB_API_TOKEN={token}")
+            print_next(f"export INFRAHUB_ADDRESS={url} INFRAHUB_API_TOKEN={token}")
 
     serve(host, port, schema, token, started=started)
     return ExitCode.DONE

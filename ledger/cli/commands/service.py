@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Annotated, ClassVar
 
 import typer
 
-from ledger.app.context import embedded, ledger_dsns, run_async, run_traced, settings_of
+from ledger.app.context import get_dsns, get_embedded_server
 from ledger.app.service import WantedParts, serve
-from ledger.cli.terminal.output import next_command, people
+from ledger.cli.terminal.invocation import get_settings, run_async, run_traced
+from ledger.cli.terminal.output import print_next, stderr
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.exit_codes import ExitCode
 
@@ -58,7 +59,7 @@ def work(
     Any number of workers may run, on any hosts: they share the destinations, and each has one writer at a time.
     """
     wanted = WantedParts(intake, writers, relay, metrics_port, metrics_host)
-    return run_traced(serve(settings_of(context), wanted))
+    return run_traced(serve(get_settings(context), wanted))
 
 
 def up(
@@ -67,7 +68,7 @@ def up(
     metrics_host: HostOption = "127.0.0.1",
 ) -> int:
     """Start the embedded database and `work` in the foreground."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     _require_embedded(settings, "up")
     return run_traced(serve(settings, WantedParts(metrics_port=metrics_port, metrics_host=metrics_host)))
 
@@ -83,9 +84,9 @@ def down(
     force: Annotated[bool, typer.Option("--force", help="Stop it although other processes use it.")] = False,
 ) -> int:
     """Stop the embedded database. Its data is kept; any command starts it again."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     _require_embedded(settings, "down")
-    server = embedded(settings)
+    server = get_embedded_server(settings)
     status = server.status()
     folder = status.folder
     if folder.exists() and not status.exists:
@@ -98,7 +99,7 @@ def down(
     if status.pid is not None and not force:
         run_async(_require_unused(server))
     stopped = run_async(server.stop())
-    people.print(f"the embedded database in {folder} " + ("is stopped" if stopped else "was not running"))
+    stderr.print(f"the embedded database in {folder} " + ("is stopped" if stopped else "was not running"))
     return ExitCode.DONE
 
 
@@ -135,20 +136,20 @@ def migrate(
     ] = False,
 ) -> int:
     """Update the schema of the ledger's database, as its administrator (APPLY_LEDGER_ADMIN_DSN)."""
-    settings = settings_of(context)
+    settings = get_settings(context)
     if settings.dsn is None and settings.admin_dsn is None:
         if status:
-            found = embedded(settings).status()
+            found = get_embedded_server(settings).status()
             state = (
                 f"runs as process {found.pid}" if found.pid else "is stopped" if found.exists else "does not exist yet"
             )
-            people.print(f"the embedded database in {found.folder} {state}")
+            stderr.print(f"the embedded database in {found.folder} {state}")
             if found.pid and found.reader:
-                people.print(f"to read it with other programs: psql '{found.reader}'")
-                people.print(f"the password of ledger_reader is the value of 'reader' in {found.credentials}")
+                stderr.print(f"to read it with other programs: psql '{found.reader}'")
+                stderr.print(f"the password of ledger_reader is the value of 'reader' in {found.credentials}")
             return ExitCode.DONE
-        run_async(ledger_dsns(settings))
-        people.print("the embedded database is up to date")
+        run_async(get_dsns(settings))
+        stderr.print("the embedded database is up to date")
         return ExitCode.DONE
     return run_async(_schema_status(settings) if status else _migrate(settings))
 
@@ -161,17 +162,17 @@ async def _schema_status(settings: Settings) -> int:
     if dsn is None:
         raise RuntimeError("called without a server")
     state = await schema_state(dsn.get_secret_value())
-    people.print(f"the database is at schema {state.applied[-1] if state.applied else 'none'}")
+    stderr.print(f"the database is at schema {state.applied[-1] if state.applied else 'none'}")
     for name in state.missing:
-        people.print(f"missing: {name}")
+        stderr.print(f"missing: {name}")
     for name in state.unknown:
-        people.print(f"unknown to this program: {name}")
+        stderr.print(f"unknown to this program: {name}")
     if state.unknown:
-        next_command("install the program that migrated it, or a newer one")
+        print_next("install the program that migrated it, or a newer one")
     elif state.missing:
-        next_command("apply-ledger migrate")
+        print_next("apply-ledger migrate")
     else:
-        people.print("that is exactly the schema of this program")
+        stderr.print("that is exactly the schema of this program")
     return ExitCode.DONE
 
 
@@ -187,9 +188,9 @@ async def _migrate(settings: Settings) -> int:
         )
     applied = await migrate_database(settings.admin_dsn.get_secret_value())
     for name in applied:
-        people.print(f"applied {name}")
-    people.print("the database is up to date" if applied else "the database was up to date already")
-    next_command("grant ledger_writer and ledger_projector to the login role of APPLY_LEDGER_DSN")
+        stderr.print(f"applied {name}")
+    stderr.print("the database is up to date" if applied else "the database was up to date already")
+    print_next("grant ledger_writer and ledger_projector to the login role of APPLY_LEDGER_DSN")
     return ExitCode.DONE
 
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ledger.app.context import open_ledger, run_async
-from ledger.app.lookup import normalised_url
+from ledger.app.context import open_ledger
+from ledger.app.lookup import parse_url_option
+from ledger.cli.terminal.invocation import run_async
 from ledger.cli.terminal.output import (
-    OutputForm,
-    clock,
-    data_console,
+    OutputFormat,
+    format_timestamp,
+    get_stdout_console,
     write_document,
     write_records,
     write_rows,
@@ -32,16 +33,16 @@ _SPARE = ("run_id", "recorded_at")
 
 
 def compare_copies(
-    settings: Settings, against: Path, export: Path | None, url: str | None, branch: str | None, form: OutputForm
+    settings: Settings, against: Path, export: Path | None, url: str | None, branch: str | None, form: OutputFormat
 ) -> int:
     """Compare the ledger, or an export, with an export of another copy; print what differs."""
     found, row = run_async(_compared(settings, against, export, url, branch))
     subject = ledger_subject(settings) if export is None else export_subject(export)
     record = recorded(f"{subject}, beside {export_subject(against)}", [], {})
     document = {"url": row.url, "branch": row.branch, **_document(found), "verification": record.document()}
-    if form is OutputForm.JSON:
+    if form is OutputFormat.JSON:
         write_document(document)
-    elif form is OutputForm.NDJSON:
+    elif form is OutputFormat.NDJSON:
         write_records([document], stream="comparison")
     else:
         _print(found, row, record)
@@ -80,7 +81,7 @@ async def _compare(here: AuditSource, there: AuditSource, other: BindingRow) -> 
 
 
 def _require_named(other: BindingRow, url: str | None, branch: str | None) -> None:
-    if (url is not None and normalised_url(url) != other.url) or branch not in (None, other.branch):
+    if (url is not None and parse_url_option(url) != other.url) or branch not in (None, other.branch):
         raise UsageError(
             checked="--url and --branch",
             expected=str(other.binding),
@@ -102,7 +103,7 @@ def _document(found: Comparison) -> dict[str, Any]:
 
 
 def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> None:
-    console = data_console()
+    console = get_stdout_console()
 
     def say(text: str, style: str = "") -> None:
         console.print(escape_text(text), style=style, soft_wrap=True)
@@ -113,7 +114,7 @@ def _print(found: Comparison, row: BindingRow, record: VerificationRecord) -> No
         rows = [_row(difference) for difference in found.differences]
         write_rows(
             rows,
-            form=OutputForm.TABLE,
+            form=OutputFormat.TABLE,
             stream="comparison",
             columns=_COLUMNS,
             spare=_SPARE,
@@ -137,4 +138,4 @@ def _row(difference: Difference) -> dict[str, Any]:
         f"{name}: {format_value(values['here'])} here, {format_value(values['there'])} there"
         for name, values in document["fields"].items()
     ]
-    return {**document, "recorded_at": clock(document["recorded_at"]), "differs": "; ".join(differs) or None}
+    return {**document, "recorded_at": format_timestamp(document["recorded_at"]), "differs": "; ".join(differs) or None}

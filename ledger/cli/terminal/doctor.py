@@ -8,7 +8,7 @@ from typing import Any
 from rich.table import Table
 from rich.text import Text
 
-from ledger.cli.terminal.output import data_console
+from ledger.cli.terminal.output import get_stdout_console
 from ledger.core.diagnostics import CheckResult, Verdict
 from ledger.core.text import shorten_text
 from ledger.review.page import Page
@@ -28,7 +28,7 @@ class DoctorPage:
     """Shows results as they come, grouped by what they are about."""
 
     def __init__(self) -> None:
-        console = data_console()
+        console = get_stdout_console()
         self._page = Page(console)
         self._width = console.width
         self._subject: str | None = None

@@ -9,7 +9,13 @@ from typing import TYPE_CHECKING, Any
 from rich.table import Table
 from rich.text import Text
 
-from ledger.cli.terminal.output import OutputForm, data_console, write_document, write_record_line, write_stream_head
+from ledger.cli.terminal.output import (
+    OutputFormat,
+    get_stdout_console,
+    write_document,
+    write_record_line,
+    write_stream_header,
+)
 from ledger.core.text import shorten_text
 from ledger.plan.format.describe import SecretFields, format_object, format_value
 from ledger.review.changes import mask_identity
@@ -52,7 +58,7 @@ class Told:
     """Takes effects as they come and shows them in the form asked for; :meth:`end` writes what is at the end."""
 
     def __init__(
-        self, form: OutputForm, *, kind: str | None, detail: bool, head: Mapping[str, Any], schema: DestinationSchema
+        self, form: OutputFormat, *, kind: str | None, detail: bool, head: Mapping[str, Any], schema: DestinationSchema
     ) -> None:
         """``kind`` limits what is listed, never what is counted. ``head`` is what is known before the first effect."""
         self._form = form
@@ -63,17 +69,17 @@ class Told:
         self._records: list[dict[str, Any]] = []
         self._refused: list[Effect] = []
         self._by_kind: dict[str, Counter[str]] = {}
-        self._page = Page(data_console()) if form is OutputForm.TABLE else None
+        self._page = Page(get_stdout_console()) if form is OutputFormat.TABLE else None
         if self._page is not None:
             self._print_head(self._page)
-        elif form is OutputForm.NDJSON:
-            write_stream_head(STREAM)
+        elif form is OutputFormat.NDJSON:
+            write_stream_header(STREAM)
             write_record_line({"record": "rehearsal", **head})
 
     @property
     def streams(self) -> bool:
         """Whether effects are written as they come."""
-        return self._form is OutputForm.NDJSON or (self._page is not None and self._detail)
+        return self._form is OutputFormat.NDJSON or (self._page is not None and self._detail)
 
     def take(self, effect: Effect) -> None:
         """Show or keep one effect."""
@@ -81,9 +87,9 @@ class Told:
         counts[effect.outcome] += 1
         if self._kind is not None and effect.operation.kind != self._kind:
             return
-        if self._form is OutputForm.NDJSON:
+        if self._form is OutputFormat.NDJSON:
             write_record_line({"record": "effect", **effect_record(effect, self._secrets)})
-        elif self._form is OutputForm.JSON:
+        elif self._form is OutputFormat.JSON:
             self._records.append(effect_record(effect, self._secrets))
         elif self._page is not None and self._detail:
             self._print_effect(self._page, effect)
@@ -101,7 +107,7 @@ class Told:
         }
         if self._page is not None:
             self._print_end(self._page, summary, notes)
-        elif self._form is OutputForm.NDJSON:
+        elif self._form is OutputFormat.NDJSON:
             write_record_line({"record": "summary", **told})
         else:
             head = {"document": DOCUMENT, "version": DOCUMENT_VERSION, **self._head}

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from rich.text import Text
 
-from ledger.app.context import run_async
 from ledger.cli.commands.checkpoint import key_folder
-from ledger.cli.terminal.output import OutputForm, data_console, people, write_document, write_records
+from ledger.cli.terminal.invocation import run_async
+from ledger.cli.terminal.output import OutputFormat, get_stdout_console, stderr, write_document, write_records
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
@@ -63,7 +63,7 @@ def verify_files(root: Path, keys: Sequence[VerifyingKey], checkpoints: Sequence
         )
 
 
-def show_proof(path: Path, keys: Sequence[VerifyingKey], form: OutputForm) -> int:
+def show_proof(path: Path, keys: Sequence[VerifyingKey], form: OutputFormat) -> int:
     """Check a proof and say what it shows, and what it does not."""
     from ledger.audit.checkpoints.proof_check import MAX_PROOF_BYTES, check_proof
 
@@ -73,20 +73,20 @@ def show_proof(path: Path, keys: Sequence[VerifyingKey], form: OutputForm) -> in
         "findings": [finding.model_dump(mode="json") for finding in checked.findings],
         **checked.facts,
     }
-    if form is OutputForm.JSON:
+    if form is OutputFormat.JSON:
         write_document(document)
-    elif form is OutputForm.NDJSON:
+    elif form is OutputFormat.NDJSON:
         write_records([document], stream="proof")
     elif not checked.findings:
         _print(checked.facts)
     else:
-        console = data_console()
+        console = get_stdout_console()
         console.print(Text("THE PROOF DOES NOT HOLD", style="bold red"))
         for finding in checked.findings:
             console.print(Text(str(finding), style="red"), soft_wrap=True)
-    if form is not OutputForm.TABLE or not sys.stdout.isatty():
+    if form is not OutputFormat.TABLE or not sys.stdout.isatty():
         for finding in checked.findings:
-            people.print(Text(str(finding), style="red"))
+            stderr.print(Text(str(finding), style="red"))
     return ExitCode.TAMPERED if checked.findings else ExitCode.DONE
 
 
@@ -115,7 +115,7 @@ def _details(outcome: Mapping[str, Any]) -> list[str]:
 
 
 def _print(facts: dict[str, Any]) -> None:
-    console = data_console()
+    console = get_stdout_console()
     operation, run = facts["operation"], f"{facts['run_id']}, source {facts['source']}"
     named = (
         f"{operation['operation_id']}: {operation['action']} {format_object(operation['kind'], operation['identity'])}"

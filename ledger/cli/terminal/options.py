@@ -7,8 +7,13 @@ from typing import Annotated, Literal
 
 import typer
 
+from ledger.cli.terminal.output import OutputFormat
 from ledger.core.errors import UsageError
 
+OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
+RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")]
+UrlOption = Annotated[str | None, typer.Option("--url", help="Only the destination with this URL.")]
+BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the destination with this branch.")]
 ChecksumOption = Annotated[
     str | None,
     typer.Option("--expected-checksum", help="The reviewed plan checksum, as `show` prints it; required in scripts."),

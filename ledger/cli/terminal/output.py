@@ -1,4 +1,4 @@
-"""Data goes to stdout in the form that was asked for; everything for people goes to stderr (design 9)."""
+"""Terminal output. Data goes to stdout in the requested format; messages go to stderr."""
 
 from __future__ import annotations
 
@@ -13,167 +13,162 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
 from ledger.core.ndjson import format_record, format_stream_header
 from ledger.core.text import escape_json, escape_text
 
 PIPE_WIDTH = 250
-UNBROKEN = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
-"""Columns that are copied or read at a glance: never folded, whatever the width."""
-
+NO_WRAP_COLUMNS = frozenset({"run", "run_id", "operation_id", "kind", "position", "state"})
 HEADINGS = {"writer_epoch": "epoch", "operation_id": "operation", "run_id": "run", "recorded_at": "recorded"}
-_GAP = 2
-"""Blanks between two columns."""
-_FOLDED = 24
-"""Cells that a column has at least whose values are folded into lines."""
+_COLUMN_GAP = 2
+_MIN_FOLDED_WIDTH = 24
+
+stderr = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+"""The console for messages. It does not wrap lines, so that commands and checksums can be copied."""
 
 
-class OutputForm(StrEnum):
-    """How data is written to stdout; never guessed from a pipe."""
+class OutputFormat(StrEnum):
+    """The format of the data on stdout."""
 
     TABLE = "table"
     JSON = "json"
     NDJSON = "ndjson"
 
 
-people = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
-"""For people: progress, hints, refusals. Never broken into lines, because commands, paths and checksums are copied from
-it and logs are searched line by line; a terminal breaks them itself. Rich honours NO_COLOR by itself."""
-
-
-def data_console() -> Console:
-    """For tables on stdout; as wide as the terminal, and never broken for a pipe or a file."""
+def get_stdout_console() -> Console:
+    """Return a console for tables, as wide as the terminal or ``PIPE_WIDTH`` in a pipe."""
     return Console(highlight=False, markup=False, width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
 
-def document_text(document: Mapping[str, Any] | Sequence[Any]) -> str:
-    """A JSON document as it is written: what a terminal would act on is escaped, as JSON allows."""
+def format_json(document: Mapping[str, Any] | Sequence[Any]) -> str:
+    """Return indented JSON in which terminal control characters are escaped."""
     return escape_json(json.dumps(document, indent=2, ensure_ascii=False))
 
 
+def format_timestamp(timestamp: str | None) -> str:
+    """Shorten an ISO 8601 timestamp in UTC to whole seconds. None becomes an empty string."""
+    return f"{timestamp[:19]}Z" if timestamp else ""
+
+
 def write_document(document: Mapping[str, Any] | Sequence[Any]) -> None:
-    """One JSON document on stdout."""
-    # as one piece: json.dump writes bracket by bracket, each a system call of its own where stdout has no buffer
-    sys.stdout.write(document_text(document) + "\n")
+    """Write one JSON document."""
+    sys.stdout.write(format_json(document) + "\n")
 
 
 def write_records(records: Iterable[Mapping[str, Any]], *, stream: str) -> None:
-    """NDJSON on stdout: a first line that names the stream and its version, then a record a line."""
-    write_stream_head(stream)
+    """Write an NDJSON stream: a header, then one record per line."""
+    write_stream_header(stream)
     for record in records:
         write_record_line(record)
 
 
-def write_stream_head(stream: str) -> None:
-    """The first line of a stream; unknown record types behind it must be tolerated."""
+def write_stream_header(stream: str) -> None:
+    """Write the first line of an NDJSON stream, which gives its name and version."""
     sys.stdout.write(format_stream_header(stream))
 
 
 def write_record_line(record: Mapping[str, Any]) -> None:
-    """One record of a stream."""
+    """Write one record of an NDJSON stream."""
     sys.stdout.write(format_record(record))
+
+
+def write_result(record: Mapping[str, Any], output: OutputFormat, *, stream: str) -> None:
+    """Write a single result as JSON or NDJSON. Write nothing for the table format."""
+    if output is OutputFormat.JSON:
+        write_document(record)
+    elif output is OutputFormat.NDJSON:
+        write_records([record], stream=stream)
 
 
 def write_rows(
     rows: Sequence[Mapping[str, Any]],
     *,
-    form: OutputForm,
+    form: OutputFormat,
     stream: str,
     columns: Sequence[str],
     total: int | None = None,
     spare: Sequence[str] = (),
     folded: Sequence[str] = (),
 ) -> None:
-    """A list in the form asked for; says on stderr when it was cut.
+    """Write a list of rows, and note on stderr if it is truncated.
 
     Args:
-        rows: one mapping a row.
-        form: table, JSON or NDJSON.
-        stream: name of the kind of record, for NDJSON.
-        columns: keys shown in a table, in order; JSON forms always have all keys.
-        total: how many rows there are in all, where ``rows`` was limited.
-        spare: columns that are left out on a narrow terminal, in this order; stderr names them.
-        folded: columns whose values are folded into several lines before any other column is left out.
+        rows: One mapping per row.
+        form: The output format.
+        stream: The name of the NDJSON stream.
+        columns: The keys that a table shows. JSON and NDJSON always include all keys.
+        total: The number of rows before truncation.
+        spare: Columns to drop, in this order, if the terminal is too narrow.
+        folded: Columns to wrap before any column is dropped.
     """
-    if form is OutputForm.JSON:
+    if form is OutputFormat.JSON:
         write_document(list(rows))
-    elif form is OutputForm.NDJSON:
+    elif form is OutputFormat.NDJSON:
         write_records(rows, stream=stream)
     else:
         _print_table(rows, columns, spare, folded)
     if total is not None and total > len(rows):
-        people.print(f"showing {len(rows)} of {total:,}; --limit shows more", style="dim")
+        stderr.print(f"showing {len(rows)} of {total:,}; --limit shows more", style="dim")
 
 
 def _print_table(
     rows: Sequence[Mapping[str, Any]], columns: Sequence[str], spare: Sequence[str], folded: Sequence[str]
 ) -> None:
-    console = data_console()
+    console = get_stdout_console()
     widths = {
-        column: max(cell_len(text) for text in (_heading(column), *(_cell(row.get(column)) for row in rows)))
+        column: max(map(cell_len, [_get_heading(column), *(_format_cell(row.get(column)) for row in rows)]))
         for column in columns
     }
-    shown = _fitting(widths, spare, folded, console.width)
-    room = _shared(widths, shown, folded, console.width)
+    visible = _select_columns(widths, spare, folded, console.width)
+    folded_widths = _allocate_widths(widths, visible, folded, console.width)
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in shown:
+    for column in visible:
         table.add_column(
-            _heading(column),
+            _get_heading(column),
             overflow="fold",
-            justify=_justify(rows, column),
-            no_wrap=column in UNBROKEN,
-            width=room.get(column),
+            justify="right" if rows and all(isinstance(row.get(column), int) for row in rows) else "left",
+            no_wrap=column in NO_WRAP_COLUMNS,
+            width=folded_widths.get(column),
         )
     for row in rows:
-        table.add_row(*(Text(_cell(row.get(column))) for column in shown))
+        table.add_row(*(Text(_format_cell(row.get(column))) for column in visible))
     console.print(table)
-    left_out = [_heading(column) for column in columns if column not in shown]
-    if left_out:
-        people.print(f"too narrow for {', '.join(left_out)}; use a wider terminal or --output json", style="dim")
+    if hidden := [_get_heading(column) for column in columns if column not in visible]:
+        stderr.print(f"too narrow for {', '.join(hidden)}; use a wider terminal or --output json", style="dim")
 
 
-def _fitting(widths: Mapping[str, int], spare: Sequence[str], folded: Sequence[str], width: int) -> list[str]:
-    """The columns that fit into ``width``, as far as folding and leaving out the spare ones can bring that about."""
-    needed = {name: min(cells, _FOLDED) if name in folded else cells for name, cells in widths.items()}
-    shown = list(widths)
+def _select_columns(widths: Mapping[str, int], spare: Sequence[str], folded: Sequence[str], limit: int) -> list[str]:
+    """Return the visible columns, dropping spare ones until the table fits into ``limit``."""
+    minimum = {name: min(width, _MIN_FOLDED_WIDTH) if name in folded else width for name, width in widths.items()}
+    visible = list(widths)
     for column in spare:
-        if _row_width(needed, shown) <= width:
-            break
-        if column in shown:
-            shown.remove(column)
-    return shown
+        if column in visible and _measure_row(minimum, visible) > limit:
+            visible.remove(column)
+    return visible
 
 
-def _shared(widths: Mapping[str, int], shown: Sequence[str], folded: Sequence[str], width: int) -> dict[str, int]:
-    """The cells of each folded column: what the others leave, and none more than it needs."""
-    left = width - _row_width(widths, [*shown]) + sum(widths[name] for name in shown if name in folded)
-    narrow_first = sorted((name for name in shown if name in folded), key=lambda name: widths[name])
-    room: dict[str, int] = {}
-    for turn, name in enumerate(narrow_first):
-        fair = left // (len(narrow_first) - turn)
-        room[name] = min(widths[name], max(_FOLDED, fair))
-        left -= room[name]
-    return room
+def _allocate_widths(
+    widths: Mapping[str, int], visible: Sequence[str], folded: Sequence[str], limit: int
+) -> dict[str, int]:
+    """Divide the space that the other columns leave among the folded ones, narrowest first."""
+    names = sorted((name for name in visible if name in folded), key=lambda name: widths[name])
+    available = limit - _measure_row(widths, visible) + sum(widths[name] for name in names)
+    allocated: dict[str, int] = {}
+    for index, name in enumerate(names):
+        allocated[name] = min(widths[name], max(_MIN_FOLDED_WIDTH, available // (len(names) - index)))
+        available -= allocated[name]
+    return allocated
 
 
-def _row_width(widths: Mapping[str, int], shown: Sequence[str]) -> int:
-    return sum(widths[name] + _GAP for name in shown) - _GAP
+def _measure_row(widths: Mapping[str, int], columns: Sequence[str]) -> int:
+    return sum(widths[name] + _COLUMN_GAP for name in columns) - _COLUMN_GAP
 
 
-def _heading(column: str) -> str:
+def _get_heading(column: str) -> str:
     return HEADINGS.get(column, column.replace("_", " "))
 
 
-def _justify(rows: Sequence[Mapping[str, Any]], column: str) -> Any:
-    return "right" if rows and all(isinstance(row.get(column), int) for row in rows) else "left"
-
-
-def clock(moment: str | None) -> str:
-    """A recorded time (ISO 8601 in UTC) as a table shows it: to the second, with its zone; empty for None."""
-    return "" if not moment else f"{moment[:19]}Z"
-
-
-def _cell(value: Any) -> str:
+def _format_cell(value: Any) -> str:
     match value:
         case None:
             return "–"
@@ -187,35 +182,43 @@ def _cell(value: Any) -> str:
             return escape_text(json.dumps(value, ensure_ascii=False))
 
 
-def show_refusal(error: ApplyLedgerError, *, console: Console = people) -> None:
-    """A refusal for people: each finding with what was checked, expected, found, and the next action (G11).
-
-    What differs in nothing but in what was checked stands together. What is to be done about all of it comes last.
-    """
+def print_error(error: ApplyLedgerError, *, console: Console = stderr) -> None:
+    """Print the findings of an error. A group ends with its own message and next step."""
     findings = error.findings
-    if len(findings) > 1:
-        console.print(Text(f"{type(error).__name__}: {len(findings):,} findings", style="bold red"))
-    alike: dict[tuple[str, str, str, str], list[str]] = {}
-    for finding in findings:
-        words = (finding.name, finding.expected, finding.found, finding.next_action)
-        alike.setdefault(words, []).append(finding.checked)
-    for (name, expected, found, next_action), checked in alike.items():
-        console.print(Text(name if len(checked) == 1 else f"{name} ({len(checked):,} times)", style="bold red"))
-        for turn, text in enumerate(checked):
-            _print_labelled(console, "checked" if turn == 0 else "", text)
-        for label, text in (("expected", expected), ("found", found), ("next", next_action)):
-            _print_labelled(console, label, text)
+    print_findings(findings, console=console)
+    closing = []
+    if isinstance(error, ErrorGroup) and error.message not in {"", *(finding.summary for finding in findings)}:
+        closing.append(error.message)
     if error.next_action not in {finding.next_action for finding in findings}:
-        if len(alike) == 1:
-            _print_labelled(console, "then", error.next_action)
-        else:
-            console.print(Text.assemble(("for all of it: ", "dim"), error.next_action), soft_wrap=True)
+        closing.append(format_sentence(error.next_action))
+    if closing:
+        console.print(Text(" ".join(closing), style="bold"), soft_wrap=True)
+    if len(findings) > 1:
+        console.print(Text(f"{error.code}: {len(findings):,} findings", style="dim"), soft_wrap=True)
 
 
-def _print_labelled(console: Console, label: str, text: str) -> None:
-    console.print(Text.assemble((f"  {label:<9}", "dim"), text), soft_wrap=True)
+def print_findings(findings: Iterable[Finding], *, console: Console = stderr) -> None:
+    """Print the summary and next step of each finding, with the details dimmed below (G11).
+
+    Findings that differ only in what was checked are printed together.
+    """
+    groups: dict[tuple[str, ...], list[Finding]] = {}
+    for finding in findings:
+        groups.setdefault((finding.name, finding.expected, finding.found, finding.next_action), []).append(finding)
+    for first, *similar in groups.values():
+        count = f" ({len(similar):,} more like this)" if similar else ""
+        console.print(Text.assemble(("error: ", "bold red"), (first.summary, "bold"), count), soft_wrap=True)
+        console.print(Text(f"  {format_sentence(first.next_action)}"), soft_wrap=True)
+        details = [("code", first.name), ("checked", first.checked), *(("", other.checked) for other in similar)]
+        for label, text in [*details, ("expected", first.expected), ("found", first.found)]:
+            console.print(Text(f"    {label:<9}{text}", style="dim"), soft_wrap=True)
 
 
-def next_command(command: str) -> None:
-    """Print the command to run next, ready to be copied."""
-    people.print(Text.assemble(("next: ", "dim"), (command, "bold")))
+def print_warning(message: str) -> None:
+    """Print a warning."""
+    stderr.print(Text.assemble(("warning: ", "yellow"), message))
+
+
+def print_next(command: str) -> None:
+    """Print the command to run next."""
+    stderr.print(Text.assemble(("next: ", "dim"), (command, "bold")))

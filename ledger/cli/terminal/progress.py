@@ -1,59 +1,63 @@
-"""Progress of long work: a bar with rate and remaining time on a terminal, a plain line every ten seconds elsewhere."""
+"""Notices and progress on stderr: a bar on a terminal, a line every ten seconds elsewhere."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 
 from rich.progress import (
     BarColumn,
     MofNCompleteColumn,
     Progress,
     ProgressColumn,
+    Task,
     TaskID,
     TextColumn,
     TimeRemainingColumn,
 )
-from rich.progress import Task as ProgressTask
 from rich.text import Text
 
-from ledger.cli.terminal.output import people
+from ledger.app.context import ProgressCallback
+from ledger.cli.terminal.output import print_warning, stderr
 
-PLAIN_LINE_EVERY = 10.0
-
-Report = Callable[[str, int, int | None], None]
-"""Called with the phase, how many are done, and how many there are (None where that is unknown)."""
+LINE_INTERVAL = 10.0
+"""Seconds between two progress lines when stderr is not a terminal."""
 
 
-class _RateColumn(ProgressColumn):
-    def render(self, task: ProgressTask) -> Text:
-        return Text(f"{task.speed or 0:,.0f}/s", style="dim")
+class TerminalReporter:
+    """The reporter of the command line."""
+
+    def info(self, message: str) -> None:
+        """Print a notice."""
+        stderr.print(message)
+
+    def warning(self, message: str) -> None:
+        """Print a warning."""
+        print_warning(message)
+
+    def progress(self, unit: str) -> AbstractContextManager[ProgressCallback]:
+        """Show progress while the block runs."""
+        return progress(unit)
 
 
 @contextmanager
-def progress(unit: str) -> Iterator[Report]:
-    """Show progress on stderr while the block runs.
-
-    Args:
-        unit: what is counted, for the plain lines ("rows", "operations").
-    """
-    if people.is_terminal:
-        with Progress(
-            TextColumn("{task.description}"),
-            BarColumn(bar_width=24),
-            MofNCompleteColumn(),
-            _RateColumn(),
-            TimeRemainingColumn(),
-            console=people,
-            transient=True,
-        ) as bars:
-            yield _Bars(bars).report
-    else:
-        yield _PlainLines(unit).report
+def progress(unit: str) -> Iterator[ProgressCallback]:
+    """Show progress while the block runs. ``unit`` names what is counted."""
+    if not stderr.is_terminal:
+        yield _ProgressLines(unit).report
+        return
+    columns = (TextColumn("{task.description}"), BarColumn(24), MofNCompleteColumn(), _RateColumn())
+    with Progress(*columns, TimeRemainingColumn(), console=stderr, transient=True) as bars:
+        yield _ProgressBars(bars).report
 
 
-class _Bars:
+class _RateColumn(ProgressColumn):
+    def render(self, task: Task) -> Text:
+        return Text(f"{task.speed or 0:,.0f}/s", style="dim")
+
+
+class _ProgressBars:
     def __init__(self, bars: Progress) -> None:
         self._bars = bars
         self._tasks: dict[str, TaskID] = {}
@@ -64,27 +68,26 @@ class _Bars:
         self._bars.update(self._tasks[phase], completed=done, total=total)
 
 
-class _PlainLines:
+class _ProgressLines:
     def __init__(self, unit: str) -> None:
         self._unit = unit
-        self._began: dict[str, tuple[float, int]] = {}
-        self._last = time.monotonic()
+        self._starts: dict[str, tuple[float, int]] = {}
+        self._printed_at = time.monotonic()
 
     def report(self, phase: str, done: int, total: int | None) -> None:
         now = time.monotonic()
-        began, from_ = self._began.setdefault(phase, (now, done))
-        if now - self._last < PLAIN_LINE_EVERY:
+        started_at, done_at_start = self._starts.setdefault(phase, (now, done))
+        if now - self._printed_at < LINE_INTERVAL:
             return
-        self._last = now
-        of = "" if total is None else f" of {total:,}"
-        left = None if total is None else total - done
-        pace = _pace(done - from_, left, now - began)
-        people.print(f"{phase}: {done:,}{of} {self._unit}{pace}", style="dim")
+        self._printed_at = now
+        count = f"{done:,}" if total is None else f"{done:,} of {total:,}"
+        rate = _format_rate(done - done_at_start, None if total is None else total - done, now - started_at)
+        stderr.print(f"{phase}: {count} {self._unit}{rate}", style="dim")
 
 
-def _pace(done: int, left: int | None, seconds: float) -> str:
-    """Rate and remaining time of what was done here; nothing in a phase's first second, where they would be a guess."""
+def _format_rate(done: int, remaining: int | None, seconds: float) -> str:
+    """Format the rate and the remaining time. The first second is too short for an estimate."""
     if seconds < 1.0 or not done:
         return ""
     rate = done / seconds
-    return f", {rate:,.0f}/s" + ("" if left is None else f", about {max(left, 0) / rate:,.0f} s to go")
+    return f", {rate:,.0f}/s" + ("" if remaining is None else f", about {max(remaining, 0) / rate:,.0f} s to go")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from rich.text import Text
 
 from ledger.app.runs import state_word
-from ledger.cli.terminal.output import clock, data_console, next_command, people
+from ledger.cli.terminal.output import format_timestamp, get_stdout_console, print_next, stderr
 from ledger.core.text import shorten_text
 from ledger.plan.format.describe import format_object
 
@@ -41,7 +41,7 @@ STEP_LIMIT = 20
 
 def print_run(document: Mapping[str, Any]) -> None:
     """Print a run's document on stdout."""
-    console = data_console()
+    console = get_stdout_console()
     word = word_of(document)
     again = f" again; it was {document['state']} before" if document["running"] and document["state"] != "open" else ""
     console.print(
@@ -88,11 +88,9 @@ def _events(document: Mapping[str, Any]) -> str:
 
 def _print_now(document: Mapping[str, Any]) -> None:
     """Who writes the run, or that nobody does, and what is ordered for it and not carried out yet."""
-    console, writer, mark = data_console(), document["writer"], document["in_flight"]
+    console, writer, mark = get_stdout_console(), document["writer"], document["in_flight"]
     if document["running"] and writer is not None:
-        said = (
-            f"  written by {shorten_text(writer['host'] or '?')}, which holds the lease since {clock(writer['since'])}"
-        )
+        said = f"  written by {shorten_text(writer['host'] or '?')}, which holds the lease since {format_timestamp(writer['since'])}"
         if (pace := document["progress"]) is not None:
             said += f" · {pace['operations_per_second']:,.0f}/s, about {pace['seconds_to_go']:,} s to go"
         console.print(Text(said), soft_wrap=True)
@@ -118,12 +116,12 @@ def waiting(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
 def order_words(order: Mapping[str, Any]) -> str:
     """When an order was given, by whom and why."""
     reason = f": {order['reason']}" if order["reason"] else ""
-    return shorten_text(f"{clock(order['received_at'])} by {order['by']}{reason}")
+    return shorten_text(f"{format_timestamp(order['received_at'])} by {order['by']}{reason}")
 
 
 def _print_happened(happened: Sequence[Mapping[str, Any]]) -> None:
     """What happened to the run as a whole, oldest first: what, when, at which event, by whom and why."""
-    console = data_console()
+    console = get_stdout_console()
     shown = happened[-STEP_LIMIT:]
     if len(shown) < len(happened):
         console.print(f"  … {len(happened) - len(shown):,} earlier steps; --output json has them", style="dim")
@@ -132,14 +130,14 @@ def _print_happened(happened: Sequence[Mapping[str, Any]]) -> None:
         by = f"by {step['by']}" if step["by"] else ""
         told = ", ".join(text for text in (step["detail"], by) if text)
         told += f": {step['reason']}" if step["reason"] else ""
-        line = f"  {step['what']:<11}  {clock(step['at'])}  event {step['position']:>{width},}  {told}"
+        line = f"  {step['what']:<11}  {format_timestamp(step['at'])}  event {step['position']:>{width},}  {told}"
         console.print(Text(shorten_text(line).rstrip()), soft_wrap=True)
 
 
 def _print_failure(document: Mapping[str, Any]) -> None:
     if document["failed_operation"] is None:
         return
-    console = data_console()
+    console = get_stdout_console()
     proven = document["failed_operation_wrote"] is False
     wrote = "proven to have written nothing" if proven else "may have written"
     console.print(Text(f"  failed operation {document['failed_operation']}: {wrote}", style="red"))
@@ -150,7 +148,7 @@ def _print_failure(document: Mapping[str, Any]) -> None:
 
 def _print_attempts(operations: Sequence[Mapping[str, Any]]) -> None:
     """Operations that did not succeed at once, with what became of each attempt."""
-    console = data_console()
+    console = get_stdout_console()
     for operation in operations[:ATTEMPT_LIMIT]:
         attempts = ", ".join(
             f"attempt {attempt['attempt']} {attempt['outcome']}"
@@ -167,7 +165,7 @@ def _print_overlaps(document: Mapping[str, Any]) -> None:
     overlaps, total = document["overlaps"], document["overlaps_total"]
     if not overlaps:
         return
-    console = data_console()
+    console = get_stdout_console()
     console.print(
         Text(f"  writes objects that other sources have written since the plan was made: {total:,}", style="yellow")
     )
@@ -196,13 +194,13 @@ def show_result(
     if table:
         print_run(result.document)
     for finding in result.findings:
-        people.print(Text(str(finding), style="red"))
+        stderr.print(Text(str(finding), style="red"))
     if result.state == "applied" and result.was_over:
-        people.print(f"it was applied before, at {result.document['ended_at']}; nothing was sent again")
+        stderr.print(f"it was applied before, at {result.document['ended_at']}; nothing was sent again")
     if result.state == "refused" and result.was_over:
-        people.print("this is the result of the earlier commit; `resume` checks again, if needed with another policy")
+        stderr.print("this is the result of the earlier commit; `resume` checks again, if needed with another policy")
     for command in next_commands(result, run, fresh):
-        next_command(command)
+        print_next(command)
 
 
 def next_commands(result: RunResult, run: str, fresh: str) -> list[str]:

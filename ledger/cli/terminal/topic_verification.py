@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from rich.text import Text
 
-from ledger.cli.terminal.output import OutputForm, people, write_document, write_records, write_rows
+from ledger.cli.terminal.output import OutputFormat, stderr, write_document, write_records, write_rows
 from ledger.cli.terminal.progress import progress
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -45,7 +45,9 @@ async def audit_topic(settings: Settings) -> TopicAudit:
     return audit
 
 
-def show_topic_audit(audit: TopicAudit, wanted: DestinationBinding | None, branch: str | None, form: OutputForm) -> int:
+def show_topic_audit(
+    audit: TopicAudit, wanted: DestinationBinding | None, branch: str | None, form: OutputFormat
+) -> int:
     """Print what was found, for all bindings or those that were asked for; returns the exit code.
 
     Raises:
@@ -56,15 +58,15 @@ def show_topic_audit(audit: TopicAudit, wanted: DestinationBinding | None, branc
         for (url, name), binding in audit.bindings.items()
         if (wanted is None or wanted.url == url) and branch in (None, name)
     ]
-    if form is OutputForm.JSON:
+    if form is OutputFormat.JSON:
         document = {"bindings": rows, "messages": audit.messages, "unreadable": audit.total_unreadable}
         write_document(document | {"findings": [finding.model_dump(mode="json") for finding in audit.findings]})
-    elif form is OutputForm.NDJSON:
+    elif form is OutputFormat.NDJSON:
         write_records(rows, stream="verify-topic")
     else:
         write_rows(rows, form=form, stream="verify-topic", columns=_COLUMNS, spare=_SPARE)
     for finding in audit.findings:
-        people.print(Text(str(finding), style="red"))
+        stderr.print(Text(str(finding), style="red"))
     if not audit.is_intact:
         return ExitCode.TAMPERED
     if not rows:
@@ -74,7 +76,7 @@ def show_topic_audit(audit: TopicAudit, wanted: DestinationBinding | None, branc
             found=f"none among {audit.messages:,} messages",
             next_action="let the relay of `apply-ledger work` run, or check the topic's name and --url",
         )
-    people.print(
+    stderr.print(
         "the chain on the topic holds; to check whether its end is the end of the ledger, use `apply-ledger verify`",
         style="dim",
     )

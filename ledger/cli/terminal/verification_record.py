@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from rich.text import Text
 
-from ledger.app.context import embedded
-from ledger.cli.terminal.output import people
+from ledger.app.context import get_embedded_server
+from ledger.cli.terminal.output import stderr
 from ledger.events.commit import format_utc
 
 if TYPE_CHECKING:
@@ -87,13 +87,13 @@ def recorded(subject: str, keys: Sequence[VerifyingKey], files: Mapping[str, byt
 
 def say_ledger(settings: Settings) -> None:
     """Name the ledger that a command uses: in another shell, or from another folder, it may be another one."""
-    people.print(Text(ledger_subject(settings), style="dim"), soft_wrap=True)
+    stderr.print(Text(ledger_subject(settings), style="dim"), soft_wrap=True)
 
 
 def ledger_subject(settings: Settings) -> str:
     """Which ledger the settings name, without a secret."""
     if settings.dsn is None:
-        return f"the embedded ledger in {embedded(settings).status().folder}"
+        return f"the embedded ledger in {get_embedded_server(settings).status().folder}"
     return f"the ledger of {shown_dsn(settings.dsn.get_secret_value())}"
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.text import Text
 
-from ledger.cli.terminal.output import data_console
+from ledger.cli.terminal.output import get_stdout_console
 from ledger.core.text import escape_text
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ def print_report(report: VerifyReport, record: VerificationRecord) -> None:
 
     All of it goes to where data goes: a report that is kept has its reasons with it.
     """
-    console = data_console()
+    console = get_stdout_console()
     _print_verdict(report, console)
     _print_levels(report, console)
     console.print(Text(f"  head {report.head_position} {report.head_hash.hex()}", style="dim"), soft_wrap=True)

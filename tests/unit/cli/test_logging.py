@@ -9,7 +9,7 @@ import sys
 import pytest
 import structlog
 
-from ledger.app.context import _set_up_logging
+from ledger.cli.terminal.invocation import configure_logging
 
 SECRET = "canary-9a41-token"
 
@@ -33,7 +33,7 @@ def _fail_holding(token: str) -> None:
 def _logged(monkeypatch: pytest.MonkeyPatch, *, terminal: bool) -> str:
     screen = _Screen(terminal=terminal)
     monkeypatch.setattr(sys, "stderr", screen)
-    _set_up_logging("info")
+    configure_logging("info")
     try:
         _fail_holding(SECRET)
     except TypeError:

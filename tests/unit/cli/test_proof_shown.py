@@ -10,7 +10,7 @@ import pytest
 
 from ledger.audit.checkpoints.proof_check import ProofReport
 from ledger.cli.terminal import offline_verification
-from ledger.cli.terminal.output import OutputForm
+from ledger.cli.terminal.output import OutputFormat
 from ledger.core.errors import Finding
 from ledger.core.exit_codes import ExitCode
 
@@ -35,7 +35,7 @@ def _outcome(kind: str, **body: Any) -> dict[str, Any]:
 def _shown(monkeypatch: pytest.MonkeyPatch, path: Path, checked: ProofReport) -> int:
     path.write_text(json.dumps({}))
     monkeypatch.setattr("ledger.audit.checkpoints.proof_check.check_proof", lambda _data, _keys: checked)
-    return offline_verification.show_proof(path, [], OutputForm.TABLE)
+    return offline_verification.show_proof(path, [], OutputFormat.TABLE)
 
 
 @pytest.mark.rules("G5")

@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from ledger.cli.terminal.output import show_refusal
+from ledger.cli.terminal.output import print_error
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ErrorGroup, Finding
 
 
@@ -21,7 +21,7 @@ def finding(checked: str, found: str = "nothing") -> Finding:
 
 def shown(error: ApplyLedgerError) -> list[str]:
     out = io.StringIO()
-    show_refusal(error, console=Console(file=out, width=60, highlight=False, markup=False, soft_wrap=True))
+    print_error(error, console=Console(file=out, width=60, highlight=False, markup=False, soft_wrap=True))
     return out.getvalue().splitlines()
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.lookup import NEWEST, RunNotFoundError, find_run_directory, plan_command
+from ledger.app.lookup import MAX_SUGGESTIONS, RunNotFoundError, find_run_directory, get_replan_command
 from ledger.core.exit_codes import ExitCode
 
 KNOWN = [f"20261130T15{minute:02}-{minute:08x}" for minute in range(8)]
@@ -49,7 +49,7 @@ def test_g11_without_a_near_one_the_newest_saved_plans_are_named(root: Path) -> 
     with pytest.raises(RunNotFoundError) as refused:
         find_run_directory(root, "elsewhere/run-1")
     assert refused.value.found == "none"
-    newest = ", ".join(f"tags/{run_id}" for run_id in reversed(KNOWN[-NEWEST:]))
+    newest = ", ".join(f"tags/{run_id}" for run_id in reversed(KNOWN[-MAX_SUGGESTIONS:]))
     assert f"the newest saved plans there: {newest};" in refused.value.next_action
     with pytest.raises(RunNotFoundError) as refused:
         find_run_directory(root / "empty", "run-1")
@@ -57,9 +57,9 @@ def test_g11_without_a_near_one_the_newest_saved_plans_are_named(root: Path) -> 
 
 
 def test_a_fresh_plan_is_made_of_the_same_file_and_settings(root: Path) -> None:
-    assert plan_command(root, KNOWN[0]) == "apply-ledger plan --config-file FILE"
-    assert plan_command(root, "no-such-run") == "apply-ledger plan --config-file FILE"
+    assert get_replan_command(root, KNOWN[0]) == "apply-ledger plan --config-file FILE"
+    assert get_replan_command(root, "no-such-run") == "apply-ledger plan --config-file FILE"
     record = '{"status": "planned", "configuration": "my tags.yml", "source_settings": {"directory": "day0"}}'
     (root / "tags" / KNOWN[0] / "run.json").write_text(record, encoding="utf-8")
     told = "apply-ledger plan --config-file 'my tags.yml' --source-setting directory=day0"
-    assert plan_command(root, KNOWN[0]) == told
+    assert get_replan_command(root, KNOWN[0]) == told

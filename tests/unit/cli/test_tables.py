@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from ledger.cli import main as program
 from ledger.cli.terminal import output
 from ledger.cli.terminal import runs as run_display
-from ledger.cli.terminal.output import OutputForm, write_rows
+from ledger.cli.terminal.output import OutputFormat, write_rows
 from tests.support.ledgers.run_documents import run_document
 
 EVENT: dict[str, Any] = {
@@ -34,9 +34,9 @@ class _Terminal:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, width: int) -> None:
         self.data, self.words = io.StringIO(), io.StringIO()
         made = Console(file=self.data, width=width, highlight=False, markup=False)
-        monkeypatch.setattr(output, "data_console", lambda: made)
-        monkeypatch.setattr(run_display, "data_console", lambda: made)
-        monkeypatch.setattr(output, "people", Console(file=self.words, width=width, highlight=False, markup=False))
+        monkeypatch.setattr(output, "get_stdout_console", lambda: made)
+        monkeypatch.setattr(run_display, "get_stdout_console", lambda: made)
+        monkeypatch.setattr(output, "stderr", Console(file=self.words, width=width, highlight=False, markup=False))
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_a_narrow_terminal_goes_without_columns_and_says_so_instead_of_folding(
 ) -> None:
     terminal = _Terminal(monkeypatch, width)
     spare = ("writer_epoch", "attempt", "ordinal", "recorded_at")
-    write_rows([EVENT], form=OutputForm.TABLE, stream="events", columns=list(EVENT), spare=spare)
+    write_rows([EVENT], form=OutputFormat.TABLE, stream="events", columns=list(EVENT), spare=spare)
     heading, row = terminal.data.getvalue().splitlines()
     assert not set(left_out) & set(heading.split())
     assert EVENT["run_id"] in row
@@ -62,7 +62,7 @@ def test_long_values_are_folded_before_a_column_is_left_out(monkeypatch: pytest.
     row = {"attribute": "tags", "value": " ".join(f"word{number}" for number in range(60)), "actor": "ada", "why": "w"}
     terminal = _Terminal(monkeypatch, width)
     columns, spare = list(row), ("why", "actor")
-    write_rows([row], form=OutputForm.TABLE, stream="x", columns=columns, spare=spare, folded=("attribute", "value"))
+    write_rows([row], form=OutputFormat.TABLE, stream="x", columns=columns, spare=spare, folded=("attribute", "value"))
     lines = terminal.data.getvalue().splitlines()
     assert lines[0].split() == columns
     assert lines[1].split()[-2:] == ["ada", "w"]
@@ -74,7 +74,7 @@ def test_long_values_are_folded_before_a_column_is_left_out(monkeypatch: pytest.
 def test_where_folding_is_not_enough_columns_are_left_out_as_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = _Terminal(monkeypatch, 40)
     row = {"value": "long words " * 20, "actor": "somebody.of.the.network", "why": "CHG-1"}
-    write_rows([row], form=OutputForm.TABLE, stream="x", columns=list(row), spare=("actor",), folded=("value",))
+    write_rows([row], form=OutputFormat.TABLE, stream="x", columns=list(row), spare=("actor",), folded=("value",))
     assert terminal.data.getvalue().splitlines()[0].split() == ["value", "why"]
     assert "actor" in terminal.words.getvalue()
 
@@ -108,6 +108,6 @@ def test_g05_a_refused_attempt_says_that_an_earlier_one_of_its_run_wrote(monkeyp
 
 def test_words_for_people_are_never_broken_into_lines(capsys: pytest.CaptureFixture[str]) -> None:
     command = f"apply-ledger apply tags/{EVENT['run_id']} --expected-checksum {'0' * 64} --reason long"
-    output.people.print(f"run {EVENT['run_id']} had been committed before; nothing changed, see {command}")
-    output.next_command(command)
+    output.stderr.print(f"run {EVENT['run_id']} had been committed before; nothing changed, see {command}")
+    output.print_next(command)
     assert [line for line in capsys.readouterr().err.splitlines() if command not in line] == []

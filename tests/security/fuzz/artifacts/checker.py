@@ -21,7 +21,7 @@ from rich.console import Console
 from consumers.writer.admission.admit import Admission, read_committed_plan
 from consumers.writer.state.errors import RunRefusedError, get_refusal_exit_code
 from consumers.writer.state.history import RunHistory
-from ledger.cli.terminal.output import document_text, show_refusal
+from ledger.cli.terminal.output import format_json, print_error
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode
@@ -158,13 +158,13 @@ def review(run_dir: Path, *, rendered: bool = True) -> Review:
         console = Console(file=io.StringIO(), width=120, highlight=False, markup=False)
         render_review(saved, console, detail=detail)
         texts.append(console.file.getvalue())  # type: ignore[attr-defined]  # it is the StringIO from above
-    return Review("", saved.problems, (*texts, document_text(build_review_document(saved))))
+    return Review("", saved.problems, (*texts, format_json(build_review_document(saved))))
 
 
 def refusal_text(refusal: ApplyLedgerError) -> str:
     """A refusal as the command line prints it."""
     console = Console(file=io.StringIO(), width=120, highlight=False, markup=False)
-    show_refusal(refusal, console=console)
+    print_error(refusal, console=console)
     return console.file.getvalue()  # type: ignore[attr-defined,no-any-return]  # it is the StringIO from above
 
 

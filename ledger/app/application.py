@@ -1,0 +1,48 @@
+"""The entry point of the Python API."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from functools import cached_property
+from typing import TYPE_CHECKING, Self
+
+from ledger.app.context import Context, LogReporter, Reporter
+from ledger.settings.installation import Settings, load_settings
+
+if TYPE_CHECKING:
+    from ledger.app.plans import Plans
+
+
+class Application:
+    """The use cases of one installation, grouped by subject.
+
+    Methods return typed models and raise ``ApplyLedgerError``. They neither print nor handle signals. Each group is
+    imported on first use, because the Infrahub SDK, pyarrow and the Kafka client are slow to load.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self.context = context
+        self.settings = context.settings
+
+    @classmethod
+    @asynccontextmanager
+    async def open(cls, settings: Settings | None = None, *, reporter: Reporter | None = None) -> AsyncIterator[Self]:
+        """Open the application. The database is not started or contacted until a method needs it.
+
+        Args:
+            settings: Defaults to ``apply-ledger.toml`` and the environment, as for the command line.
+            reporter: Receives notices and progress. By default, notices go to the ``ledger.app`` logger.
+
+        Raises:
+            ConfigurationError: The settings are invalid.
+        """
+        async with aclosing(Context(settings or load_settings(), reporter or LogReporter())) as context:
+            yield cls(context)
+
+    @cached_property
+    def plans(self) -> Plans:
+        """Create and review plans."""
+        from ledger.app.plans import Plans
+
+        return Plans(self.context)
