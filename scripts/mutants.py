@@ -199,14 +199,14 @@ LINES = (
         "ledger/audit/verification/inbox.py",
         "if order.state not in expected:",
         "if False:",
-        "tests/integration/audit/test_orders_in_verify.py",
+        "tests/integration/audit/verification/test_commands.py",
     ),
     LoadBearing(
         "G8 epoch of the last claim",
         "ledger/audit/verification/events.py",
         "if claimed not in (None, self.row.writer_epoch):",
         "if False:",
-        "tests/integration/audit/test_orders_in_verify.py",
+        "tests/integration/audit/verification/test_commands.py",
     ),
     LoadBearing(
         "G7 offsets of before a rebalance",

@@ -17,9 +17,9 @@ from benchmarks.apart import run_apart
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
 from benchmarks.recorded import BINDING, record_runs
 from benchmarks.server import connection_to, ledger_server
-from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.history.state import iter_states
 from ledger.audit.verification.verify import verify_binding
 from ledger.cli.main import CYCLE_SEARCH

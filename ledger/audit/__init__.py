@@ -4,8 +4,8 @@
 produce evidence that can be checked without the database.
 """
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.history.objects import ObjectHistory, load_history
 from ledger.audit.history.state import ObjectState, StateChange, iter_state_changes, iter_states
 from ledger.audit.model.errors import BindingNotFoundError, LedgerTamperedError

@@ -12,15 +12,15 @@ from ledger.app.queries import audit_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
 from ledger.app.queries.models import Page
 from ledger.app.queries.runs import LedgerReader
-from ledger.audit.checkpoints.heads import (
+from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.audit.checkpoints.published import RecordedCheckpoint, decode_checkpoint, list_checkpoints
+from ledger.audit.checkpoints.signed_note import VerifyingKey, parse_verifying_key
+from ledger.audit.checkpoints.verifier import (
     TrustedCheckpoint,
     load_trusted_checkpoint,
     require_known_bindings,
     require_signed,
 )
-from ledger.audit.checkpoints.keys import KeyFolder
-from ledger.audit.checkpoints.published import RecordedCheckpoint, decode_checkpoint, list_checkpoints
-from ledger.audit.checkpoints.signed_note import VerifyingKey, parse_verifying_key
 from ledger.audit.history.window import parse_bound, resolve_upper_bound
 from ledger.audit.model.errors import InvalidAuditFileError, KeyUnreadableError
 from ledger.core.errors import UsageError

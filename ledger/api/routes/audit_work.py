@@ -12,9 +12,9 @@ from typing import Any
 from ledger.api.http.errors import ExportTooLargeError
 from ledger.api.http.jobs import Audit, Work
 from ledger.api.http.streaming import KEEP_ALIVE
-from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.proof import encode_proof, prove_operation
 from ledger.audit.checkpoints.signed_note import VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint
 from ledger.audit.export.archive import build_comment_header, format_archive_name, write_archive
 from ledger.audit.export.layout import measure_size
 from ledger.audit.history.state import iter_change_records, iter_state_records
@@ -126,7 +126,7 @@ def export(row: BindingRow, *, group: int, lines: bool, most_bytes: int) -> Work
     """``export`` as an archive: made in a folder of its own first, because a table's end says where its parts are."""
 
     async def work(audit: Audit[None]) -> None:
-        from ledger.audit.export.writing import export_binding  # with all of pyarrow, which nothing else here needs
+        from ledger.audit.export.writer import export_binding  # with all of pyarrow, which nothing else here needs
 
         with ExitStack() as stack:
             with translate_write_errors(temporary := get_temp_folder()):

@@ -10,9 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from ledger.audit.checkpoints.checkpoint import parse_checkpoint
-from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint, require_no_forgery
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, SigningKey, VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint
 from ledger.audit.model.errors import CheckpointRefusedError, InvalidAuditFileError
 from ledger.plan.format.errors import PlanAlreadyWrittenError
 from ledger.plan.storage.files import translate_write_errors, write_durably

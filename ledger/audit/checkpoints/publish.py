@@ -12,10 +12,10 @@ from ledger.audit.checkpoints.checkpoint import (
     parse_recorded_note,
     restore_frontier,
 )
-from ledger.audit.checkpoints.heads import TrustedCheckpoint
 from ledger.audit.checkpoints.merkle import Frontier
 from ledger.audit.checkpoints.published import count_events_after_checkpoint
 from ledger.audit.checkpoints.signed_note import SignedNote, SigningKey, VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint
 from ledger.audit.model.errors import CannotSignError, CheckpointRefusedError
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import Body, CheckpointPublished, NewEvent, PlanSealed, new_event

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ledger.audit.export.columns import to_int64
-from ledger.audit.export.reading import ExportedLedger
+from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import PlanRefused, RunStarted, StoredEvent
 from ledger.plan.format.canonical import canonical_json_text

@@ -14,7 +14,7 @@ from typing import Any, Literal, TypeVar
 
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
-from ledger.audit.history.outcome_lines import drop_null_relationships, find_relationships
+from ledger.audit.history.outcomes import drop_null_relationships, find_relationships
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc

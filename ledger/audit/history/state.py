@@ -12,7 +12,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ledger.audit.history.outcome_lines import (
+from ledger.audit.history.outcomes import (
     OperationOutcome,
     drop_null_relationships,
     find_relationships,

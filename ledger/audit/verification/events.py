@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
-from ledger.audit.checkpoints.heads import CheckpointVerifier
+from ledger.audit.checkpoints.verifier import CheckpointVerifier
 from ledger.audit.model.records import is_canonical
 from ledger.audit.model.report import CHAIN_BREAK_MESSAGES, Level, LevelReport
 from ledger.audit.model.source import AuditSource, HashedSource, Progress

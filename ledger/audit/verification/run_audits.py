@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from ledger.audit.checkpoints.heads import CheckpointVerifier
+from ledger.audit.checkpoints.verifier import CheckpointVerifier
 from ledger.audit.model.report import LevelReport
 from ledger.audit.model.source import AuditSource
 from ledger.audit.verification.plans import RunAudit

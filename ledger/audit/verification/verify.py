@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, create_checkpoint_verifier
 from ledger.audit.checkpoints.signed_note import VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint, create_checkpoint_verifier
 from ledger.audit.model.errors import BindingNotFoundError
 from ledger.audit.model.report import EXPORT_LEVELS, Level, LevelReport, VerifyReport
 from ledger.audit.model.source import AuditSource, Progress

@@ -34,8 +34,8 @@ from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
     from ledger.audit import VerifyReport
-    from ledger.audit.checkpoints.heads import TrustedCheckpoint
     from ledger.audit.checkpoints.signed_note import VerifyingKey
+    from ledger.audit.checkpoints.verifier import TrustedCheckpoint
     from ledger.settings.installation import Settings
     from ledger.store.projection_rebuild import RebuildResult
 
@@ -129,8 +129,8 @@ class _Given:
 
     @classmethod
     def read(cls, settings: Settings, checkpoints: Sequence[Path], start: Path | None, keys: Sequence[str]) -> _Given:
-        from ledger.audit.checkpoints.heads import load_trusted_checkpoint, require_signed
         from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES
+        from ledger.audit.checkpoints.verifier import load_trusted_checkpoint, require_signed
 
         trusted = trusted_of(settings, keys)
         files = {
@@ -197,7 +197,7 @@ def _show(reports: Sequence[VerifyReport], record: VerificationRecord, output: O
 
 async def _verify(settings: Settings, url: str | None, branch: str | None, given: _Given) -> list[VerifyReport]:
     from ledger.audit import verify_binding
-    from ledger.audit.checkpoints.heads import require_known_bindings
+    from ledger.audit.checkpoints.verifier import require_known_bindings
     from ledger.audit.verification.verify import is_normalised
 
     start = given.start

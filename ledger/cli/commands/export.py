@@ -82,7 +82,7 @@ def _key_options(settings: Settings) -> list[str]:
 async def _export(
     settings: Settings, folder: Path, url: str | None, branch: str | None, group: int, *, lines: bool
 ) -> ExportManifest:
-    from ledger.audit.export.writing import export_binding
+    from ledger.audit.export.writer import export_binding
 
     async with open_ledger(settings) as ledger:
         row = await select_binding(ledger, url, branch)

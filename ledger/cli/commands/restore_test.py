@@ -133,7 +133,7 @@ async def _assert_all(ledger: Ledger, row: BindingRow, rebuilt: Drill, until: in
 async def _applied(ledger: Ledger, row: BindingRow, until: int) -> AsyncIterator[AppliedOperation]:
     """Every operation that was applied up to a position, in the order of the log."""
     from consumers.simulation.restore_test import AppliedOperation
-    from ledger.audit.history.outcome_lines import iter_outcomes
+    from ledger.audit.history.outcomes import iter_outcomes
     from ledger.plan.format.model import DECODED, PlannedOperation
 
     async for outcome, line in iter_outcomes(ledger, row, until=until):

@@ -54,7 +54,7 @@ async def _compared(
 ) -> tuple[Comparison, BindingRow]:
     from contextlib import closing
 
-    from ledger.audit.export.reading import ExportedLedger
+    from ledger.audit.export.reader import ExportedLedger
 
     with closing(ExportedLedger(against)) as there:
         other = (await there.list_bindings())[0]

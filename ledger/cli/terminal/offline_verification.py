@@ -21,8 +21,8 @@ from ledger.plan.format.describe import format_object
 
 if TYPE_CHECKING:
     from ledger.audit import VerifyReport
-    from ledger.audit.checkpoints.heads import TrustedCheckpoint
     from ledger.audit.checkpoints.signed_note import VerifyingKey
+    from ledger.audit.checkpoints.verifier import TrustedCheckpoint
     from ledger.settings.installation import Settings
 
 
@@ -53,7 +53,7 @@ def read_file(path: Path, limit: int) -> bytes:
 
 def verify_files(root: Path, keys: Sequence[VerifyingKey], checkpoints: Sequence[TrustedCheckpoint]) -> VerifyReport:
     """Verify an export."""
-    from ledger.audit.export.verifying import verify_export
+    from ledger.audit.export.verifier import verify_export
 
     with progress("events") as report:
         return run_async(

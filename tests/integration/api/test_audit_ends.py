@@ -26,7 +26,7 @@ from ledger.api.routes.audit_reading import AuditReader
 from ledger.api.serving import AUDITS
 from ledger.app.tokens import Role
 from ledger.audit.export import archive
-from ledger.audit.export.writing import export_binding
+from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.events.catalog import RunStopped
 from ledger.store.ledger import Ledger

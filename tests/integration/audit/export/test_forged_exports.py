@@ -16,8 +16,8 @@ from ledger.audit import Level, Status, VerifyReport
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import read_manifest
-from ledger.audit.export.verifying import verify_export
-from ledger.audit.export.writing import export_binding
+from ledger.audit.export.verifier import verify_export
+from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import CheckpointBindingError, InvalidAuditFileError
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import UPDATED

@@ -298,6 +298,6 @@ async def test_g08_a_fault_of_the_audit_itself_is_no_page_that_cannot_be_read(
         if len(looked_at) == 3:
             raise ValueError("a fault of this program")
 
-    monkeypatch.setattr("ledger.audit.checkpoints.heads.CheckpointVerifier.feed", fails_once)
+    monkeypatch.setattr("ledger.audit.checkpoints.verifier.CheckpointVerifier.feed", fails_once)
     with pytest.raises(ValueError, match="a fault of this program"):
         await audited(ledger_dsns)

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
-from ledger.audit.export.writing import export_binding
+from ledger.audit.export.writer import export_binding
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 

@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
 from ledger.audit import verify_binding
-from ledger.audit.checkpoints.heads import load_trusted_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.model.errors import CannotSignError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow

@@ -14,15 +14,15 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Any
 
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint, require_known_bindings
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES, VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint, require_known_bindings
 from ledger.audit.export import layout
 from ledger.audit.export.layout import describe_file, list_entries, list_files, sanitize_digest
 from ledger.audit.export.logged_runs import COMMIT_COLUMNS, LoggedRuns
 from ledger.audit.export.parquet import Table
-from ledger.audit.export.reading import ExportedLedger
+from ledger.audit.export.reader import ExportedLedger
 from ledger.audit.export.tables import iter_operation_rows, iter_plan_lines
-from ledger.audit.export.writing import encode_event_line
+from ledger.audit.export.writer import encode_event_line
 from ledger.audit.model.errors import InvalidAuditFileError
 from ledger.audit.model.report import COMPARE_WITH_BACKUP, Level, LevelReport, VerifyReport
 from ledger.audit.model.source import Progress

@@ -20,8 +20,8 @@ from ledger.audit import Level, Status, VerifyReport, event_to_dict
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.export.layout import ExportManifest, read_manifest
-from ledger.audit.export.verifying import verify_export
-from ledger.audit.export.writing import export_binding
+from ledger.audit.export.verifier import verify_export
+from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import AlreadyExistsError, InvalidAuditFileError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from ledger.audit import verify_binding
-from ledger.audit.export.reading import ExportedLedger
-from ledger.audit.export.writing import export_binding
+from ledger.audit.export.reader import ExportedLedger
+from ledger.audit.export.writer import export_binding
 from ledger.audit.verification import compare as two_copies
 from ledger.audit.verification.compare import Comparison, compare_copies
 from ledger.events.catalog import new_event

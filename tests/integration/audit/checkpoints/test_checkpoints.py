@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit import Break, Level, Status, VerifyReport, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
-from ledger.audit.checkpoints.heads import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.checkpoints.publish import PublishedCheckpoint, publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
+from ledger.audit.checkpoints.verifier import TrustedCheckpoint, load_trusted_checkpoint
 from ledger.audit.model.errors import CheckpointRefusedError, NoTrustedKeyError
 from ledger.events.catalog import CheckpointPublished, new_event
 from ledger.store.db.errors import LedgerPermissionError
