@@ -1,4 +1,4 @@
-"""A rehearsal on the schema and the objects of a real server beside the run itself: above all, what is refused."""
+"""Dry runs compared with real runs on a real server, especially for refused operations."""
 
 from __future__ import annotations
 
