@@ -19,8 +19,8 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
 from benchmarks.recorded import record_runs
 from benchmarks.server import connection_to, ledger_server
-from consumers.intake.consumer import Alive, Intake
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.consumer import Heartbeat, Intake
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from consumers.relay.relay import Relay
 from consumers.relay.sender import EventSender
@@ -95,17 +95,17 @@ class _Intake:
         topic, stop, taken = self._topics.pop(), asyncio.Event(), 0
         async with await Ledger.open(self._dsns.writer) as ledger:
             await ledger.register_binding(BINDING)
-            taker = MessageTaker(ledger, [BINDING])
+            taker = MessageHandler(ledger, [BINDING])
 
-            async def take(messages: Sequence[ReceivedMessage], alive: Alive) -> None:
+            async def take(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
                 nonlocal taken
-                taken += len(await taker.take_together(messages, alive=alive))
+                taken += len(await taker.handle_batch(messages, heartbeat=alive))
                 if taken == self._count:
                     stop.set()
 
             settings = IntakeSettings(brokers=topic.brokers, topic=topic.name, group=f"intake-{topic.name}")
             started = time.perf_counter()
-            await Intake(settings, taker.take, take_together=take).run_until(stop)
+            await Intake(settings, taker.handle, handle_batch=take).run_until(stop)
             return self._count / (time.perf_counter() - started)
 
     async def plain(self) -> float:
@@ -164,7 +164,7 @@ class _Relaying:
             sender = EventSender(settings)
             started = time.perf_counter()
             try:
-                await Relay(settings, _OneBinding(ledger, row.id), sender, relayed=relayed).run_until(stop)
+                await Relay(settings, _OneBinding(ledger, row.id), sender, on_batch=relayed).run_until(stop)
                 return row.head_position / (time.perf_counter() - started)
             finally:
                 await sender.close()

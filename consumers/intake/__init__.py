@@ -1,1 +1,1 @@
-"""The intake moves plan commits from their topic into the inbox. It never applies anything (design 5)."""
+"""The intake, which moves plan commits from Kafka into the inbox. It never applies them."""

@@ -1,9 +1,8 @@
-"""The loop of the intake: poll, store the commit, commit its offset, continue.
+"""The intake's Kafka consumer: poll, store the commits, then commit their offsets.
 
-Kafka only delivers commits. Who writes is decided by the lease in PostgreSQL, so a rebalance during an apply
-changes nothing, and a message that comes again is one order all the same (G2, G7). What has to be right here: an
-offset is committed explicitly, for one partition, and only when what came before it is durable; an offset that is
-gone ends the intake by name; a poll is never cancelled, because the client then stops watching itself.
+The lease in PostgreSQL decides who writes, and the inbox ignores duplicates, so rebalances and redeliveries are
+harmless (G2, G7). The consumer only has to ensure that it skips nothing (G10). It commits an offset after the messages
+before it are stored, fails if unread messages have expired, and starts over if the topic is re-created.
 """
 
 from __future__ import annotations
@@ -27,71 +26,73 @@ from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_af
 
 from consumers.intake.errors import (
     BrokerUnavailableError,
-    IntakeError,
     IntakeStuckError,
     MissingTopicError,
     VanishedOffsetsError,
 )
 from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
-from ledger.kafka.broker import reason_of, told_by_client
-from ledger.kafka.producer import Unreachable
+from ledger.kafka.broker import capture_client_log, describe_client_error
+from ledger.kafka.producer import CLIENT_ERRORS
 from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.db.errors import TransientStoreError
 from ledger.store.queries.records import MessageLocation
 
 _log = structlog.get_logger(__name__)
-_PASSES = (KafkaTimeoutError, IllegalStateError)
-"""Brokers that are unreachable, a partition that was taken away meanwhile; the client does not call them retriable."""
+_TRANSIENT_ERRORS = (KafkaTimeoutError, IllegalStateError)
+"""Transient errors that aiokafka does not mark as retriable: unreachable brokers and revoked partitions."""
 
-Take = Callable[[ReceivedMessage], Awaitable[object]]
-Alive = Callable[[], None]
-TakeTogether = Callable[[Sequence[ReceivedMessage], Alive], Awaitable[object]]
+HandleMessage = Callable[[ReceivedMessage], Awaitable[object]]
+Heartbeat = Callable[[], None]
+HandleBatch = Callable[[Sequence[ReceivedMessage], Heartbeat], Awaitable[object]]
 
 
 class Intake:
-    """Reads one topic as a member of a group until it is told to stop."""
+    """Consumes the commit topic as a member of a consumer group."""
 
     def __init__(
         self,
         settings: IntakeSettings,
-        take: Take,
+        handle: HandleMessage,
         *,
-        take_together: TakeTogether | None = None,
+        handle_batch: HandleBatch | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``take`` handles one message and returns once that is durable (:class:`MessageTaker`); ``take_together``
-        does so with up to ``take_at_once`` of one partition, calls back whenever some of them are done, and is
-        preferred where it is given.
+        """Set up the intake without connecting.
+
+        ``handle`` must store one message durably before it returns. If ``handle_batch`` is given, it is used instead.
+        It receives several messages of one partition and a heartbeat to call whenever it makes progress.
         """
         self._settings = settings
-        self._take = take
-        self._take_together = take_together
+        self._handle = handle
+        self._handle_batch = handle_batch
         self._clock = clock
-        self._alive_at = clock()
-        self._rebalances = _Rebalances()
+        self._last_heartbeat = clock()
+        self._rebalances = _RebalanceCounter()
         self.is_member = False
-        """Whether the group has let it in, and it reads."""
+        """Whether the consumer has joined its group."""
 
     @property
     def silent_for(self) -> float:
-        """Seconds since the last poll that came back, with or without messages, or the last message that was taken."""
-        return self._clock() - self._alive_at
+        """Seconds since a poll last returned or a message was last stored."""
+        return self._clock() - self._last_heartbeat
 
     async def run_until(self, stop: asyncio.Event) -> None:
-        """Take messages until ``stop`` is set.
+        """Consume messages until ``stop`` is set.
 
         Raises:
-            BrokerUnavailableError: no broker answered within ``start_within``.
-            MissingTopicError: the topic is not there.
-            VanishedOffsetsError: messages that were never read are gone.
-            IntakeStuckError: no poll came back for ``stuck_after``.
-            StoreError: no message can be taken at all.
+            BrokerUnavailableError: No broker responded within ``start_within``.
+            MissingTopicError: The topic does not exist.
+            VanishedOffsetsError: Messages were deleted before they were read.
+            IntakeStuckError: No poll returned for ``stuck_after``.
+            StoreError: The ledger cannot accept any message.
         """
-        consumer = await self._started(stop)
-        if consumer is None:
-            return
-        self._alive_at = self._clock()
+        while not stop.is_set() and (consumer := await self._start(stop)) is not None:
+            await self._consume(consumer, stop)
+
+    async def _consume(self, consumer: AIOKafkaConsumer, stop: asyncio.Event) -> None:
+        """Run the poll loop under a watchdog, then close the consumer."""
+        self._last_heartbeat = self._clock()
         self.is_member = True
         polling = asyncio.create_task(self._poll_until(consumer, stop), name="intake")
         try:
@@ -104,53 +105,43 @@ class Intake:
             polling.cancel()
             with suppress(asyncio.CancelledError):
                 await asyncio.wait([polling], timeout=self._settings.call_within)
-            await _stopped(consumer, self._settings.call_within)
+            await _close_consumer(consumer, self._settings.call_within)
 
     def _require_alive(self, polling: asyncio.Task[None]) -> None:
         silent = self.silent_for
         if not polling.done() and silent > self._settings.stuck_after:
             raise IntakeStuckError(
-                checked="that the broker's client comes back from a poll",
-                expected=f"a poll within {self._settings.stuck_after:g} s, with or without messages",
+                f"The Kafka client has not returned from a poll for {silent:.0f} s.",
+                checked="the Kafka client",
+                expected=f"a completed poll within {self._settings.stuck_after:g} s",
                 found=f"none for {silent:.0f} s",
-                next_action="restart the intake; nothing is lost, offsets are committed after the inbox has the commit",
+                next_action="restart the worker; no commits are lost",
             )
 
-    async def _started(self, stop: asyncio.Event) -> AIOKafkaConsumer | None:
-        """A member of the group, or None where the end came before it was one."""
+    async def _start(self, stop: asyncio.Event) -> AIOKafkaConsumer | None:
+        """Start a consumer, with retries. Return None if ``stop`` is set first."""
         settings = self._settings
-        enough = stop_after_delay(settings.start_within)
-        trying = AsyncRetrying(
-            stop=lambda state: stop.is_set() or enough(state),
+        timed_out = stop_after_delay(settings.start_within)
+        retrying = AsyncRetrying(
+            stop=lambda state: stop.is_set() or timed_out(state),
             wait=wait_random_exponential(multiplier=0.1, max=2),
-            retry=retry_if_exception_type(Unreachable),
+            retry=retry_if_exception_type(CLIENT_ERRORS),
         )
-        with told_by_client() as told:
+        with capture_client_log() as client_log:
             try:
-                async for attempt in trying:
+                async for attempt in retrying:
                     with attempt:
                         return await self._start_once()
             except RetryError as exc:
                 if stop.is_set():
                     return None
                 cause = exc.last_attempt.exception()
-                raise self._not_started(cause, told) from cause
-        raise RuntimeError("a retry ends with a result or an error")
-
-    def _not_started(self, cause: BaseException | None, told: list[str]) -> IntakeError:
-        if isinstance(cause, UnknownTopicOrPartitionError):
-            return MissingTopicError(
-                checked=f"the topic {self._settings.topic}",
-                expected="that it exists",
-                found="no such topic at these brokers",
-                next_action="create it with `apply-ledger kafka init`",
-            )
-        return BrokerUnavailableError(
-            checked=f"the brokers {self._settings.brokers}",
-            expected=f"an answer within {self._settings.start_within:g} s",
-            found=reason_of(cause, told),
-            next_action="check address, credentials and certificate",
-        )
+                if isinstance(cause, UnknownTopicOrPartitionError):
+                    raise MissingTopicError(settings.topic) from cause
+                raise BrokerUnavailableError(
+                    settings.brokers, settings.start_within, describe_client_error(cause, client_log)
+                ) from cause
+        raise AssertionError("unreachable")
 
     async def _start_once(self) -> AIOKafkaConsumer:
         settings = self._settings
@@ -160,34 +151,34 @@ class Intake:
             group_id=settings.group,
             enable_auto_commit=False,
             auto_offset_reset="none",
-            request_timeout_ms=_ms(settings.request_timeout),
-            session_timeout_ms=_ms(settings.session_timeout),
-            heartbeat_interval_ms=_ms(settings.heartbeat_interval),
+            request_timeout_ms=_to_ms(settings.request_timeout),
+            session_timeout_ms=_to_ms(settings.session_timeout),
+            heartbeat_interval_ms=_to_ms(settings.heartbeat_interval),
             max_poll_records=settings.poll_records,
-            **settings.security.client_options(),
+            **settings.security.build_client_options(),
         )
         consumer.subscribe([settings.topic], listener=self._rebalances)
         try:
             async with asyncio.timeout(settings.call_within):
                 await consumer.start()
-        except BaseException:  # whatever it was, sockets and tasks of a half-started client must not stay
-            await _stopped(consumer, settings.call_within)
+        except BaseException:  # Do not leak the sockets and tasks of a half-started client.
+            await _close_consumer(consumer, settings.call_within)
             raise
         return consumer
 
     async def _poll_until(self, consumer: AIOKafkaConsumer, stop: asyncio.Event) -> None:
         while not stop.is_set():
             try:
-                batches = await consumer.getmany(timeout_ms=_ms(self._settings.poll_wait))
+                batches = await consumer.getmany(timeout_ms=_to_ms(self._settings.poll_wait))
             except NoOffsetForPartitionError:
                 await self._begin_at_the_beginning(consumer, stop)
                 continue
             except OffsetOutOfRangeError as exc:
-                raise _vanished(exc) from exc
-            self._alive_at = self._clock()
+                raise _vanished_offsets_error(exc) from exc
+            self._last_heartbeat = self._clock()
             epoch = self._rebalances.epoch
             for partition, records in batches.items():
-                await self._take_batch(consumer, partition, records, epoch, stop)
+                await self._process_records(consumer, partition, records, epoch, stop)
 
     async def _begin_at_the_beginning(self, consumer: AIOKafkaConsumer, stop: asyncio.Event) -> None:
         """A group that never committed begins with the first message. The client itself must not choose: its settings
@@ -201,14 +192,14 @@ class Intake:
                         first = await consumer.beginning_offsets([partition])
                         consumer.seek(partition, first[partition])
         except (KafkaError, TimeoutError) as exc:
-            if isinstance(exc, KafkaError) and not (exc.retriable or isinstance(exc, _PASSES)):
+            if isinstance(exc, KafkaError) and not (exc.retriable or isinstance(exc, _TRANSIENT_ERRORS)):
                 raise
             _log.warning("where the topic begins was not told; it is asked again", why=type(exc).__name__)
-            self._tell_alive()
+            self._heartbeat()
             await wait_unless_stopped(stop, self._settings.retry_wait)
-        self._tell_alive()
+        self._heartbeat()
 
-    async def _take_batch(
+    async def _process_records(
         self,
         consumer: AIOKafkaConsumer,
         partition: TopicPartition,
@@ -216,99 +207,103 @@ class Intake:
         epoch: int,
         stop: asyncio.Event,
     ) -> None:
-        durable: int | None = None
-        is_away = False
-        at_once = 1 if self._take_together is None else self._settings.take_at_once
-        for first in range(0, len(records), at_once):
-            # What was read before a rebalance now belongs to another member, or comes again from the committed offset.
+        """Store the records of one partition, then commit the offset after the last one stored."""
+        next_offset: int | None = None
+        ledger_unavailable = False
+        size = 1 if self._handle_batch is None else self._settings.batch_size
+        for first in range(0, len(records), size):
+            # After a rebalance, the partition's new owner reads these records again.
             if self._rebalances.epoch != epoch or stop.is_set():
                 break
-            some = records[first : first + at_once]
+            batch = records[first : first + size]
             try:
-                await self._take_some([_received(record) for record in some])
+                await self._handle_messages([_to_message(record) for record in batch])
             except TransientStoreError as exc:
-                _log.warning("the ledger is away; the message waits", place=str(_place(some[0])), why=str(exc))
-                with suppress(IllegalStateError):  # the partition was taken away meanwhile
-                    consumer.seek(partition, some[0].offset)
-                is_away = True
+                _log.warning(
+                    "ledger unavailable, message postponed", place=str(_get_location(batch[0])), error=str(exc)
+                )
+                with suppress(IllegalStateError):  # The partition may have been revoked.
+                    consumer.seek(partition, batch[0].offset)
+                ledger_unavailable = True
                 break
             finally:
-                self._tell_alive()
-            durable = some[-1].offset + 1
-        if durable is not None and self._rebalances.epoch == epoch:
-            await self._commit(consumer, {partition: durable})
-        if is_away:
+                self._heartbeat()
+            next_offset = batch[-1].offset + 1
+        if next_offset is not None and self._rebalances.epoch == epoch:
+            await self._commit(consumer, {partition: next_offset})
+        if ledger_unavailable:
             await wait_unless_stopped(stop, self._settings.retry_wait)
 
-    async def _take_some(self, messages: Sequence[ReceivedMessage]) -> None:
-        if self._take_together is not None:
-            await self._take_together(messages, self._tell_alive)
+    async def _handle_messages(self, messages: Sequence[ReceivedMessage]) -> None:
+        if self._handle_batch is not None:
+            await self._handle_batch(messages, self._heartbeat)
             return
         for message in messages:
-            await self._take(message)
-            self._tell_alive()
+            await self._handle(message)
+            self._heartbeat()
 
-    def _tell_alive(self) -> None:
-        self._alive_at = self._clock()
+    def _heartbeat(self) -> None:
+        self._last_heartbeat = self._clock()
 
     async def _commit(self, consumer: AIOKafkaConsumer, offsets: dict[TopicPartition, int]) -> None:
-        """Exactly these offsets. A commit that fails costs a repetition, which the inbox recognises (FF30, FF31)."""
+        """Commit offsets. A failure only causes a redelivery, which the inbox ignores (FF30, FF31)."""
         try:
             async with asyncio.timeout(self._settings.call_within):
                 await consumer.commit(offsets)
         except (KafkaError, TimeoutError) as exc:
-            _log.warning("an offset was not committed; its messages may come again", why=type(exc).__name__)
-        self._alive_at = self._clock()
+            _log.warning("offset commit failed, messages may be redelivered", error=type(exc).__name__)
+        self._last_heartbeat = self._clock()
 
 
-class _Rebalances(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
-    """Counts them; what was read before one is no longer ours to commit."""
+class _RebalanceCounter(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
+    """Counts rebalances. Records fetched before the latest one must not be committed."""
 
     def __init__(self) -> None:
         self.epoch = 0
 
-    async def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:  # noqa: ARG002 - the client's
-        """Note it."""
+    async def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:  # noqa: ARG002
         self.epoch += 1
 
-    async def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:  # noqa: ARG002 - the client's
-        """Note it."""
+    async def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:  # noqa: ARG002
         self.epoch += 1
 
 
-async def _stopped(consumer: AIOKafkaConsumer, within: float) -> None:
-    """Leave the group and close; with the broker away the client can hang here, or raise a cancellation of its own."""
+async def _close_consumer(consumer: AIOKafkaConsumer, seconds: float) -> None:
+    """Close the consumer. Without a broker, aiokafka can hang here or raise its own ``CancelledError``."""
     try:
-        async with asyncio.timeout(within):
+        async with asyncio.timeout(seconds):
             await consumer.stop()
     except (KafkaError, TimeoutError) as exc:
-        _log.warning("the broker's client did not close in time", why=type(exc).__name__)
+        _log.warning("Kafka consumer did not close in time", error=type(exc).__name__)
     except asyncio.CancelledError:
         task = asyncio.current_task()
         if task is not None and task.cancelling():
             raise
         with suppress(KafkaError, OSError):
-            await consumer._client.close()  # its stop() ended before this, and nothing public closes the sockets
+            await consumer._client.close()  # stop() was aborted, and no public method closes the sockets.
 
 
-def _vanished(error: OffsetOutOfRangeError) -> VanishedOffsetsError:
-    gone = error.args[0] if error.args else {}
-    told = ", ".join(f"{place.topic}/{place.partition} at {offset}" for place, offset in dict(gone).items())
+def _vanished_offsets_error(error: OffsetOutOfRangeError) -> VanishedOffsetsError:
+    offsets = error.args[0] if error.args else {}
+    positions = ", ".join(
+        f"{partition.topic}/{partition.partition} at {offset}" for partition, offset in dict(offsets).items()
+    )
     return VanishedOffsetsError(
-        checked="the next message to read",
-        expected="that it is still in the topic",
-        found=f"removed by retention, or the topic was recreated: {told}",
-        next_action="commit the runs of that time again; then set the group's offsets by hand and start the intake",
+        f"The next message to read is no longer in the topic ({positions}).",
+        checked="the consumer group's offsets",
+        expected="offsets within the topic",
+        found=f"out of range: {positions}",
+        next_action="reset the group's offsets, restart the worker and commit the missing runs again",
     )
 
 
-def _received(record: ConsumerRecord[bytes, bytes]) -> ReceivedMessage:
-    return ReceivedMessage(_place(record), record.key, record.value, tuple(record.headers))
+def _to_message(record: ConsumerRecord[bytes, bytes]) -> ReceivedMessage:
+    return ReceivedMessage(_get_location(record), record.key, record.value, tuple(record.headers))
 
 
-def _place(record: ConsumerRecord[bytes, bytes]) -> MessageLocation:
+def _get_location(record: ConsumerRecord[bytes, bytes]) -> MessageLocation:
     return MessageLocation(record.topic, record.partition, record.offset)
 
 
-def _ms(seconds: float) -> int:
+def _to_ms(seconds: float) -> int:
     return max(1, round(seconds * 1000))

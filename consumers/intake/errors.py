@@ -1,4 +1,4 @@
-"""Refusals of the intake, and errors that end it."""
+"""Errors of the intake."""
 
 from __future__ import annotations
 
@@ -10,30 +10,46 @@ from ledger.kafka.commit_message import MessageRefusedError
 
 
 class UndeclaredBindingError(MessageRefusedError):
-    """The commit is for a destination that this service does not declare (FF27)."""
+    """The commit is for a destination that the worker does not declare."""
 
 
-class IntakeDefectError(MessageRefusedError):
-    """A defect of this program at a message; the message was recorded as refused and the defect was logged."""
+class IntakeInternalError(MessageRefusedError):
+    """An internal error occurred while the message was being processed."""
+
+    code = "IntakeDefectError"
 
 
-class IntakeError(ApplyLedgerError):
-    """Base of what ends an intake. Its offsets are not committed beyond what is durable."""
-
-
-class BrokerUnavailableError(IntakeError):
-    """No broker answered in time."""
+class BrokerUnavailableError(ApplyLedgerError):
+    """No Kafka broker responded in time."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
+    def __init__(self, brokers: str, timeout: float, reason: str) -> None:
+        super().__init__(
+            f"Cannot reach the Kafka brokers at {brokers}.",
+            checked=f"the brokers {brokers}",
+            expected=f"a response within {timeout:g} s",
+            found=reason,
+            next_action="check the address, credentials and certificate",
+        )
 
-class MissingTopicError(IntakeError):
-    """The topic of commits does not exist."""
+
+class MissingTopicError(ApplyLedgerError):
+    """The Kafka topic does not exist."""
+
+    def __init__(self, topic: str) -> None:
+        super().__init__(
+            f"Kafka topic '{topic}' does not exist.",
+            checked=f"the topic {topic}",
+            expected="an existing topic",
+            found="no such topic",
+            next_action="create it with `apply-ledger kafka init`",
+        )
 
 
-class VanishedOffsetsError(IntakeError):
-    """Messages were removed from the topic before they were read; continuing would silently skip plans (G10)."""
+class VanishedOffsetsError(ApplyLedgerError):
+    """Messages were deleted from the topic before they were read."""
 
 
-class IntakeStuckError(IntakeError):
-    """The Kafka client has not returned from a poll for too long; only a new process helps."""
+class IntakeStuckError(ApplyLedgerError):
+    """The Kafka client has stopped returning from polls."""

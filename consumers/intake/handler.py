@@ -1,4 +1,4 @@
-"""Stores one message in the inbox, or records its refusal with its origin (G7, G10)."""
+"""Handling of commit messages: store each in the inbox, or record why it was refused (G7, G10)."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Protocol
 
 import structlog
 
-from consumers.intake.errors import IntakeDefectError, UndeclaredBindingError
+from consumers.intake.errors import IntakeInternalError, UndeclaredBindingError
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.events.commit import PlanCommit
-from ledger.kafka.commit_message import Headers, decode_commit, message_key
+from ledger.kafka.commit_message import Headers, decode_commit, encode_message_key
 from ledger.runtime import spans
 from ledger.store.db.errors import (
     InvalidCallError,
@@ -28,12 +28,12 @@ from ledger.store.queries.records import BindingRow, MessageLocation, Receipt
 
 _log = structlog.get_logger(__name__)
 
-_NOT_ABOUT_THE_MESSAGE = (TransientStoreError, LedgerPermissionError, MigrationError, UnsafeServerError)
-"""Errors that every other message would meet as well."""
+_LEDGER_ERRORS = (TransientStoreError, LedgerPermissionError, MigrationError, UnsafeServerError)
+"""Problems of the ledger, for which a message must not be refused."""
 
 
 class InboxPort(Protocol):
-    """What the intake needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
+    """The methods of :class:`ledger.store.ledger.Ledger` that the intake uses."""
 
     async def register_binding(self, binding: DestinationBinding) -> int: ...  # noqa: D102 - see the class
 
@@ -58,135 +58,132 @@ class ReceivedMessage:
     headers: Headers
 
 
-class MessageTaker:
-    """Takes messages for the declared destinations."""
+class MessageHandler:
+    """Accepts commits for the declared destinations and refuses every other message."""
 
     def __init__(self, ledger: InboxPort, declared: Iterable[DestinationBinding]) -> None:
         self._ledger = ledger
-        self._declared = {message_key(binding): binding.normalised() for binding in declared}
-        self._ids: dict[DestinationBinding, int] = {}
+        self._declared = {encode_message_key(binding): binding.normalised() for binding in declared}
+        self._binding_ids: dict[DestinationBinding, int] = {}
 
-    async def take(self, message: ReceivedMessage) -> Receipt | None:
-        """Put the commit into the inbox, or record why it is refused. Taking a message twice changes nothing.
+    async def handle(self, message: ReceivedMessage) -> Receipt | None:
+        """Store the commit in the inbox, or record why it was refused. This is idempotent.
 
         Returns:
-            The inbox's receipt, or None where the message was refused.
+            The inbox's receipt, or None if the message was refused.
 
         Raises:
-            TransientStoreError: neither was recorded for certain; take it again.
-            LedgerPermissionError, MigrationError, UnsafeServerError: no message can be taken.
+            TransientStoreError: The result is unknown. Handle the message again.
+            StoreError: The ledger is misconfigured and cannot accept any message.
         """
         try:
             return await self._submit(message)
-        except _NOT_ABOUT_THE_MESSAGE:
+        except _LEDGER_ERRORS:
             raise
         except ApplyLedgerError as exc:
             await self._refuse(message, exc)
-        except Exception as exc:  # noqa: BLE001 - one message must not stop or spin the intake; the defect is logged whole
-            _log.exception("a message could not be taken because of a defect", place=str(message.place))
-            await self._refuse(message, _defect(exc))
+        except Exception as exc:  # noqa: BLE001 - one message must not block the topic
+            _log.exception("internal error while handling a message", place=str(message.place))
+            await self._refuse(message, _internal_error(exc))
         return None
 
-    async def take_together(
-        self, messages: Sequence[ReceivedMessage], *, alive: Callable[[], object] = lambda: None
+    async def handle_batch(
+        self, messages: Sequence[ReceivedMessage], *, heartbeat: Callable[[], object] = lambda: None
     ) -> list[Receipt | None]:
-        """The same for several in their order, in one transaction where nothing speaks against it.
+        """Handle consecutive messages of one partition, with the same results and errors as :meth:`handle`.
 
-        Where anything does (one is no commit, or is refused, or they are of two destinations) each is taken alone.
-
-        Args:
-            messages: of one partition, in the topic's order.
-            alive: called whenever the ledger answered for some of them: as many single takes may last as long as all
-                of them may, and are not to look like one that hangs.
-
-        Raises:
-            As :meth:`take`; what came before is then recorded or not, and taking all of them again changes nothing.
+        Valid commits for a single destination share one transaction. Otherwise the messages are handled one by one.
+        ``heartbeat`` is called after each transaction, so that a slow batch is not mistaken for a hang.
         """
-        together = await self._submit_together(messages) if len(messages) > 1 else None
-        alive()
-        if together is not None:
-            return list(together)
+        batch_receipts = await self._submit_batch(messages) if len(messages) > 1 else None
+        heartbeat()
+        if batch_receipts is not None:
+            return list(batch_receipts)
         receipts: list[Receipt | None] = []
         for message in messages:
-            receipts.append(await self.take(message))
-            alive()
+            receipts.append(await self.handle(message))
+            heartbeat()
         return receipts
 
-    async def _submit_together(self, messages: Sequence[ReceivedMessage]) -> list[Receipt] | None:
-        """Their receipts, or None where they have to be taken one by one; nothing is recorded of them then."""
+    async def _submit_batch(self, messages: Sequence[ReceivedMessage]) -> list[Receipt] | None:
+        """Submit all messages in one transaction. If that is not possible, store nothing and return None."""
         place = str(messages[0].place)
         try:
             commits = [decode_commit(message.key, message.value, message.headers) for message in messages]
-            keys = {message_key(commit.binding) for commit in commits}
+            keys = {encode_message_key(commit.binding) for commit in commits}
             binding = self._declared.get(min(keys))
             if len(keys) > 1 or binding is None:
-                _log.info("messages are taken one by one: not all of one declared destination", place=place)
+                _log.info("splitting batch: mixed or undeclared destinations", place=place)
                 return None
             with ExitStack() as stack:
                 for commit in commits:
-                    stack.enter_context(_span_of(commit, beside=True))
-                return await self._ledger.submit_commits(await self._id_of(binding), commits)
-        except _NOT_ABOUT_THE_MESSAGE:
+                    stack.enter_context(_open_span(commit, detached=True))
+                return await self._ledger.submit_commits(await self._get_binding_id(binding), commits)
+        except _LEDGER_ERRORS:
             raise
         except ApplyLedgerError as exc:
-            _log.info("messages are taken one by one: one is refused", place=place, why=type(exc).__name__)
-        except Exception:  # noqa: BLE001 - one message must not stop or spin the intake; the defect is logged whole
-            _log.exception("messages are taken one by one because of a defect", place=place)
+            _log.info("splitting batch: a message was refused", place=place, error=exc.code)
+        except Exception:  # noqa: BLE001 - one message must not block the topic
+            _log.exception("splitting batch: internal error", place=place)
         return None
 
     async def _submit(self, message: ReceivedMessage) -> Receipt:
         commit = decode_commit(message.key, message.value, message.headers)
-        binding = self._declared.get(message_key(commit.binding))
+        binding = self._declared.get(encode_message_key(commit.binding))
         if binding is None:
             raise UndeclaredBindingError(
+                f"Destination {commit.binding.normalised()} is not declared in the worker's settings.",
                 checked="the destination of the commit",
-                expected="one that this service declares, under its declared url",
+                expected="a declared destination",
                 found=str(commit.binding.normalised()),
-                next_action="declare the destination here, or commit to its declared url; aliases are not followed",
+                next_action="declare the destination, or commit to its declared URL instead of an alias",
             )
-        with _span_of(commit):
-            return await self._put(binding, commit)
+        with _open_span(commit):
+            return await self._submit_commit(binding, commit)
 
-    async def _put(self, binding: DestinationBinding, commit: PlanCommit) -> Receipt:
+    async def _submit_commit(self, binding: DestinationBinding, commit: PlanCommit) -> Receipt:
         try:
-            return await self._ledger.submit_commit(await self._id_of(binding), commit)
+            return await self._ledger.submit_commit(await self._get_binding_id(binding), commit)
         except (UnknownBindingError, InvalidCallError):
-            del self._ids[binding]  # remembered of a database that was recreated since?
-        return await self._ledger.submit_commit(await self._id_of(binding), commit)
+            del self._binding_ids[binding]  # The cached id is stale if the database was re-created.
+        return await self._ledger.submit_commit(await self._get_binding_id(binding), commit)
 
-    async def _id_of(self, binding: DestinationBinding) -> int:
-        """The binding's row, asked for once: an id never changes."""
-        if binding not in self._ids:
-            self._ids[binding] = await self._ledger.register_binding(binding)
-        return self._ids[binding]
+    async def _get_binding_id(self, binding: DestinationBinding) -> int:
+        """Return the binding's id, registering it on first use."""
+        if binding not in self._binding_ids:
+            self._binding_ids[binding] = await self._ledger.register_binding(binding)
+        return self._binding_ids[binding]
 
     async def _refuse(self, message: ReceivedMessage, error: ApplyLedgerError) -> None:
         digest = hashlib.sha256(message.value or b"")
-        where = f"message {message.place} (sha256 {digest.hexdigest()})"
-        findings = [finding.model_copy(update={"checked": f"{where}: {finding.checked}"}) for finding in error.findings]
-        known = self._declared.get(message.key or b"")
-        binding = None if known is None else await self._ledger.get_binding(known)
-        first = await self._ledger.refuse_message(
+        origin = f"message {message.place} (sha256 {digest.hexdigest()})"
+        findings = [
+            finding.model_copy(update={"checked": f"{origin}: {finding.checked}"}) for finding in error.findings
+        ]
+        declared = self._declared.get(message.key or b"")
+        binding = None if declared is None else await self._ledger.get_binding(declared)
+        is_new = await self._ledger.refuse_message(
             message.place, digest=digest.digest(), findings=findings, binding=binding
         )
-        if first:
+        if is_new:
             _log.warning(
-                "a message is no plan commit and was recorded as refused",
+                "message refused",
                 place=str(message.place),
                 digest=digest.hexdigest(),
                 refusals=[finding.name for finding in findings],
             )
 
 
-def _span_of(commit: PlanCommit, *, beside: bool = False) -> AbstractContextManager[object]:
-    told = {"apply_ledger.run_id": commit.run_id}
-    return spans.span("intake", kind="consumer", parent=commit.traceparent, attributes=told, detached=beside)
+def _open_span(commit: PlanCommit, *, detached: bool = False) -> AbstractContextManager[object]:
+    attributes = {"apply_ledger.run_id": commit.run_id}
+    return spans.span("intake", kind="consumer", parent=commit.traceparent, attributes=attributes, detached=detached)
 
 
-def _defect(error: Exception) -> IntakeDefectError:
-    return IntakeDefectError(
-        checked="whether the message can be taken",
-        expected="a commit, or a refusal that says why not",
-        found=f"a defect of this program ({type(error).__name__}); its log has the traceback",
-        next_action="report the defect; commit the run again with a corrected program",
+def _internal_error(error: Exception) -> IntakeInternalError:
+    return IntakeInternalError(
+        "An internal error occurred while the message was being processed.",
+        checked="the message",
+        expected="a completed check",
+        found=f"internal error: {type(error).__name__}",
+        next_action="report the traceback in the log, then commit the run again with a fixed version",
     )

@@ -1,4 +1,4 @@
-"""Topic of the commits, and time limits of the intake in seconds."""
+"""Settings of the intake."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity
 
 
 class IntakeSettings(BaseModel):
-    """One consumer group on one topic.
+    """The intake's topic, consumer group and limits. Times are in seconds.
 
     Attributes:
-        brokers: ``host:port`` pairs, separated by commas.
-        security: TLS and SASL.
-        topic: of plan commits.
-        group: of the consumers that share the topic's partitions.
-        client_id: as the broker's log shows it.
-        start_within: how long a broker may take to answer at the start.
-        request_timeout: of one request to the broker.
-        call_within: the longest that a call of the client is waited for; many of them have no limit of their own.
-        session_timeout: how long a silent member keeps its partitions.
-        heartbeat_interval: between two signs of life.
-        poll_wait: how long one poll waits for messages.
-        poll_records: at most so many messages in one poll.
-        take_at_once: at most so many are taken in one transaction, which holds up the writer of their destination.
-        stuck_after: without a finished poll or a taken message for so long the intake ends with a named reason.
-        retry_wait: before a message is tried again while the ledger is unreachable.
+        brokers: Comma-separated ``host:port`` pairs.
+        security: TLS and SASL settings.
+        topic: The topic of plan commits.
+        group: The consumer group.
+        client_id: The client name in the brokers' logs.
+        start_within: How long to keep trying to connect.
+        request_timeout: Timeout of one request to a broker.
+        call_within: Timeout of one client call, including its internal retries.
+        session_timeout: How long an unresponsive member keeps its partitions.
+        heartbeat_interval: Time between heartbeats to the group coordinator.
+        poll_wait: How long a poll waits for messages.
+        poll_records: Maximum number of messages per poll.
+        batch_size: Maximum number of messages per transaction, which blocks the destination's writer.
+        stuck_after: Time without progress after which the intake fails.
+        retry_wait: Delay before a retry while the ledger or the brokers are unavailable.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -42,6 +42,6 @@ class IntakeSettings(BaseModel):
     heartbeat_interval: float = Field(default=3.0, gt=0)
     poll_wait: float = Field(default=0.5, gt=0)
     poll_records: int = Field(default=100, ge=1)
-    take_at_once: int = Field(default=20, ge=1)
+    batch_size: int = Field(default=20, ge=1)
     stuck_after: float = Field(default=60.0, gt=0)
     retry_wait: float = Field(default=1.0, gt=0)

@@ -1,1 +1,1 @@
-"""Relay: every event of the ledger onto the topic of events, in order, at least once."""
+"""The relay, which publishes the ledger's events to Kafka."""

@@ -8,17 +8,14 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 
 
-class RelayError(ApplyLedgerError):
-    """Base of the relay's errors. The cursor is after what the brokers have acknowledged."""
-
-
-class EventsNotSentError(RelayError):
-    """The brokers did not acknowledge a batch; it is sent again, and readers recognise repeats by their position."""
+class EventsNotSentError(ApplyLedgerError):
+    """The Kafka brokers did not confirm the events in time."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-class RelayedElsewhereError(RelayError):
-    """The log does not continue the events on the topic: it is another log, or an older copy of it."""
+class RelayDivergedError(ApplyLedgerError):
+    """The ledger does not continue the events that were already published to Kafka."""
 
+    code = "RelayedElsewhereError"
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED

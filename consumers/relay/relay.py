@@ -1,8 +1,8 @@
-"""Publishes every event at least once, for each binding in the order of positions (G8, G10).
+"""Publishing of every event at least once, in order for each binding (G8, G10).
 
-For each binding there is one relay at a time, by a claim with an epoch in the database. The cursor moves after the
-brokers have acknowledged, under that epoch: a relay that was frozen and wakes up may put events onto the topic once
-more, but it cannot move the cursor, and so nothing is ever passed over.
+One relay at a time holds a binding's claim, which has an epoch. The cursor advances under that epoch after the brokers
+have acknowledged a batch. A relay that wakes from a freeze can publish duplicates, but cannot move the cursor, so no
+event is skipped. If the topic is re-created, the cursor returns to the first event.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Protocol
 
 import structlog
 
-from consumers.relay.errors import EventsNotSentError, RelayedElsewhereError
+from consumers.relay.errors import EventsNotSentError, RelayDivergedError
 from consumers.relay.settings import RelaySettings
 from ledger.events.catalog import StoredEvent
 from ledger.runtime.cancellation import wait_unless_stopped
@@ -33,14 +33,14 @@ from ledger.store.queries.relay import RelayClaim
 _log = structlog.get_logger(__name__)
 
 _TRANSIENT_ERRORS = (TransientStoreError, EventsNotSentError)
-"""Transient errors of brokers or ledger; the relay waits and continues from its cursor."""
+"""Errors after which the relay waits and continues from its cursor."""
 
-_SELDOM = 30
-"""Multiplies the usual wait before a binding that needs a person's attention is tried again."""
+_ALARM_BACKOFF = 30
+"""Multiplier of the retry delay for a binding that needs an operator's attention."""
 
 
-class RelayedLog(Protocol):
-    """What the relay needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
+class RelayLedger(Protocol):
+    """The methods of :class:`ledger.store.ledger.Ledger` that the relay uses."""
 
     async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102 - see the class
 
@@ -55,40 +55,38 @@ class RelayedLog(Protocol):
     async def release_relay(self, claim: RelayClaim) -> None: ...  # noqa: D102
 
 
-class EventOutlet(Protocol):
-    """Where events are put. Contract: :class:`consumers.relay.sender.EventSender`."""
+class EventSink(Protocol):
+    """The interface of :class:`consumers.relay.sender.EventSender`."""
 
     async def send(self, events: Sequence[StoredEvent]) -> None: ...  # noqa: D102 - see the class
 
 
-Relayed = Callable[[str, str, int, int], None]
-"""Told about each batch: url, branch, how many events, and the position that the topic holds now."""
+BatchObserver = Callable[[str, str, int, int], None]
+"""Receives the URL, branch, event count and last position of each published batch."""
 
 
 class Relay:
-    """Relays all bindings of a ledger until it is stopped; any number may run."""
+    """Publishes the events of all bindings. Several relays can run at the same time."""
 
     def __init__(
-        self, settings: RelaySettings, ledger: RelayedLog, outlet: EventOutlet, *, relayed: Relayed | None = None
+        self, settings: RelaySettings, ledger: RelayLedger, sink: EventSink, *, on_batch: BatchObserver | None = None
     ) -> None:
         self._settings = settings
         self._ledger = ledger
-        self._outlet = outlet
-        self._relayed = relayed or (lambda url, branch, count, position: None)  # noqa: ARG005 - nobody is told
-        self._troubles: dict[int, str] = {}
+        self._sink = sink
+        self._on_batch = on_batch or (lambda *_: None)
+        self._problems: dict[int, str] = {}
 
     @property
-    def trouble(self) -> str:
-        """Why a binding is not relayed now; empty where all are."""
-        return next(iter(self._troubles.values()), "")
+    def problem(self) -> str:
+        """The reason why a binding is not being relayed, or "" if all are."""
+        return next(iter(self._problems.values()), "")
 
     async def run_until(self, stop: asyncio.Event) -> None:
-        """Relay until ``stop`` is set; bindings that are new are found while it runs.
-
-        A binding whose log is not the one on the topic is not relayed; the others continue.
+        """Relay existing and new bindings until ``stop`` is set. A diverged binding does not block the others.
 
         Raises:
-            StoreError: the ledger is set up wrongly.
+            StoreError: The ledger is misconfigured.
         """
         tasks: dict[int, asyncio.Task[None]] = {}
         try:
@@ -109,7 +107,7 @@ class Relay:
             await asyncio.gather(*tasks.values(), return_exceptions=True)
 
     async def _relay_binding(self, row: BindingRow, stop: asyncio.Event) -> None:
-        owner, told = uuid.uuid4().hex, ""
+        owner = uuid.uuid4().hex
         while not stop.is_set():
             try:
                 claim = await self._ledger.claim_relay(
@@ -119,7 +117,7 @@ class Relay:
                 await wait_unless_stopped(stop, max(1.0, self._settings.poll_interval))
                 continue
             except _TRANSIENT_ERRORS as exc:
-                told = self._wait_for(row, exc, told)
+                self._report_problem(row, exc)
                 await wait_unless_stopped(stop, self._settings.retry_wait)
                 continue
             try:
@@ -127,16 +125,14 @@ class Relay:
             except RelayFencedError as exc:
                 _log.warning("another relay has taken over", binding=str(row.binding), error=str(exc))
             except _TRANSIENT_ERRORS as exc:
-                told = self._wait_for(row, exc, told)
+                self._report_problem(row, exc)
                 await wait_unless_stopped(stop, self._settings.retry_wait)
-            except (RelayedElsewhereError, AlarmError) as exc:
-                if str(exc) != told:
-                    _log.error("the relay of a binding stands still until a person has looked", error=str(exc))
-                told = self._troubles[row.id] = str(exc)
-                await wait_unless_stopped(stop, self._settings.retry_wait * _SELDOM)
+            except (RelayDivergedError, AlarmError) as exc:
+                self._report_problem(row, exc)
+                await wait_unless_stopped(stop, self._settings.retry_wait * _ALARM_BACKOFF)
             finally:
                 await self._release(claim)
-            # another name for the next claim: the old one may still be under way in a task that was given up
+            # Use a new owner, because an abandoned call under the old one may still be running.
             owner = uuid.uuid4().hex
 
     async def _relay_claimed(self, claim: RelayClaim, row: BindingRow, stop: asyncio.Event) -> None:
@@ -144,46 +140,48 @@ class Relay:
         position, head = claim.position, claim.hash
         renewed_at = time.monotonic()
         while not stop.is_set():
-            events = await self._batch(claim.binding_id, position)
+            events = await self._read_batch(claim.binding_id, position)
             if not events:
-                self._troubles.pop(row.id, None)
+                self._problems.pop(row.id, None)
                 if time.monotonic() - renewed_at > settings.claim_ttl / 3:
                     await self._ledger.advance_relay(claim, position=position, hash_=head, ttl=settings.claim_ttl)
                     renewed_at = time.monotonic()
                 await wait_unless_stopped(stop, settings.poll_interval)
                 continue
             _require_same_log(row, events[0], position, head)
-            await self._outlet.send(events)
+            await self._sink.send(events)
             position, head = events[-1].position, events[-1].hash
             await self._ledger.advance_relay(claim, position=position, hash_=head, ttl=settings.claim_ttl)
             renewed_at = time.monotonic()
-            self._troubles.pop(row.id, None)
-            self._relayed(row.url, row.branch, len(events), position)
+            self._problems.pop(row.id, None)
+            self._on_batch(row.url, row.branch, len(events), position)
 
-    def _wait_for(self, row: BindingRow, error: Exception, told: str) -> str:
-        self._troubles[row.id] = str(error)
-        if str(error) != told:
-            _log.warning("the relay waits", error=str(error))
-        return str(error)
+    def _report_problem(self, row: BindingRow, error: Exception) -> None:
+        """Expose the error to health checks, and log it unless it is a repeat."""
+        if self._problems.get(row.id) != str(error):
+            log = _log.warning if isinstance(error, _TRANSIENT_ERRORS) else _log.error
+            log("relay paused", binding=str(row.binding), error=str(error))
+        self._problems[row.id] = str(error)
 
-    async def _batch(self, binding_id: int, position: int) -> list[StoredEvent]:
+    async def _read_batch(self, binding_id: int, position: int) -> list[StoredEvent]:
         last = position + self._settings.batch_events
         return [event async for event in self._ledger.iter_events(binding_id, after=position, until=last)]
 
     async def _release(self, claim: RelayClaim) -> None:
-        """A courtesy to the next one; where it cannot be done, the claim runs out."""
+        """Release the claim, so that the next relay does not have to wait for it to expire."""
         try:
             await self._ledger.release_relay(claim)
         except StoreError as exc:
-            _log.warning("a relay was not given back, it will run out", error=str(exc))
+            _log.warning("could not release the relay claim, leaving it to expire", error=str(exc))
 
 
 def _require_same_log(row: BindingRow, event: StoredEvent, position: int, head: bytes) -> None:
     if (event.position, event.prev_hash) == (position + 1, head):
         return
-    raise RelayedElsewhereError(
-        checked=f"how the log of {row.binding} continues after position {position}",
-        expected=f"event {position + 1} behind hash {head.hex()}",
-        found=f"event {event.position} behind hash {event.prev_hash.hex()}",
-        next_action="run `apply-ledger verify`, and `verify --from-kafka` for what the topic holds",
+    raise RelayDivergedError(
+        f"The log of {row.binding} does not continue from the last published event, {position}.",
+        checked=f"the log of {row.binding} after position {position}",
+        expected=f"event {position + 1} with previous hash {head.hex()}",
+        found=f"event {event.position} with previous hash {event.prev_hash.hex()}",
+        next_action="compare `apply-ledger verify` with `apply-ledger verify --from-kafka`",
     )

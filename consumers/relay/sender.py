@@ -1,28 +1,29 @@
-"""The producer of the relay, replaced after every error.
+"""The relay's Kafka producer.
 
-What a client still holds after an error may be written later; that is harmless here, because everything behind the
-cursor is sent again by its successor and a reader knows an event by its position.
+A producer that failed may still deliver what it had queued. That is harmless: the relay resends everything after its
+cursor, and readers recognise duplicates by position.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from typing import Any
 
 from consumers.relay.errors import EventsNotSentError
 from consumers.relay.settings import RelaySettings
 from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
-from ledger.kafka.broker import reason_of, told_by_client
+from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.event_message import encode_event
-from ledger.kafka.producer import IdempotentProducer, Unreachable
+from ledger.kafka.producer import CLIENT_ERRORS, IdempotentProducer
 
-_FRAME = 32 * 1024
-"""Room for key, headers and the frame of a batch beside the body."""
+_OVERHEAD_BYTES = 32 * 1024
+"""Bytes reserved for the key, headers and batch framing."""
 
 
 class EventSender:
-    """Sends events of any binding. Several tasks may use it at once."""
+    """Sends events to the event topic. Several tasks can share one sender."""
 
     def __init__(self, settings: RelaySettings) -> None:
         self._settings = settings
@@ -31,51 +32,49 @@ class EventSender:
             settings.security,
             client_id=settings.client_id,
             request_timeout=settings.request_timeout,
-            max_request_size=MAX_BODY_BYTES + _FRAME,
+            max_request_size=MAX_BODY_BYTES + _OVERHEAD_BYTES,
         )
 
     async def send(self, events: Sequence[StoredEvent]) -> None:
-        """Put events onto the topic in this order; returns when all replicas have all of them.
+        """Send the events in order and wait until all in-sync replicas have them.
 
         Raises:
-            EventsNotSentError: not all were acknowledged in time; any of them may be on the topic.
+            EventsNotSentError: Some were not acknowledged in time. Any of them may be on the topic.
         """
-        with told_by_client() as told:
-            producer = None
-            try:
-                async with asyncio.timeout(self._settings.send_within):
-                    producer = await self._client.connected()
-                    await self._send(producer, events)
-            except Unreachable as exc:
-                await self._client.drop(producer)
-                raise self._not_sent(events, exc, told) from exc
-            except BaseException:  # what was cancelled may still be written; this client must not be used again
-                await self._client.drop(producer)
-                raise
-
-    async def _send(self, producer: Any, events: Sequence[StoredEvent]) -> None:
-        acknowledged = []
-        for event in events:
-            message = encode_event(event)
-            acknowledged.append(
+        first, last = events[0], events[-1]
+        subject = f"events {first.position} to {last.position} of {first.url} [{first.branch}]"
+        async with self._use_producer(subject) as producer:
+            deliveries = [
                 await producer.send(
                     self._settings.topic, value=message.value, key=message.key, headers=list(message.headers)
                 )
-            )
-        for outcome in await asyncio.gather(*acknowledged, return_exceptions=True):
-            if isinstance(outcome, BaseException):
-                raise outcome
+                for message in map(encode_event, events)
+            ]
+            for result in await asyncio.gather(*deliveries, return_exceptions=True):
+                if isinstance(result, BaseException):
+                    raise result
 
     async def close(self) -> None:
         """Close the connection."""
         await self._client.close()
 
-    def _not_sent(self, events: Sequence[StoredEvent], error: BaseException, told: list[str]) -> EventsNotSentError:
-        first, last = events[0], events[-1]
-        return EventsNotSentError(
-            checked=f"events {first.position} to {last.position} of {first.url} [{first.branch}] on topic "
-            f"{self._settings.topic}",
-            expected=f"an acknowledgement within {self._settings.send_within:g} s",
-            found=f"none ({reason_of(error, told)})",
-            next_action="nothing: they are sent again; if this persists, check brokers, topic and its limits",
-        )
+    @asynccontextmanager
+    async def _use_producer(self, subject: str) -> AsyncIterator[Any]:
+        """Yield the producer under a timeout, and discard it after any error or cancellation."""
+        settings, producer = self._settings, None
+        with capture_client_log() as client_log:
+            try:
+                async with asyncio.timeout(settings.send_within):
+                    producer = await self._client.connect()
+                    yield producer
+            except BaseException as exc:
+                await self._client.drop(producer)
+                if not isinstance(exc, CLIENT_ERRORS):
+                    raise
+                raise EventsNotSentError(
+                    f"Cannot publish events to Kafka topic '{settings.topic}'.",
+                    checked=f"{subject} on topic {settings.topic}",
+                    expected=f"an acknowledgement within {settings.send_within:g} s",
+                    found=f"none ({describe_client_error(exc, client_log)})",
+                    next_action="check the brokers and the topic if this persists; the relay retries automatically",
+                ) from exc

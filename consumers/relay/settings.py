@@ -1,4 +1,4 @@
-"""Topic of the events, and time limits of the relay in seconds."""
+"""Settings of the relay."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity
 
 
 class RelaySettings(BaseModel):
-    """One topic for the events of all bindings.
+    """The relay's topic and limits. Times are in seconds.
 
     Attributes:
-        brokers: ``host:port`` pairs, separated by commas.
-        security: TLS and SASL.
-        topic: of the ledger's events.
-        client_id: as the brokers' logs show it.
-        request_timeout: of one request to a broker.
-        send_within: how long the brokers may take for one batch.
-        batch_events: at most so many events before the cursor is moved.
-        claim_ttl: how long a relay that is silent keeps its binding.
-        poll_interval: how often an idle relay looks for new events, and a waiting one for a free binding.
-        retry_wait: after the brokers or the ledger were unreachable.
+        brokers: Comma-separated ``host:port`` pairs.
+        security: TLS and SASL settings.
+        topic: The topic for the events of all bindings.
+        client_id: The client name in the brokers' logs.
+        request_timeout: Timeout of one request to a broker.
+        send_within: Timeout for sending one batch.
+        batch_events: Maximum number of events per batch.
+        claim_ttl: How long an unresponsive relay keeps its bindings.
+        poll_interval: How often an idle relay checks for new events.
+        retry_wait: Delay before a retry while the ledger or the brokers are unavailable.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -39,8 +39,8 @@ class RelaySettings(BaseModel):
     retry_wait: float = Field(default=1.0, gt=0)
 
     @model_validator(mode="after")
-    def _a_batch_fits_into_a_claim(self) -> Self:
-        """Else two relays take turns at the same batch for as long as the brokers are slow."""
+    def _validate_claim_ttl(self) -> Self:
+        """Reject a TTL that a send could outlive, because two relays could then repeat one batch forever."""
         if self.claim_ttl <= self.send_within:
             raise ValueError(f"claim_ttl ({self.claim_ttl} s) must be longer than send_within ({self.send_within} s)")
         return self

@@ -1,1 +1,1 @@
-"""The service: writers, intake and relay in one process, its metrics and its health."""
+"""The worker process: writers, intake and relay, with metrics and health checks."""

@@ -1,14 +1,13 @@
-"""Checkpoints that the service publishes by itself: whoever writes a binding also signs its head, now and then.
+"""Periodic checkpoints of the bindings that this process writes.
 
-A checkpoint is made when so many events came since the last one, or when it is so old and anything came. What keeps
-one from being made is told, shown by health, and tried again: it must not keep operations from being applied.
+A failure to publish is logged, reported by ``/readyz`` and retried. It never blocks the writers.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Protocol
@@ -16,7 +15,6 @@ from typing import Protocol
 import structlog
 
 from ledger.audit.checkpoints.note_files import publish_and_save
-from ledger.audit.checkpoints.publish import PublishedCheckpoint
 from ledger.audit.checkpoints.published import count_uncovered_events
 from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey
 from ledger.core.binding import DestinationBinding
@@ -27,32 +25,31 @@ from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
 _log = structlog.get_logger(__name__)
-_LOOK_EVERY = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class CheckpointPolicy:
-    """When to publish, and with what.
+    """When and how to publish checkpoints.
 
     Attributes:
-        events: as soon as so many events came since the last checkpoint; None: however many.
-        seconds: as soon as the last checkpoint is so old, and anything came since; None: however old.
-        keys: the keys to sign with, asked for each time: one may be replaced while the service runs.
-        folder: where the signed notes are written; what is signed extends the newest one there.
-        look_every: seconds between two looks.
-        known: public keys whose signatures are ours as well, such as retired ones.
+        events: Publish after this many new events. None disables the limit.
+        seconds: Publish when the last checkpoint is this old and there are new events. None disables the limit.
+        keys: Loads the signing keys. It is called for each checkpoint, so keys can be rotated without a restart.
+        folder: The directory of signed notes. A new checkpoint must extend the latest one there.
+        poll_interval: Seconds between checks.
+        known: Loads additional trusted public keys, such as retired ones.
     """
 
     events: int | None
     seconds: float | None
     keys: Callable[[], Sequence[SigningKey]]
     folder: Path
-    look_every: float = _LOOK_EVERY
+    poll_interval: float = 5.0
     known: Callable[[], Sequence[VerifyingKey]] = tuple
 
 
 class HeadLedger(Protocol):
-    """What a look needs of the ledger. Contracts: :class:`ledger.store.ledger.Ledger`."""
+    """The methods of :class:`ledger.store.ledger.Ledger` that show whether a checkpoint is due."""
 
     async def get_binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102 - see the class
 
@@ -62,58 +59,55 @@ class HeadLedger(Protocol):
 
 
 @dataclass
-class CheckpointKeeper:
-    """Publishes for the bindings that this process writes.
+class CheckpointScheduler:
+    """Publishes checkpoints when they are due.
 
     Attributes:
-        policy: when, and with what.
-        held: the bindings that this process writes now: two that sign one head are both right, and one is enough.
-        trouble: why the last one could not be published; empty where it could.
+        policy: When and how to publish.
+        held: Returns the bindings whose lease this process holds.
+        problem: Why the last attempt failed, or "" if it succeeded.
     """
 
     policy: CheckpointPolicy
     held: Callable[[], Collection[DestinationBinding]]
-    trouble: str = ""
-    _told: str = field(default="", repr=False)
+    problem: str = ""
 
     async def run_until(self, ledger: Ledger, stop: asyncio.Event) -> None:
-        """Look at each binding now and then, until ``stop`` is set.
+        """Publish due checkpoints until ``stop`` is set.
 
         Raises:
-            StoreError: the ledger is away, or lets nobody in.
+            StoreError: The ledger is unavailable or denies access.
         """
         while not stop.is_set():
             for binding in sorted(self.held(), key=str):
                 row = await ledger.get_binding(binding)
                 if row is not None and await self.is_due(ledger, row):
                     await self._publish(ledger, row)
-            await wait_unless_stopped(stop, self.policy.look_every)
+            await wait_unless_stopped(stop, self.policy.poll_interval)
 
     async def is_due(self, ledger: HeadLedger, row: BindingRow) -> bool:
-        """Whether it is time for the next checkpoint of a binding."""
+        """Return whether the binding needs a new checkpoint."""
         last = await ledger.get_last_checkpoint(row.id)
-        since = count_uncovered_events(row.head_position, last)
-        if since == 0:
+        uncovered = count_uncovered_events(row.head_position, last)
+        if uncovered == 0:
             return False
-        if self.policy.events is not None and since >= self.policy.events:
+        if self.policy.events is not None and uncovered >= self.policy.events:
             return True
-        began = await ledger.get_recorded_at(row.id, 1) if last is None else last.recorded_at
-        age = 0.0 if began is None else (datetime.now(UTC) - began).total_seconds()
+        covered_at = await ledger.get_recorded_at(row.id, 1) if last is None else last.recorded_at
+        age = 0.0 if covered_at is None else (datetime.now(UTC) - covered_at).total_seconds()
         return self.policy.seconds is not None and age >= self.policy.seconds
 
     async def _publish(self, ledger: Ledger, row: BindingRow) -> None:
         try:
             policy = self.policy
-            done, path = await publish_and_save(ledger, row, policy.keys(), policy.folder, known=policy.known())
+            checkpoint, path = await publish_and_save(ledger, row, policy.keys(), policy.folder, known=policy.known())
         except ApplyLedgerError as exc:
-            self.trouble = f"{type(exc).__name__}: {exc.checked}: {exc.found}"
-            if self.trouble != self._told:
-                _log.error("no checkpoint was published", url=row.url, branch=row.branch, error=str(exc))
-            self._told = self.trouble
+            problem = f"{exc.code}: {exc.checked}: {exc.found}"
+            if problem != self.problem:
+                _log.error("could not publish a checkpoint", url=row.url, branch=row.branch, error=str(exc))
+            self.problem = problem
             return
-        self.trouble = self._told = ""
-        _say(done, path)
-
-
-def _say(done: PublishedCheckpoint, path: Path) -> None:
-    _log.info("published a checkpoint", url=done.url, branch=done.branch, position=done.position, file=str(path))
+        self.problem = ""
+        _log.info(
+            "published a checkpoint", url=row.url, branch=row.branch, position=checkpoint.position, file=str(path)
+        )

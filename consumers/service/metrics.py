@@ -1,4 +1,4 @@
-"""What the service counts, for Prometheus."""
+"""Prometheus metrics of the worker process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _ENDINGS = {"plan.refused": "refused"} | {
 
 
 class ServiceMetrics:
-    """The metrics of one process, in a registry of their own."""
+    """The metrics of one process, in their own registry."""
 
     def __init__(self) -> None:
         meters = Meters(get_metrics(Process.WORK))
@@ -38,24 +38,26 @@ class ServiceMetrics:
         self.part_restarts = meters.counter(table.PART_RESTARTS)
         meters.gauge(table.BUILD_INFO).labels(version("apply-ledger")).set(1)
 
-    def observer(self, binding: DestinationBinding) -> WriterObserver:
-        """Shows where the writer of one binding is."""
-        names = (binding.url, binding.branch)
-        self.settling.labels(*names).set(0)
+    def create_progress_observer(self, binding: DestinationBinding) -> WriterObserver:
+        """Return an observer that exports the progress of a binding's writer."""
+        label_values = (binding.url, binding.branch)
+        self.settling.labels(*label_values).set(0)
 
         def observe(progress: WriterProgress) -> None:
             if progress.phase in ("applying", "ended"):
-                self.run_operations.labels(*names, "done").set(progress.done)
-                self.run_operations.labels(*names, "total").set(progress.total)
-            self.settling.labels(*names).set(progress.seconds if progress.phase in ("settling", "taking_over") else 0)
+                self.run_operations.labels(*label_values, "done").set(progress.done)
+                self.run_operations.labels(*label_values, "total").set(progress.total)
+            self.settling.labels(*label_values).set(
+                progress.seconds if progress.phase in ("settling", "taking_over") else 0
+            )
 
         return observe
 
-    def recorder(self, binding: DestinationBinding) -> AppendObserver:
-        """Counts the outcomes and endings that the writer of one binding has recorded."""
-        names = (binding.url, binding.branch)
-        outcomes = {kind: self.operations.labels(*names, outcome) for kind, outcome in _OUTCOMES.items()}
-        endings = {kind: self.runs.labels(*names, ending) for kind, ending in _ENDINGS.items()}
+    def create_append_observer(self, binding: DestinationBinding) -> AppendObserver:
+        """Return an observer that counts the operations and runs that a binding's writer records."""
+        label_values = (binding.url, binding.branch)
+        outcomes = {kind: self.operations.labels(*label_values, outcome) for kind, outcome in _OUTCOMES.items()}
+        endings = {kind: self.runs.labels(*label_values, ending) for kind, ending in _ENDINGS.items()}
         counters = outcomes | endings
 
         def count(events: Sequence[NewEvent]) -> None:
@@ -66,17 +68,17 @@ class ServiceMetrics:
 
         return count
 
-    def relayed_batch(self, url: str, branch: str, count: int, position: int) -> None:
-        """Counts a batch of the relay."""
+    def count_relayed_batch(self, url: str, branch: str, count: int, position: int) -> None:
+        """Count a batch that the relay has published."""
         self.relayed.labels(url, branch).inc(count)
         self.relay_position.labels(url, branch).set(position)
 
-    def part_restarted(self, part: str) -> None:
-        """Counts a restart of a part of the service."""
+    def count_restart(self, part: str) -> None:
+        """Count a restart of a service component."""
         self.part_restarts.labels(part).inc()
 
-    def show_held(self, serves: Iterable[DestinationBinding], held: Iterable[DestinationBinding]) -> None:
-        """Which of the served bindings this process writes now."""
-        mine = set(held)
+    def set_held_leases(self, serves: Iterable[DestinationBinding], held: Iterable[DestinationBinding]) -> None:
+        """Export which of the served bindings this process holds."""
+        leased = set(held)
         for binding in serves:
-            self.lease_held.labels(binding.url, binding.branch).set(binding in mine)
+            self.lease_held.labels(binding.url, binding.branch).set(binding in leased)

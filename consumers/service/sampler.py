@@ -1,6 +1,6 @@
-"""The ledger as metrics look at it: one connection of their own, opened at the first scrape.
+"""Sampling of the ledger's state for metrics.
 
-The connections of the parts are not used: a scrape must not wait behind an append, nor an append behind a scrape.
+The sampler has its own connection, so that scrapes and appends never wait for each other.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from ledger.metrics.ledger_state import ASK_WITHIN, LedgerStateMetrics
 from ledger.store.ledger import Ledger
 
 
-class SampledLedger:
-    """Opens the ledger when it is first asked, and again where that failed. Use it as an async context manager."""
+class LedgerSampler:
+    """An async context manager that connects to the ledger on the first scrape."""
 
     def __init__(self, dsn: str, *, allow_unsafe_fsync: bool = False) -> None:
-        """``dsn``: of a role that may read; ``allow_unsafe_fsync`` is for tests."""
+        """Set up the sampler. ``dsn`` needs read access, and ``allow_unsafe_fsync`` is for tests."""
         self._dsn = dsn
         self._allow_unsafe_fsync = allow_unsafe_fsync
         self._ledger: Ledger | None = None
@@ -34,7 +34,7 @@ class SampledLedger:
             await self._ledger.close()
 
     async def refresh(self, state: LedgerStateMetrics) -> None:
-        """Bring ``state`` up to date; a ledger that cannot be opened in time is shown as unreachable."""
+        """Update ``state``, marking the ledger as unreachable if it cannot be opened in time."""
         try:
             async with asyncio.timeout(ASK_WITHIN), self._opening:
                 self._ledger = self._ledger or await Ledger.open(

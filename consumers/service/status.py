@@ -1,7 +1,6 @@
-"""``/metrics``, ``/healthz`` and ``/readyz`` on a port of their own.
+"""The worker's ``/metrics``, ``/healthz`` and ``/readyz`` endpoints.
 
-``/healthz`` says whether the process is worth keeping: it answers at all, and no part of it is stuck. ``/readyz`` says
-whether it does its work now: ledger and brokers are there, and every part runs.
+``/healthz`` fails if the process needs a restart. ``/readyz`` also fails while a component waits for a dependency.
 """
 
 from __future__ import annotations
@@ -16,38 +15,38 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from consumers.service.errors import StatusPortError
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.supervisor import Part
+from consumers.service.supervisor import Component
+from ledger.core.errors import ConfigurationError
 from ledger.runtime.http_server import get_listener_url, open_listener, serve_until
 
-Faults = Callable[[], dict[str, str]]
-"""What is wrong now, by part; empty where nothing is."""
+HealthCheck = Callable[[], dict[str, str]]
+"""Returns the current problems by component name."""
 
 
 class StatusServer:
-    """Serves the state of one process until it is told to stop."""
+    """The HTTP server for the status endpoints."""
 
     def __init__(
         self,
         host: str,
         port: int,
         metrics: ServiceMetrics,
-        parts: Sequence[Part],
+        components: Sequence[Component],
         *,
-        stuck: Faults,
-        unready: Faults,
+        liveness: HealthCheck,
+        readiness: HealthCheck,
         refresh: Callable[[], Awaitable[None]],
     ) -> None:
-        """``port`` 0 takes a free one; :attr:`address` says which. ``refresh`` is called before metrics are shown.
+        """Bind the socket. Port 0 selects a free port, shown in :attr:`address`. ``refresh`` runs on each scrape.
 
         Raises:
-            StatusPortError: it cannot be listened on.
+            ConfigurationError: The address cannot be bound.
         """
         self._metrics = metrics
-        self._parts = parts
-        self._stuck = stuck
-        self._unready = unready
+        self._components = components
+        self._liveness = liveness
+        self._readiness = readiness
         self._refresh = refresh
         self._listener = _listen(host, port)
         self.address = get_listener_url(self._listener)
@@ -56,32 +55,33 @@ class StatusServer:
         """Serve until ``stop`` is set."""
         app = Starlette(
             routes=[
-                Route("/metrics", self._show_metrics),
-                Route("/healthz", lambda request: self._answer(request, self._stuck)),
-                Route("/readyz", lambda request: self._answer(request, self._unready)),
+                Route("/metrics", self._serve_metrics),
+                Route("/healthz", lambda request: self._serve_health(request, self._liveness)),
+                Route("/readyz", lambda request: self._serve_health(request, self._readiness)),
             ]
         )
         await serve_until(stop, app, self._listener, name="status", shutdown_timeout=1)
 
-    async def _show_metrics(self, _request: Request) -> Response:
+    async def _serve_metrics(self, _request: Request) -> Response:
         await self._refresh()
-        for part in self._parts:
-            self._metrics.part_up.labels(part.name).set(not part.trouble)
+        for component in self._components:
+            self._metrics.part_up.labels(component.name).set(not component.problem)
         return Response(generate_latest(self._metrics.registry), media_type=CONTENT_TYPE_LATEST)
 
-    def _answer(self, _request: Request, faults: Faults) -> Response:
-        found = faults()
-        state = {part.name: part.trouble or "runs" for part in self._parts} | found
-        return JSONResponse({"ok": not found, "parts": state}, status_code=503 if found else 200)
+    def _serve_health(self, _request: Request, check: HealthCheck) -> Response:
+        problems = check()
+        state = {component.name: component.problem or "runs" for component in self._components} | problems
+        return JSONResponse({"ok": not problems, "parts": state}, status_code=503 if problems else 200)
 
 
 def _listen(host: str, port: int) -> socket.socket:
     try:
         return open_listener(host, port)
     except OSError as exc:
-        raise StatusPortError(
+        raise ConfigurationError(
+            f"Cannot listen for metrics on {host} port {port}.",
             checked="--metrics-port and --metrics-host",
-            expected="an address that can be listened on",
+            expected="an available address",
             found=f"{host} port {port}: {exc.strerror or exc}",
             next_action="choose another port, or 0 for a free one",
         ) from exc

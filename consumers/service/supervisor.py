@@ -1,7 +1,7 @@
-"""The parts of the service side by side: each is restarted if only brokers or ledger are unreachable.
+"""Supervision of the service's components.
 
-Everything else that ends a part ends the service, by name: messages that are gone, a client that does not come back, a
-topic that is not there are for a person, and a process that goes on without one of its parts would hide them.
+A component is restarted if the brokers or the ledger are unavailable. Any other error ends the whole service, because a
+process that kept running without a component would hide the problem.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from ledger.store.db.errors import TransientStoreError
 _log = structlog.get_logger(__name__)
 
 TRANSIENT_ERRORS = (BrokerUnavailableError, TransientStoreError)
-"""Transient errors of a dependency: the part waits and is started again."""
 
 RETRY_WAIT = 2.0
 
@@ -28,45 +27,36 @@ Run = Callable[[asyncio.Event], Awaitable[None]]
 
 
 @dataclass(slots=True)
-class Part:
-    """One part of the service.
+class Component:
+    """One long-running task of the service.
 
     Attributes:
-        name: as logs, metrics and health show it.
-        run: runs until the event is set, or raises.
-        trouble: why it does not run now; empty while it does.
+        name: The name in logs, metrics and health checks.
+        run: Runs until the event is set.
+        problem: Why the component is down, or "" while it runs.
     """
 
     name: str
     run: Run
-    trouble: str = ""
+    problem: str = ""
 
 
-def _uncounted(part: str) -> None:
-    """A counter of restarts that does nothing."""
-
-
-async def run_parts(
-    parts: Sequence[Part],
+async def run_components(
+    components: Sequence[Component],
     stop: asyncio.Event,
     *,
     retry_wait: float = RETRY_WAIT,
-    restarted: Callable[[str], None] = _uncounted,
+    on_restart: Callable[[str], None] = lambda _: None,
 ) -> None:
-    """Run all parts until ``stop`` is set, or until one of them ends by an error; then the others are told to end too.
+    """Run all components until ``stop`` is set or one fails, then wait for the others to finish their work.
 
-    Each part ends in its own bounded time: the operation, message or batch in hand is finished or recorded first.
-
-    Args:
-        parts: the parts.
-        stop: ends them all.
-        retry_wait: seconds before a part is started again.
-        restarted: receives the name of a part each time that it is about to be started again.
-
-    Raises:
-        Exception: what ended a part, once all others have ended.
+    The first permanent error is raised. After a transient one, ``on_restart`` receives the component's name, and the
+    component is restarted ``retry_wait`` seconds later.
     """
-    tasks = [asyncio.create_task(_supervise(part, stop, retry_wait, restarted), name=part.name) for part in parts]
+    tasks = [
+        asyncio.create_task(_supervise(component, stop, retry_wait, on_restart), name=component.name)
+        for component in components
+    ]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
     finally:
@@ -74,25 +64,27 @@ async def run_parts(
         outcomes = await asyncio.gather(*tasks, return_exceptions=True)
     errors = [outcome for outcome in outcomes if isinstance(outcome, Exception)]
     for error in errors[1:]:
-        _log.error("another part ended too", error=str(error))
+        _log.error("another component also failed", error=str(error))
     if errors:
         raise errors[0]
 
 
-async def _supervise(part: Part, stop: asyncio.Event, retry_wait: float, restarted: Callable[[str], None]) -> None:
+async def _supervise(
+    component: Component, stop: asyncio.Event, retry_wait: float, on_restart: Callable[[str], None]
+) -> None:
     while not stop.is_set():
         try:
-            await part.run(stop)
+            await component.run(stop)
         except TRANSIENT_ERRORS as exc:
-            part.trouble = f"{type(exc).__name__}: {exc.checked}: {exc.found}"
-            restarted(part.name)
-            _log.warning("a part of the service waits and will be started again", part=part.name, error=str(exc))
+            component.problem = f"{exc.code}: {exc.checked}: {exc.found}"
+            on_restart(component.name)
+            _log.warning("component failed and will restart", part=component.name, error=str(exc))
             await wait_unless_stopped(stop, retry_wait)
-            part.trouble = ""
+            component.problem = ""
         except ApplyLedgerError as exc:
-            part.trouble = f"{type(exc).__name__}: {exc.checked}: {exc.found}"
-            _log.error("a part of the service has ended, and the service with it", part=part.name, error=str(exc))
+            component.problem = f"{exc.code}: {exc.checked}: {exc.found}"
+            _log.error("component failed, stopping the service", part=component.name, error=str(exc))
             raise
         except Exception as exc:
-            part.trouble = f"a defect ({type(exc).__name__})"
+            component.problem = f"internal error: {type(exc).__name__}"
             raise

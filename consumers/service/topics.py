@@ -1,8 +1,7 @@
-"""Creates or checks the two topics with the settings that the guarantees need.
+"""Creation and checks of the two Kafka topics.
 
-``plan-commits`` carries orders: what is acknowledged must survive the loss of a broker, and must not be gone before an
-intake has read it. ``ledger-events`` carries the record: a reader of the topic alone can verify the chain only as long
-as nothing of it is removed, so it neither expires nor compacts.
+An acknowledged commit must survive the loss of a broker and remain until an intake has read it. The event topic is
+never expired or compacted, because its hash chains can only be verified from the first event.
 """
 
 from __future__ import annotations
@@ -22,17 +21,17 @@ from consumers.intake.errors import BrokerUnavailableError
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.catalog import MAX_BODY_BYTES
-from ledger.kafka.broker import BrokerSecurity, reason_of, told_by_client
+from ledger.kafka.broker import BrokerSecurity, capture_client_log, describe_client_error
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES
-from ledger.kafka.producer import Unreachable
+from ledger.kafka.producer import CLIENT_ERRORS
 
-_FRAME = 32 * 1024
-"""Room for key, headers and the frame of a batch beside a body."""
-_DAY = 24 * 3600 * 1000
+_OVERHEAD_BYTES = 32 * 1024
+"""Bytes reserved for the key, headers and batch framing."""
+_DAY_MS = 24 * 3600 * 1000
 _TOPIC_EXISTS = 36
-_ENOUGH_BROKERS = 3
-_OFFSETS_KEPT = "offsets.retention.minutes"
-_LOOK_AGAIN = 0.05
+_RECOMMENDED_BROKERS = 3
+_OFFSET_RETENTION = "offsets.retention.minutes"
+_POLL_INTERVAL = 0.05
 
 
 class TopicNotCreatedError(ApplyLedgerError):
@@ -40,24 +39,24 @@ class TopicNotCreatedError(ApplyLedgerError):
 
 
 class TopicDiffersError(ErrorGroup):
-    """A topic exists with other settings than the guarantees need; it is not changed."""
+    """An existing Kafka topic does not have the required settings."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
 class TopicSettings(BaseModel):
-    """Which topics, at which brokers, and how. Times are seconds.
+    """The names and layout of the topics.
 
     Attributes:
-        brokers: ``host:port`` pairs, separated by commas.
-        security: TLS and SASL.
-        client_id: as the brokers' logs show it.
-        commits_topic: of plan commits.
-        events_topic: of the ledger's events.
-        partitions: of a topic that is made; all messages of one destination are in one of them.
-        replication: copies of each message; by default three, or as many as there are brokers.
-        commit_retention_days: how long a commit is kept for an intake that is unreachable.
-        call_within: how long the brokers may take for one answer.
+        brokers: Comma-separated ``host:port`` pairs.
+        security: TLS and SASL settings.
+        client_id: The client name in the brokers' logs.
+        commits_topic: The topic of plan commits.
+        events_topic: The topic of ledger events.
+        partitions: Partitions of a new topic. All messages of one destination share a partition.
+        replication: The replication factor. Defaults to 3, or to the number of brokers if that is lower.
+        commit_retention_days: How long commits stay on their topic.
+        call_within: Timeout of one request, in seconds.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -74,7 +73,7 @@ class TopicSettings(BaseModel):
 
 
 class Verdict(StrEnum):
-    """What a check found."""
+    """The result of a check. ``WEAK`` means that the setting works but gives a weaker guarantee."""
 
     HOLDS = "holds"
     WEAK = "weak"
@@ -83,7 +82,7 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class BrokerCheck:
-    """One thing that was looked at. ``WEAK``: works, and promises less than it could."""
+    """One checked setting of the brokers or of a topic."""
 
     checked: str
     verdict: Verdict
@@ -93,9 +92,10 @@ class BrokerCheck:
 
     @property
     def finding(self) -> Finding:
-        """For a refusal."""
+        """The failed check as a finding."""
         return Finding(
             name="TopicSettingDiffers",
+            message=f"The setting {self.checked} is {self.found}; expected {self.expected}.",
             checked=self.checked,
             expected=self.expected,
             found=self.found,
@@ -105,17 +105,17 @@ class BrokerCheck:
 
 @dataclass(frozen=True, slots=True)
 class TopicState:
-    """What became of one topic."""
+    """A topic's layout and settings after :func:`create_topics`."""
 
     name: str
-    state: Literal["created", "was there"]
+    state: Literal["created", "exists"]
     partitions: int
     replication: int
     settings: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class _Wanted:
+class _TopicSpec:
     name: str
     partitions: int
     replication: int
@@ -128,224 +128,233 @@ class _Wanted:
 
 
 async def create_topics(settings: TopicSettings) -> list[TopicState]:
-    """Make the topics that are missing, and compare those that are there. Doing it again changes nothing.
+    """Create missing topics and check existing ones without changing them.
 
     Raises:
-        BrokerUnavailableError: no broker answered.
-        TopicNotCreatedError: the brokers refused one.
-        TopicDiffersError: one is there with settings that a guarantee cannot live with; each difference is named.
+        BrokerUnavailableError: No broker responded.
+        TopicNotCreatedError: The brokers refused to create a topic.
+        TopicDiffersError: An existing topic does not have the required settings.
     """
-    async with _admin(settings) as admin:
-        wanted = _wanted(settings, await _broker_count(admin, settings))
-        made = [topic.name for topic in wanted if await _create(admin, settings, topic)]
-        differing: list[BrokerCheck] = []
+    async with _open_admin(settings) as admin:
+        specs = _build_specs(settings, await _count_brokers(admin, settings))
+        created = [topic.name for topic in specs if await _create(admin, settings, topic)]
+        failures: list[BrokerCheck] = []
         states = []
-        for topic in wanted:
-            partitions, replication, found = await _described(admin, settings, topic)
-            differing += [
-                check for check in _compared(topic, partitions, replication, found) if check.verdict is Verdict.FAILS
+        for topic in specs:
+            partitions, replication, config = await _describe(admin, settings, topic)
+            failures += [
+                check
+                for check in _check_topic(topic, partitions, replication, config)
+                if check.verdict is Verdict.FAILS
             ]
-            state: Literal["created", "was there"] = "created" if topic.name in made else "was there"
+            state: Literal["created", "exists"] = "created" if topic.name in created else "exists"
             states.append(
-                TopicState(topic.name, state, partitions, replication, {key: found[key] for key in topic.settings})
+                TopicState(topic.name, state, partitions, replication, {key: config[key] for key in topic.settings})
             )
-    if differing:
+    if failures:
         raise TopicDiffersError(
-            checked="the topics that were there before",
-            findings=[check.finding for check in differing],
-            next_action="change these settings with the brokers' own tools (kafka-configs), then check again",
+            "The existing Kafka topics do not have the required settings.",
+            checked="the existing topics",
+            findings=[check.finding for check in failures],
+            next_action="change these settings with kafka-configs, then try again",
         )
     return states
 
 
 async def check_topics(settings: TopicSettings) -> list[BrokerCheck]:
-    """Everything at the brokers that a guarantee rests on, as it is; nothing is changed.
+    """Check the broker and topic settings that the guarantees depend on.
 
     Raises:
-        BrokerUnavailableError: no broker answered.
+        BrokerUnavailableError: No broker responded.
     """
-    async with _admin(settings) as admin:
-        count = await _broker_count(admin, settings)
-        checks = [_enough_brokers(count), await _kept_offsets(admin, settings)]
-        names = set(await _within(settings, admin.list_topics()))
-        for topic in _wanted(settings, count):
+    async with _open_admin(settings) as admin:
+        count = await _count_brokers(admin, settings)
+        checks = [_check_broker_count(count), await _check_offset_retention(admin, settings)]
+        names = set(await _call_with_timeout(settings, admin.list_topics()))
+        for topic in _build_specs(settings, count):
             if topic.name in names:
-                checks += _compared(topic, *await _described(admin, settings, topic))
+                checks += _check_topic(topic, *await _describe(admin, settings, topic))
             else:
                 checks.append(
                     BrokerCheck(
-                        f"the topic {topic.name}", Verdict.FAILS, "that it exists", "none", "apply-ledger kafka init"
+                        f"the topic {topic.name}", Verdict.FAILS, "an existing topic", "none", "apply-ledger kafka init"
                     )
                 )
     return checks
 
 
-def _wanted(settings: TopicSettings, brokers: int) -> Sequence[_Wanted]:
-    copies = settings.replication or min(_ENOUGH_BROKERS, brokers)
-    durable = {"min.insync.replicas": max(1, copies - 1)}
+def _build_specs(settings: TopicSettings, brokers: int) -> Sequence[_TopicSpec]:
+    replicas = settings.replication or min(_RECOMMENDED_BROKERS, brokers)
+    durable = {"min.insync.replicas": max(1, replicas - 1)}
     exact = {"cleanup.policy": "delete", "unclean.leader.election.enable": "false"}
     return (
-        _Wanted(
+        _TopicSpec(
             settings.commits_topic,
             settings.partitions,
-            copies,
+            replicas,
             exact,
             durable
             | {
-                "retention.ms": settings.commit_retention_days * _DAY,
+                "retention.ms": settings.commit_retention_days * _DAY_MS,
                 "retention.bytes": -1,
-                "max.message.bytes": MAX_MESSAGE_BYTES + _FRAME,
+                "max.message.bytes": MAX_MESSAGE_BYTES + _OVERHEAD_BYTES,
             },
         ),
-        _Wanted(
+        _TopicSpec(
             settings.events_topic,
             settings.partitions,
-            copies,
+            replicas,
             exact,
-            durable | {"retention.ms": -1, "retention.bytes": -1, "max.message.bytes": MAX_BODY_BYTES + _FRAME},
+            durable
+            | {"retention.ms": -1, "retention.bytes": -1, "max.message.bytes": MAX_BODY_BYTES + _OVERHEAD_BYTES},
         ),
     )
 
 
-def _compared(topic: _Wanted, partitions: int, replication: int, found: Mapping[str, str]) -> list[BrokerCheck]:
-    def check(what: str, holds: bool, expected: str, is_there: str, what_to_do: str) -> BrokerCheck:
-        verdict = Verdict.HOLDS if holds else Verdict.FAILS
-        return BrokerCheck(f"{what} of topic {topic.name}", verdict, expected, is_there, what_to_do)
+def _check_topic(topic: _TopicSpec, partitions: int, replication: int, config: Mapping[str, str]) -> list[BrokerCheck]:
+    def check(setting: str, passed: bool, expected: str, actual: str, remedy: str) -> BrokerCheck:
+        verdict = Verdict.HOLDS if passed else Verdict.FAILS
+        return BrokerCheck(f"{setting} of topic {topic.name}", verdict, expected, actual, remedy)
 
     checks = [
-        # Another number is no fault: the key decides the partition, and the same key is always in the same one.
+        # Any number works, because a destination's key always maps to one partition.
         check("partitions", partitions >= 1, "at least 1", str(partitions), "apply-ledger kafka init"),
         check(
             "replication",
             replication >= topic.replication,
             f"at least {topic.replication}",
             str(replication),
-            "give it more replicas (kafka-reassign-partitions), or it is lost with its broker",
+            "add replicas with kafka-reassign-partitions",
         ),
     ]
     for key, value in topic.exact.items():
-        checks.append(check(key, found.get(key) == value, value, found.get(key, "unknown"), _set(topic, key, value)))
-    for key, least in topic.at_least.items():
         checks.append(
             check(
                 key,
-                _is_at_least(found.get(key, ""), least),
-                "no limit" if least == -1 else f"at least {least}",
-                found.get(key, "unknown"),
-                _set(topic, key, str(least)),
+                config.get(key) == value,
+                value,
+                config.get(key, "unknown"),
+                _format_alter_command(topic, key, value),
+            )
+        )
+    for key, minimum in topic.at_least.items():
+        checks.append(
+            check(
+                key,
+                _is_at_least(config.get(key, ""), minimum),
+                "no limit" if minimum == -1 else f"at least {minimum}",
+                config.get(key, "unknown"),
+                _format_alter_command(topic, key, str(minimum)),
             )
         )
     return checks
 
 
-def _set(topic: _Wanted, key: str, value: str) -> str:
+def _format_alter_command(topic: _TopicSpec, key: str, value: str) -> str:
     return f"kafka-configs --alter --entity-type topics --entity-name {topic.name} --add-config {key}={value}"
 
 
-def _is_at_least(found: str, least: int) -> bool:
-    """-1 is no limit, which is more than any number."""
+def _is_at_least(value: str, minimum: int) -> bool:
+    """Compare a setting with a minimum, where -1 means unlimited."""
     try:
-        number = int(found)
+        number = int(value)
     except ValueError:
         return False
-    return number == -1 or (least != -1 and number >= least)
+    return number == -1 or (minimum != -1 and number >= minimum)
 
 
-def _enough_brokers(count: int) -> BrokerCheck:
-    enough = count >= _ENOUGH_BROKERS
+def _check_broker_count(count: int) -> BrokerCheck:
+    enough = count >= _RECOMMENDED_BROKERS
     return BrokerCheck(
         "the number of brokers",
         Verdict.HOLDS if enough else Verdict.WEAK,
-        f"at least {_ENOUGH_BROKERS}, so that one may be lost without losing a commit or waiting for it",
+        f"at least {_RECOMMENDED_BROKERS}, to tolerate the loss of one",
         str(count),
-        "nothing" if enough else "run three brokers where a commit must outlive the disk of one",
+        "nothing" if enough else "run three brokers if commits must survive a disk failure",
     )
 
 
-async def _kept_offsets(admin: Any, settings: TopicSettings) -> BrokerCheck:
-    """How long the brokers remember what a group has read, if nobody of it is there."""
-    wanted = settings.commit_retention_days * 24 * 60
-    brokers = (await _within(settings, admin.describe_cluster()))["brokers"]
+async def _check_offset_retention(admin: Any, settings: TopicSettings) -> BrokerCheck:
+    """Check that the brokers keep an inactive group's offsets for as long as they keep commits."""
+    required = settings.commit_retention_days * 24 * 60
+    brokers = (await _call_with_timeout(settings, admin.describe_cluster()))["brokers"]
     resources = [ConfigResource(ConfigResourceType.BROKER, str(broker["node_id"])) for broker in brokers]
-    found: list[int] = []
-    for answer in await _within(settings, admin.describe_configs(resources)):
-        for _, _, _, _, entries in answer.resources:
-            found += [int(entry[1]) for entry in entries if entry[0] == _OFFSETS_KEPT]
-    least = min(found, default=0)
+    retentions: list[int] = []
+    for response in await _call_with_timeout(settings, admin.describe_configs(resources)):
+        for _, _, _, _, entries in response.resources:
+            retentions += [int(entry[1]) for entry in entries if entry[0] == _OFFSET_RETENTION]
+    shortest = min(retentions, default=0)
     return BrokerCheck(
-        _OFFSETS_KEPT,
-        Verdict.HOLDS if least >= wanted else Verdict.WEAK,
-        f"at least {wanted}, as long as commits are kept; otherwise, if all intakes are stopped for "
-        "longer, they read old commits again (the inbox ignores them)",
-        str(least) if found else "unknown",
-        "nothing" if least >= wanted else f"set {_OFFSETS_KEPT}={wanted} in the brokers' configuration",
+        _OFFSET_RETENTION,
+        Verdict.HOLDS if shortest >= required else Verdict.WEAK,
+        f"at least {required}, so that old commits are not read again after a long downtime",
+        str(shortest) if retentions else "unknown",
+        "nothing" if shortest >= required else f"set {_OFFSET_RETENTION}={required} in the brokers' configuration",
     )
 
 
 @asynccontextmanager
-async def _admin(settings: TopicSettings) -> AsyncIterator[Any]:
+async def _open_admin(settings: TopicSettings) -> AsyncIterator[Any]:
     admin = AIOKafkaAdminClient(
         bootstrap_servers=settings.brokers,
         client_id=settings.client_id,
         request_timeout_ms=round(settings.call_within * 1000),
-        **settings.security.client_options(),
+        **settings.security.build_client_options(),
     )
-    with told_by_client() as told:
+    with capture_client_log() as client_log:
         try:
-            await _within(settings, admin.start())
+            await _call_with_timeout(settings, admin.start())
             yield admin
-        except Unreachable as exc:
+        except CLIENT_ERRORS as exc:
             raise BrokerUnavailableError(
-                checked=f"the brokers {settings.brokers}",
-                expected=f"an answer within {settings.call_within:g} s",
-                found=reason_of(exc, told),
-                next_action="check address, credentials and certificate",
+                settings.brokers, settings.call_within, describe_client_error(exc, client_log)
             ) from exc
         finally:
-            with suppress(*Unreachable):  # what happened before is what counts
-                await _within(settings, admin.close())
+            with suppress(*CLIENT_ERRORS):  # Do not mask the result of the block.
+                await _call_with_timeout(settings, admin.close())
 
 
-async def _within(settings: TopicSettings, call: Any) -> Any:
+async def _call_with_timeout(settings: TopicSettings, call: Any) -> Any:
     async with asyncio.timeout(settings.call_within):
         return await call
 
 
-async def _broker_count(admin: Any, settings: TopicSettings) -> int:
-    return len((await _within(settings, admin.describe_cluster()))["brokers"])
+async def _count_brokers(admin: Any, settings: TopicSettings) -> int:
+    return len((await _call_with_timeout(settings, admin.describe_cluster()))["brokers"])
 
 
-async def _create(admin: Any, settings: TopicSettings, topic: _Wanted) -> bool:
-    """Whether it was made now. Errors come in the reply and are never raised by the client."""
+async def _create(admin: Any, settings: TopicSettings, topic: _TopicSpec) -> bool:
+    """Create the topic, or return False if it exists. aiokafka returns these errors instead of raising them."""
     new = NewTopic(topic.name, topic.partitions, topic.replication, topic_configs=topic.settings)
-    reply = await _within(settings, admin.create_topics([new]))
+    reply = await _call_with_timeout(settings, admin.create_topics([new]))
     for name, code, message in ((error[0], error[1], error[2]) for error in reply.topic_errors):
         if code == _TOPIC_EXISTS:
             return False
         if code != 0:
             raise TopicNotCreatedError(
+                f"Kafka refused to create topic '{name}'.",
                 checked=f"the creation of topic {name}",
-                expected=f"{topic.partitions} partitions with {topic.replication} copies each",
-                found=message or f"error {code} of Kafka",
-                next_action="fix the stated cause; a topic needs as many brokers as it has copies",
+                expected=f"{topic.partitions} partitions with {topic.replication} replicas each",
+                found=message or f"Kafka error {code}",
+                next_action="check your permissions and that there are at least as many brokers as replicas",
             )
     return True
 
 
-async def _described(admin: Any, settings: TopicSettings, topic: _Wanted) -> tuple[int, int, dict[str, str]]:
-    """Partitions, the least number of copies, and the settings of a topic that is there.
+async def _describe(admin: Any, settings: TopicSettings, topic: _TopicSpec) -> tuple[int, int, dict[str, str]]:
+    """Return a topic's partition count, lowest replica count and settings.
 
-    A broker answers the creation of a topic a little before it knows what was created.
+    This polls, because a broker confirms a new topic shortly before it can describe it.
     """
     resource = ConfigResource(ConfigResourceType.TOPIC, topic.name)
     async with asyncio.timeout(settings.call_within):
         while True:
             (description,) = await admin.describe_topics([topic.name])
             partitions = description["partitions"]
-            found: dict[str, str] = {}
-            for answer in await admin.describe_configs([resource]):
-                for _, _, _, _, entries in answer.resources:
-                    found |= {entry[0]: entry[1] for entry in entries}
-            if partitions and found:
-                return len(partitions), min(len(partition["replicas"]) for partition in partitions), found
-            await asyncio.sleep(_LOOK_AGAIN)
+            config: dict[str, str] = {}
+            for response in await admin.describe_configs([resource]):
+                for _, _, _, _, entries in response.resources:
+                    config |= {entry[0]: entry[1] for entry in entries}
+            if partitions and config:
+                return len(partitions), min(len(partition["replicas"]) for partition in partitions), config
+            await asyncio.sleep(_POLL_INTERVAL)

@@ -19,10 +19,10 @@ from ledger.store.embedded.own_database import keep_running
 
 if TYPE_CHECKING:
     from consumers.service.checkpoints import CheckpointPolicy
-    from consumers.service.sampler import SampledLedger
+    from consumers.service.sampler import LedgerSampler
     from consumers.service.service import Service
     from consumers.service.status import StatusServer
-    from consumers.service.supervisor import Part
+    from consumers.service.supervisor import Component
     from ledger.settings.installation import Settings
     from ledger.store.embedded.server import Dsns
 
@@ -42,13 +42,13 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
     """Run the service until SIGINT or SIGTERM.
 
     Raises:
-        NothingToServeError: no part is wanted, or could run.
+        ConfigurationError: no part is wanted, or could run.
         ConfigurationError: no destination is declared, or what Kafka needs is wrong.
-        StatusPortError: the port for metrics cannot be listened on.
+        ConfigurationError: the port for metrics cannot be listened on.
         ApplyLedgerError: what ended a part, and the service with it.
     """
-    from consumers.service.sampler import SampledLedger
-    from consumers.service.supervisor import Part
+    from consumers.service.sampler import LedgerSampler
+    from consumers.service.supervisor import Component
     from ledger.plan.storage.private_copy import get_temp_folder
     from ledger.plan.storage.private_folder import remove_abandoned
 
@@ -62,15 +62,15 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
     if not isinstance(settings.artifact_root, Path):
         await asyncio.to_thread(remove_abandoned, get_temp_folder())
     service = _service(settings, await get_dsns(settings), wanted)
-    parts = service.parts()
+    parts = service.build_components()
     stop = create_stop_event()
     more = []
     if settings.dsn is None:
-        more.append(Part("database", partial(keep_running, get_embedded_server(settings))))
-    async with SampledLedger(service.dsn) as sampled:
+        more.append(Component("database", partial(keep_running, get_embedded_server(settings))))
+    async with LedgerSampler(service.dsn) as sampled:
         if wanted.metrics_port is not None:
             status = _status(service, parts, sampled, wanted.metrics_host, wanted.metrics_port)
-            more.append(Part("status", status.run_until))
+            more.append(Component("status", status.run_until))
             stderr.print(f"metrics and health at {status.address}")
         _say_what_is_served(settings, service)
         await service.run_until(stop, parts, *more)
@@ -78,7 +78,7 @@ async def serve(settings: Settings, wanted: WantedParts) -> int:
     return ExitCode.DONE
 
 
-def _status(service: Service, parts: Sequence[Part], sampled: SampledLedger, host: str, port: int) -> StatusServer:
+def _status(service: Service, parts: Sequence[Component], sampled: LedgerSampler, host: str, port: int) -> StatusServer:
     from consumers.service.status import StatusServer
 
     return StatusServer(
@@ -86,8 +86,8 @@ def _status(service: Service, parts: Sequence[Part], sampled: SampledLedger, hos
         port,
         service.metrics,
         parts,
-        stuck=service.stuck,
-        unready=lambda: service.unready(parts),
+        liveness=service.check_liveness,
+        readiness=lambda: service.check_readiness(parts),
         refresh=partial(service.refresh_metrics, sampled),
     )
 
@@ -121,14 +121,14 @@ def _service(settings: Settings, dsns: Dsns, wanted: WantedParts) -> Service:
                 None,
                 turns=share,
                 bell=bell,
-                observe=metrics.observer(binding),
-                recorded=metrics.recorder(binding),
+                observe=metrics.create_progress_observer(binding),
+                recorded=metrics.create_append_observer(binding),
             )
             for binding in bindings
             if wanted.writers
         ],
-        share=share,
-        bell=bell if wanted.writers else None,
+        balancer=share,
+        listener=bell if wanted.writers else None,
         intake=kafka.intake_settings() if wanted.intake and kafka.is_configured else None,
         relay=kafka.relay_settings() if wanted.relay and kafka.is_configured else None,
         metrics=metrics,

@@ -1,7 +1,4 @@
-"""How Kafka's brokers are reached: addresses, TLS, SASL; and what their client said when they were not.
-
-Nothing here imports a client: producers and consumers speak to Kafka, each with one of its own.
-"""
+"""TLS and SASL settings for Kafka, and diagnosis of failed connections."""
 
 from __future__ import annotations
 
@@ -21,20 +18,20 @@ SecurityProtocol = Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
 SaslMechanism = Literal["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]
 TOPIC_NAME = r"^[A-Za-z0-9._-]{1,249}$"
 
-_CLIENTS_LOGGER = "aiokafka"
+_CLIENT_LOGGER = "aiokafka"
 
 
 class BrokerSecurity(BaseModel):
-    """Who we are to the brokers, and how we know that they are the right ones.
+    """Authentication and encryption of broker connections.
 
     Attributes:
-        protocol: with or without TLS, with or without SASL.
-        sasl_mechanism: how the password is proven; SCRAM never sends it.
-        username: of the SASL account.
-        password: of the SASL account.
-        ca_file: authorities in PEM that brokers' certificates are checked against; by default the system's.
-        cert_file: our own certificate in PEM, where brokers ask for one; may hold the key as well.
-        key_file: its key, where that stands in a file of its own.
+        protocol: The Kafka security protocol.
+        sasl_mechanism: The SASL mechanism. SCRAM never sends the password.
+        username: The SASL user name.
+        password: The SASL password.
+        ca_file: PEM file of trusted certificate authorities. Defaults to the system's.
+        cert_file: PEM file of the client certificate, which may include the key.
+        key_file: PEM file of the client key, if it is separate.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -48,21 +45,21 @@ class BrokerSecurity(BaseModel):
     key_file: Path | None = None
 
     @model_validator(mode="after")
-    def _belongs_together(self) -> Self:
-        """What would be passed over in silence by the client is refused: it was given for a reason."""
+    def _validate_combination(self) -> Self:
+        """Reject incomplete settings, and settings that the client would silently ignore."""
         if self.has_sasl and not (self.username and self.password):
             raise ValueError(f"{self.protocol} needs a username and a password")
         if not self.has_sasl and (self.username or self.password):
-            raise ValueError(f"a username or a password is of no use with {self.protocol}; SASL_SSL takes them")
+            raise ValueError(f"{self.protocol} does not use a username or password; use SASL_SSL")
         if not self.has_tls and (self.ca_file or self.cert_file or self.key_file):
-            raise ValueError(f"certificate files are of no use with {self.protocol}; SSL and SASL_SSL take them")
+            raise ValueError(f"{self.protocol} does not use certificate files; use SSL or SASL_SSL")
         if self.key_file and not self.cert_file:
-            raise ValueError("a key_file needs the cert_file that it belongs to")
+            raise ValueError("key_file requires cert_file")
         return self
 
     @property
     def has_sasl(self) -> bool:
-        """Whether a password is proven to the broker."""
+        """Whether the client authenticates with SASL."""
         return self.protocol.startswith("SASL_")
 
     @property
@@ -70,11 +67,11 @@ class BrokerSecurity(BaseModel):
         """Whether the connection is encrypted and the broker's certificate checked."""
         return self.protocol.endswith("SSL")
 
-    def client_options(self) -> dict[str, Any]:
-        """Arguments of every client of aiokafka.
+    def build_client_options(self) -> dict[str, Any]:
+        """Return the security arguments for an aiokafka client.
 
         Raises:
-            ConfigurationError: a certificate file cannot be read or is none.
+            ConfigurationError: A certificate file is unreadable or invalid.
         """
         options: dict[str, Any] = {"security_protocol": self.protocol}
         if self.has_sasl and self.password is not None:
@@ -84,26 +81,27 @@ class BrokerSecurity(BaseModel):
                 "sasl_plain_password": self.password.get_secret_value(),
             }
         if self.has_tls:
-            options["ssl_context"] = self._tls()
+            options["ssl_context"] = self._create_ssl_context()
         return options
 
-    def _tls(self) -> ssl.SSLContext:
+    def _create_ssl_context(self) -> ssl.SSLContext:
         try:
             context = create_tls_context(self.ca_file)
         except (OSError, ssl.SSLError) as exc:
-            raise _unusable("ca_file", self.ca_file, exc) from exc
+            raise _certificate_error("ca_file", self.ca_file, exc) from exc
         if self.cert_file is not None:
             try:
-                # an encrypted key would ask on the terminal, and a service has none
+                # The empty password prevents a terminal prompt for an encrypted key.
                 context.load_cert_chain(str(self.cert_file), self.key_file and str(self.key_file), password="")
             except (OSError, ssl.SSLError) as exc:
-                raise _unusable("cert_file or key_file", self.cert_file, exc) from exc
+                raise _certificate_error("cert_file or key_file", self.cert_file, exc) from exc
         return context
 
 
-def _unusable(what: str, path: Path | None, error: Exception) -> ConfigurationError:
+def _certificate_error(setting: str, path: Path | None, error: Exception) -> ConfigurationError:
     return ConfigurationError(
-        checked=f"the {what} for the brokers",
+        f"Cannot load the Kafka {setting} '{path}'.",
+        checked=f"the {setting} for the brokers",
         expected="a readable PEM file without a passphrase",
         found=f"{path}: {type(error).__name__}",
         next_action="correct the setting, or make the file readable for this user",
@@ -111,26 +109,26 @@ def _unusable(what: str, path: Path | None, error: Exception) -> ConfigurationEr
 
 
 @contextmanager
-def told_by_client() -> Iterator[list[str]]:
-    """Collects what the brokers' client logs meanwhile, the newest last.
+def capture_client_log() -> Iterator[list[str]]:
+    """Collect aiokafka's warnings and errors for the duration of the block.
 
-    A wrong password, a wrong certificate and nobody there raise one and the same error; the reason is only in its log.
+    A wrong password, a bad certificate and an unreachable broker raise the same error. Only the log has the reason.
     """
-    told: list[str] = []
+    client_log: list[str] = []
 
     class Listener(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            told.append(record.getMessage())
+            client_log.append(record.getMessage())
 
     listener = Listener(logging.WARNING)
-    logger = logging.getLogger(_CLIENTS_LOGGER)
+    logger = logging.getLogger(_CLIENT_LOGGER)
     logger.addHandler(listener)
     try:
-        yield told
+        yield client_log
     finally:
         logger.removeHandler(listener)
 
 
-def reason_of(error: BaseException | None, told: list[str]) -> str:
-    """The error's name, and what the client logged last."""
-    return ": ".join([type(error).__name__, *told[-1:]])
+def describe_client_error(error: BaseException | None, client_log: list[str]) -> str:
+    """Return the error's class name followed by the client's last log message."""
+    return ": ".join([type(error).__name__, *client_log[-1:]])

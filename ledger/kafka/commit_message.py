@@ -1,8 +1,8 @@
-"""A plan commit as a message: key, headers and body, and the checks of a received one (design 5).
+"""Encoding and validation of plan commit messages.
 
-The key is the binding, so that one partition holds all commits of a destination in their order. Headers are the
-attributes of CloudEvents in Kafka's binary mode. The body is the commit's canonical bytes and carries no operations:
-a plan of any size is named by its checksum, so a message stays far below every broker's limit (FF28).
+The key is the binding, which keeps a destination's commits in order on one partition. The headers are CloudEvents
+attributes in binary mode. The body is the commit's canonical JSON. It refers to the plan by checksum, so its size does
+not depend on the number of operations (FF28).
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from ledger.plan.format.decode import decode_json
 from ledger.plan.format.errors import JsonDocumentError
 
 COMMIT_TYPE = "apply-ledger.plan-commit.v1"
-"""``ce_type``: kind and version of the body."""
+"""The ``ce_type`` header, which identifies the body's format and version."""
 
 CLOUD_EVENTS_VERSION = "1.0"
 CONTENT_TYPE = "application/json"
 MAX_MESSAGE_BYTES = 256 * 1024
-"""Of a body. A commit is repeated whole in its event, whose body has the same limit (``ledger.events``)."""
+"""The maximum body size, equal to that of the event that stores the commit."""
 
-_AGAIN = "publish the commit again with this program"
+_REPUBLISH = "publish the commit again with `apply-ledger commit`"
 Headers = Sequence[tuple[str, bytes]]
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What is put on the topic."""
+    """A Kafka message."""
 
     key: bytes
     value: bytes
@@ -44,21 +44,24 @@ class Message:
 
 
 class MessageRefusedError(ApplyLedgerError):
-    """Base of the reasons why a message is not a plan commit. Texts name fields and sizes, no payload's content."""
+    """The message is not a valid plan commit.
+
+    The codes of these errors are stored in the ledger. Their texts give field names and sizes, never message content.
+    """
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class TombstoneMessageError(MessageRefusedError):
-    """A message without a body; it cannot withdraw a commit."""
+    """The message has no body."""
 
 
 class MessageTooLargeError(MessageRefusedError):
-    """The body, or one of its texts, is longer than a commit may be (FF28)."""
+    """The message or one of its fields is too large."""
 
 
 class MessageNotJsonError(MessageRefusedError):
-    """The body is not one JSON object in UTF-8 (FF27)."""
+    """The message body is not valid JSON."""
 
 
 class MissingHeaderError(MessageRefusedError):
@@ -66,36 +69,36 @@ class MissingHeaderError(MessageRefusedError):
 
 
 class UnknownMessageVersionError(MessageRefusedError):
-    """The message has another kind, or a version that this program does not know (G10)."""
+    """The message has an unsupported type or version."""
 
 
 class InvalidCommitError(MessageRefusedError):
-    """The body is not a commit: fields are missing, unknown or of another type."""
+    """The commit has missing, unknown or invalid fields."""
 
 
 class ContradictoryMessageError(MessageRefusedError):
-    """Key, headers and body contradict each other."""
+    """The key, headers and body of the message do not match."""
 
 
 class CommitLocationError(MessageRefusedError):
-    """The commit names a location that is not a run directory below an artifact root; it is never followed."""
+    """The commit does not point to a run directory below the artifact root."""
 
 
-def message_key(binding: DestinationBinding) -> bytes:
-    """The key under which all commits of one destination stay in order: its url and branch, normalised."""
-    named = binding.normalised()
-    return canonical_json_bytes([named.url, named.branch])
+def encode_message_key(binding: DestinationBinding) -> bytes:
+    """Return the message key of a destination: its normalised URL and branch."""
+    normalised = binding.normalised()
+    return canonical_json_bytes([normalised.url, normalised.branch])
 
 
 def encode_commit(commit: PlanCommit) -> Message:
-    """The message for a commit.
+    """Encode a commit as a message.
 
     Raises:
-        MessageTooLargeError: the commit or one of its texts is too long; nothing was sent (FF28).
+        MessageTooLargeError: The commit, its reason or its actor is too long (FF28).
     """
-    _require_short_texts(commit)
+    _check_text_lengths(commit)
     value = commit.canonical_bytes()
-    _require_size(value)
+    _check_size(value)
     headers = [
         ("ce_specversion", CLOUD_EVENTS_VERSION),
         ("ce_type", COMMIT_TYPE),
@@ -107,132 +110,147 @@ def encode_commit(commit: PlanCommit) -> Message:
     ]
     if commit.traceparent is not None:
         headers.append(("traceparent", commit.traceparent))
-    return Message(message_key(commit.binding), value, tuple((name, text.encode()) for name, text in headers))
+    return Message(encode_message_key(commit.binding), value, tuple((name, text.encode()) for name, text in headers))
 
 
 def decode_commit(key: bytes | None, value: bytes | None, headers: Headers) -> PlanCommit:
-    """The commit that a message carries.
+    """Decode and validate a commit message.
 
     Raises:
-        MessageRefusedError: one of its subclasses; the message is no plan commit.
+        MessageRefusedError: The message is not a valid commit. The subclass gives the reason.
     """
     if value is None:
         raise TombstoneMessageError(
+            "The message has no body.",
             checked="the body of the message",
             expected="a plan commit",
-            found="no body at all",
-            next_action="to stop a run use `apply-ledger stop`; a message cannot withdraw a commit",
+            found="a tombstone",
+            next_action="use `apply-ledger stop` to stop a run; a tombstone does not withdraw a commit",
         )
-    _require_size(value)
-    _require_version(headers)
-    commit = _commit_of(value)
-    _require_short_texts(commit)
-    _require_agreement(commit, key, headers)
-    _require_location(commit.artifact)
+    _check_size(value)
+    _check_version(headers)
+    commit = _parse_commit(value)
+    _check_text_lengths(commit)
+    _check_consistency(commit, key, headers)
+    _check_location(commit.artifact)
     return commit
 
 
-def _require_size(value: bytes) -> None:
+def _check_size(value: bytes) -> None:
     if len(value) > MAX_MESSAGE_BYTES:
         raise MessageTooLargeError(
+            f"The commit message is {len(value):,} bytes long, above the limit of {MAX_MESSAGE_BYTES:,}.",
             checked="the size of the commit's message",
             expected=f"at most {MAX_MESSAGE_BYTES:,} bytes",
             found=f"{len(value):,} bytes",
-            next_action="name the plan by its checksum and location; operations are never part of a commit",
+            next_action="refer to the plan by checksum and location instead of including its operations",
         )
 
 
-def _require_short_texts(commit: PlanCommit) -> None:
+def _check_text_lengths(commit: PlanCommit) -> None:
     for field, text, limit in (("reason", commit.reason, MAX_REASON_BYTES), ("actor", commit.actor, MAX_ACTOR_BYTES)):
         size = len(text.encode("utf-8", "surrogatepass"))
         if size > limit:
             raise MessageTooLargeError(
+                f"The commit's {field} is {size:,} bytes long, above the limit of {limit:,}.",
                 checked=f"the field {field} of the commit",
                 expected=f"at most {limit:,} bytes",
                 found=f"{size:,} bytes",
-                next_action=f"shorten the {field}, or name a document that holds it",
+                next_action=f"shorten the {field}",
             )
 
 
-def _header(headers: Headers, name: str) -> bytes:
-    values = [value for found, value in headers if found == name]
+def _get_header(headers: Headers, name: str) -> bytes:
+    values = [value for header, value in headers if header == name]
     if len(values) != 1:
         raise MissingHeaderError(
+            f"The message has {len(values)} '{name}' headers instead of one.",
             checked=f"the header {name}",
             expected="exactly one",
             found=f"{len(values)}",
-            next_action=_AGAIN,
+            next_action=_REPUBLISH,
         )
     return values[0]
 
 
-def _require_version(headers: Headers) -> None:
+def _check_version(headers: Headers) -> None:
     for name, expected in (("ce_specversion", CLOUD_EVENTS_VERSION), ("ce_type", COMMIT_TYPE)):
-        found = _header(headers, name)
-        if found != expected.encode():
+        actual = _get_header(headers, name)
+        if actual != expected.encode():
             raise UnknownMessageVersionError(
+                f"The message's '{name}' header is not '{expected}'.",
                 checked=f"the header {name}",
                 expected=expected,
-                found=f"another value of {len(found)} bytes",
-                next_action="if the message has a newer version, update this program; otherwise publish with this one",
+                found=f"another value of {len(actual)} bytes",
+                next_action="use the same version of apply-ledger for publishers and workers",
             )
 
 
-def _commit_of(value: bytes) -> PlanCommit:
+def _parse_commit(value: bytes) -> PlanCommit:
     try:
         document = decode_json(value, what="the body of the message")
     except JsonDocumentError as exc:
         raise MessageNotJsonError(
-            checked=exc.checked, expected=exc.expected, found=exc.found, next_action=_AGAIN
-        ) from None  # the cause could show the payload
+            "The message body is not valid JSON.",
+            checked=exc.checked,
+            expected=exc.expected,
+            found=exc.found,
+            next_action=_REPUBLISH,
+        ) from None  # The cause could reveal the payload.
     try:
         commit = PlanCommit.model_validate(document)
         commit.binding.normalised()
     except ValidationError as exc:
-        # Only names of our own: a field that the sender made up is part of the payload.
-        faults = sorted(
+        # The name of an unknown field is message content, so it is not shown.
+        problems = sorted(
             {
-                "a field that a commit does not have"
-                if fault["type"] == "extra_forbidden"
-                else _told(fault["loc"], fault["type"])
-                for fault in exc.errors(include_input=False)
+                "an unknown field"
+                if problem["type"] == "extra_forbidden"
+                else _format_problem(problem["loc"], problem["type"])
+                for problem in exc.errors(include_input=False)
             }
         )
         raise InvalidCommitError(
+            "The commit has missing, unknown or invalid fields.",
             checked="the fields of the commit",
             expected="a plan commit of version 1",
-            found=f"{len(faults)} at fault: {', '.join(faults)}",
-            next_action=_AGAIN,
-        ) from None  # the cause would show the values
+            found=f"{len(problems)} invalid: {', '.join(problems)}",
+            next_action=_REPUBLISH,
+        ) from None  # The cause would reveal the values.
     except ConfigurationError as exc:
         raise InvalidCommitError(
-            checked="the binding of the commit", expected=exc.expected, found="another url", next_action=_AGAIN
-        ) from None  # a url may hold a secret
+            "The commit's destination URL is invalid.",
+            checked="the binding of the commit",
+            expected=exc.expected,
+            found="an invalid URL",
+            next_action=_REPUBLISH,
+        ) from None  # The URL may contain a secret.
     return commit
 
 
-def _told(place: tuple[int | str, ...], fault: str) -> str:
-    return f"{'.'.join(map(str, place)) or 'body'} ({fault})"
+def _format_problem(location: tuple[int | str, ...], problem: str) -> str:
+    return f"{'.'.join(map(str, location)) or 'body'} ({problem})"
 
 
-def _require_agreement(commit: PlanCommit, key: bytes | None, headers: Headers) -> None:
-    named = commit_id(commit.run_id, commit.plan_checksum)
-    agree = {
-        "commit_id, against run id and checksum": commit.commit_id == named,
-        "ce_id, against commit_id": _header(headers, "ce_id") == commit.commit_id.encode(),
-        "key, against the binding": key == message_key(commit.binding),
+def _check_consistency(commit: PlanCommit, key: bytes | None, headers: Headers) -> None:
+    expected_id = commit_id(commit.run_id, commit.plan_checksum)
+    checks = {
+        "commit_id, against run id and checksum": commit.commit_id == expected_id,
+        "ce_id, against commit_id": _get_header(headers, "ce_id") == commit.commit_id.encode(),
+        "key, against the binding": key == encode_message_key(commit.binding),
     }
-    wrong = [what for what, holds in agree.items() if not holds]
-    if wrong:
+    mismatches = [label for label, passed in checks.items() if not passed]
+    if mismatches:
         raise ContradictoryMessageError(
-            checked="that key, headers and body of the message belong together",
+            "The key, headers and body of the message do not match.",
+            checked="the key, headers and body of the message",
             expected="one commit of one run, under the key of its binding",
-            found=f"a difference in {'; in '.join(wrong)}",
-            next_action=_AGAIN,
+            found=f"a difference in {'; in '.join(mismatches)}",
+            next_action=_REPUBLISH,
         )
 
 
-def _require_location(artifact: str) -> None:
+def _check_location(artifact: str) -> None:
     parts = PurePosixPath(artifact).parts
     if (
         "://" in artifact
@@ -243,8 +261,9 @@ def _require_location(artifact: str) -> None:
         or ".." in parts
     ):
         raise CommitLocationError(
+            "The commit does not point to a run directory below the artifact root.",
             checked="the artifact's location in the commit",
             expected="a run directory relative to the writer's artifact root, as <sync name>/<run id>",
-            found="a URL, an absolute path, or a path that leads out",
-            next_action="commit the run again from the root that the writer is configured with",
+            found="a URL, an absolute path or a path outside the root",
+            next_action="commit the run again from the writer's artifact root",
         )

@@ -1,8 +1,8 @@
-"""One idempotent producer of Kafka, thrown away after every error; for those who publish and for those who relay.
+"""An idempotent Kafka producer that is replaced after every error.
 
-Its client has no limit of its own while brokers are away, and after an error its sequence numbers have a gap that the
-brokers refuse for ever. So every call stands under a deadline of its caller's, and a client that has failed once is not
-used again. What it still held may be written later, or never; both callers send it again and readers know repeats.
+aiokafka waits indefinitely for unreachable brokers, so callers must apply their own timeout. A failed send leaves a gap
+in the producer's sequence numbers, after which the brokers reject it permanently. Messages queued in a discarded
+producer may or may not be delivered: callers resend them, and readers ignore duplicates.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from ledger.kafka.broker import BrokerSecurity
 
 _log = structlog.get_logger(__name__)
 
-_CLOSE_WITHIN = 2.0
-"""Seconds for what is still on its way; a client whose brokers are unreachable never closes by itself."""
+_CLOSE_TIMEOUT = 2.0
+"""Seconds to wait for queued messages when closing."""
 
-Unreachable = (KafkaError, OSError, TimeoutError)
-"""What the client raises if brokers are unreachable, refuse, or are too slow for the caller's deadline."""
+CLIENT_ERRORS = (KafkaError, OSError, TimeoutError)
+"""The errors raised when brokers are unreachable, reject a request or exceed the caller's timeout."""
 
 
 class IdempotentProducer:
-    """One client at a time, started when it is first wanted. Several tasks may use it at once."""
+    """Manages one aiokafka producer, started on first use. Several tasks can share it."""
 
     def __init__(
         self, brokers: str, security: BrokerSecurity, *, client_id: str, request_timeout: float, max_request_size: int
     ) -> None:
-        """``request_timeout`` in seconds, of one request; ``max_request_size`` in bytes."""
+        """Store the options. ``request_timeout`` is in seconds and ``max_request_size`` in bytes."""
         self._options: dict[str, Any] = {
             "bootstrap_servers": brokers,
             "client_id": client_id,
@@ -42,61 +42,61 @@ class IdempotentProducer:
             "max_request_size": max_request_size,
         }
         self._security = security
-        self._close_within = min(_CLOSE_WITHIN, request_timeout)
+        self._close_timeout = min(_CLOSE_TIMEOUT, request_timeout)
         self._producer: AIOKafkaProducer | None = None
         self._starting = asyncio.Lock()
 
-    async def connected(self) -> AIOKafkaProducer:
-        """The client, started.
+    async def connect(self) -> AIOKafkaProducer:
+        """Return the running producer, starting one if necessary.
 
         Raises:
-            ConfigurationError: a certificate file cannot be read.
-            KafkaError, OSError: no broker took the connection.
+            ConfigurationError: A certificate file cannot be read.
+            KafkaError, OSError: No broker accepted the connection.
         """
         async with self._starting:
             if self._producer is None:
-                producer = AIOKafkaProducer(**self._options, **self._security.client_options())
+                producer = AIOKafkaProducer(**self._options, **self._security.build_client_options())
                 try:
                     await producer.start()
-                except BaseException:  # whatever it was, sockets and tasks of a half-started client must not stay
-                    await self._end(producer)
+                except BaseException:  # Do not leak the sockets and tasks of a half-started client.
+                    await self._stop(producer)
                     raise
                 self._producer = producer
             return self._producer
 
     async def drop(self, producer: AIOKafkaProducer | None) -> None:
-        """Close a client after an error, unless another task has done so and a new one is in use."""
+        """Discard a producer that failed, unless another task has already replaced it."""
         if producer is not None and producer is self._producer:
             await self.close()
 
     async def close(self) -> None:
-        """Close the connection. What was acknowledged stays so."""
+        """Close the current producer, if there is one."""
         producer, self._producer = self._producer, None
         if producer is not None:
-            await self._end(producer)
+            await self._stop(producer)
 
-    async def _end(self, producer: AIOKafkaProducer) -> None:
+    async def _stop(self, producer: AIOKafkaProducer) -> None:
         try:
-            async with asyncio.timeout(self._close_within):
+            async with asyncio.timeout(self._close_timeout):
                 await producer.stop()
-        except Unreachable as exc:
-            _log.warning("the broker's client did not close in time", why=type(exc).__name__)
+        except CLIENT_ERRORS as exc:
+            _log.warning("Kafka producer did not close in time", error=type(exc).__name__)
         finally:
-            await _end_what_is_left(producer)
+            await _force_close(producer)
 
 
-async def _end_what_is_left(producer: AIOKafkaProducer) -> None:
-    """Sockets, and tasks that wait for brokers that may never come back: a stop that was given up leaves them."""
-    with suppress(*Unreachable):
+async def _force_close(producer: AIOKafkaProducer) -> None:
+    """Close the sockets and cancel the tasks that a timed-out ``stop()`` leaves behind."""
+    with suppress(*CLIENT_ERRORS):
         await producer.client.close()
-    owners = (producer._sender, producer._message_accumulator)  # nothing public ends what they started
-    left = [task for task in asyncio.all_tasks() if any(_works_for(task) is owner for owner in owners)]
-    for task in left:
+    owners = (producer._sender, producer._message_accumulator)  # No public method cancels their tasks.
+    tasks = [task for task in asyncio.all_tasks() if any(_get_task_owner(task) is owner for owner in owners)]
+    for task in tasks:
         task.cancel()
-    await asyncio.gather(*left, return_exceptions=True)
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _works_for(task: asyncio.Task[Any]) -> object:
-    """The object whose method a task runs; itself where it runs none."""
+def _get_task_owner(task: asyncio.Task[Any]) -> object:
+    """Return the object whose method the task is running, or the task itself."""
     frame = getattr(task.get_coro(), "cr_frame", None)
     return task if frame is None else frame.f_locals.get("self", task)

@@ -16,9 +16,9 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import PlanCommit
-from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, reason_of, told_by_client
+from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, capture_client_log, describe_client_error
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES, Message, encode_commit
-from ledger.kafka.producer import IdempotentProducer, Unreachable
+from ledger.kafka.producer import CLIENT_ERRORS, IdempotentProducer
 from ledger.store.queries.records import MessageLocation
 
 _OVERHEAD = 16 * 1024
@@ -108,16 +108,16 @@ class CommitPublisher:
 
     async def _connect(self) -> Any:
         settings = self._settings
-        with told_by_client() as client_errors:
+        with capture_client_log() as client_errors:
             try:
                 async with asyncio.timeout(settings.publish_within):
-                    return await self._client.connected()
-            except Unreachable as exc:
+                    return await self._client.connect()
+            except CLIENT_ERRORS as exc:
                 raise BrokerNotReachedError(
                     f"Cannot connect to the Kafka brokers {settings.brokers}.",
                     checked=f"the brokers {settings.brokers}",
                     expected="a connection",
-                    found=reason_of(exc, client_errors),
+                    found=describe_client_error(exc, client_errors),
                     next_action="check address, credentials and certificate; nothing was published",
                 ) from exc
 

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from consumers.relay.errors import EventsNotSentError
-from consumers.relay.relay import EventOutlet, Relay
+from consumers.relay.relay import EventSink, Relay
 from consumers.relay.sender import EventSender
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
@@ -67,7 +67,7 @@ async def audit_of(settings: RelaySettings) -> TopicAudit:
 
 @asynccontextmanager
 async def relaying(
-    settings: RelaySettings, ledger: Ledger, outlet: EventOutlet | None = None
+    settings: RelaySettings, ledger: Ledger, outlet: EventSink | None = None
 ) -> AsyncIterator[asyncio.Task[None]]:
     stop, sender = asyncio.Event(), EventSender(settings)
     task = asyncio.create_task(Relay(settings, ledger, outlet or sender).run_until(stop))
@@ -79,7 +79,7 @@ async def relaying(
         await sender.close()
 
 
-async def relay_everything(settings: RelaySettings, ledger: Ledger, outlet: EventOutlet | None = None) -> None:
+async def relay_everything(settings: RelaySettings, ledger: Ledger, outlet: EventSink | None = None) -> None:
     async def is_done() -> bool:
         cursors = await ledger.list_relay_cursors(settings.topic)
         return all(each.relayed_position == each.head_position for each in cursors)

@@ -10,7 +10,7 @@ import pytest
 from pydantic import SecretStr
 
 from consumers.intake.errors import BrokerUnavailableError
-from consumers.intake.handler import MessageTaker
+from consumers.intake.handler import MessageHandler
 from consumers.relay.settings import RelaySettings
 from consumers.relay.topic_reader import read_topic
 from consumers.service.topics import TopicSettings, check_topics, create_topics
@@ -85,7 +85,7 @@ async def test_g12_with_the_right_password_commits_come_in_and_events_go_out(
         await publisher.publish(make_commit())
     # the test's own look at offsets goes over the open listener, the intake over the guarded one
     topic = CommitTopic(guarded.bootstrap(), "commits")
-    await topic.read_to_the_end(MessageTaker(inbox, [BINDING]).take, brokers=brokers, security=SECURITY)
+    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle, brokers=brokers, security=SECURITY)
     relay = RelaySettings(brokers=brokers, security=SECURITY, topic="events", send_within=10.0, poll_interval=0.05)
     await relay_everything(relay, inbox)
     audit = TopicAudit()

@@ -216,10 +216,10 @@ def test_g11_brokers_that_are_away_are_told_and_nothing_was_committed(cli: Comma
 @pytest.mark.parametrize(
     ("arguments", "code", "told"),
     [
-        (("work", "--no-writers"), 1, "NothingToServeError"),
+        (("work", "--no-writers"), 1, "ConfigurationError"),
         (("verify", "--from-kafka"), 1, "APPLY_LEDGER_KAFKA__BROKERS"),
         (("kafka", "init"), 1, "APPLY_LEDGER_KAFKA__BROKERS"),
-        (("work", "--metrics-port", "1", "--metrics-host", "192.0.2.1"), 1, "StatusPortError"),
+        (("work", "--metrics-port", "1", "--metrics-host", "192.0.2.1"), 1, "ConfigurationError"),
     ],
 )
 def test_g11_what_is_missing_for_kafka_is_named(

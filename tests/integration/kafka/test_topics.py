@@ -53,7 +53,7 @@ async def test_g10_topics_are_made_once_with_what_the_guarantees_need(settings: 
     assert int(commits["max.message.bytes"]) > 256 * 1024 < int(events["max.message.bytes"])
 
     again = await create_topics(settings.model_copy(update={"partitions": 6}))
-    assert [(state.state, state.partitions) for state in again] == [("was there", 3)] * 2
+    assert [(state.state, state.partitions) for state in again] == [("exists", 3)] * 2
     checks = await check_topics(settings)
     weak = {check.checked: (check.verdict, check.found) for check in checks if check.verdict is not Verdict.HOLDS}
     assert weak == {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from consumers.intake.handler import MessageTaker
+from consumers.intake.handler import MessageHandler
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import PlanCommit
 from producers.runs.publish import CommitPublisher
@@ -45,6 +45,6 @@ class ThroughKafka:
     async def commit(self, commit: PlanCommit) -> str:
         async with CommitPublisher(self.topic.publish_settings) as publisher:
             place = await publisher.publish(commit)
-        await self.topic.read_to_the_end(MessageTaker(self.writer.ledger, [self.writer.binding]).take)
+        await self.topic.read_to_the_end(MessageHandler(self.writer.ledger, [self.writer.binding]).handle)
         reason = await self.writer.ledger.get_message_refusal(place)
         return "taken" if reason is None else reason.split(":")[0]

@@ -12,7 +12,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-from consumers.intake.consumer import Intake, Take
+from consumers.intake.consumer import HandleMessage, Intake
 from consumers.intake.settings import IntakeSettings
 from ledger.events.commit import PlanCommit
 from ledger.kafka.commit_message import Headers, Message, encode_commit
@@ -133,7 +133,7 @@ class CommitTopic:
             await consumer.stop()
 
     @asynccontextmanager
-    async def reading(self, take: Take, **changes: Any) -> AsyncIterator[asyncio.Task[None]]:
+    async def reading(self, take: HandleMessage, **changes: Any) -> AsyncIterator[asyncio.Task[None]]:
         """An intake at work; at the end of the block it is stopped, and what ended it is raised."""
         stop = asyncio.Event()
         task = asyncio.create_task(Intake(self.intake_settings(**changes), take).run_until(stop))
@@ -143,7 +143,7 @@ class CommitTopic:
             stop.set()
             await task
 
-    async def read_to_the_end(self, take: Take, **changes: Any) -> None:
+    async def read_to_the_end(self, take: HandleMessage, **changes: Any) -> None:
         """Run an intake until its group has committed everything that is there."""
         end = await self.end()
         group = self.intake_settings(**changes).group

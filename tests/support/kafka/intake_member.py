@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from consumers.intake.consumer import Alive, Intake
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.consumer import Heartbeat, Intake
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.ledgers.store import BINDING
@@ -27,8 +27,8 @@ FIRST, SECOND = "a-member", "b-member"
 class ToldIntake(Intake):
     """Says when it commits an offset, and when it has done with what it had read."""
 
-    async def _take_batch(self, *arguments: Any) -> None:
-        await super()._take_batch(*arguments)
+    async def _process_records(self, *arguments: Any) -> None:
+        await super()._process_records(*arguments)
         _tell("done")
 
     async def _commit(self, consumer: Any, offsets: dict[Any, int]) -> None:
@@ -45,18 +45,18 @@ async def serve(topic: CommitTopic, dsn: str, hold_at: int) -> None:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        taker = MessageTaker(ledger, [BINDING])
+        taker = MessageHandler(ledger, [BINDING])
 
-        async def take_together(messages: Sequence[ReceivedMessage], alive: Alive) -> None:
+        async def take_together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
             if messages[0].place.offset == hold_at:
                 _tell(f"holds {hold_at}")
                 await asyncio.to_thread(sys.stdin.readline)
-            receipts = await taker.take_together(messages, alive=alive)
+            receipts = await taker.handle_batch(messages, heartbeat=alive)
             for message, receipt in zip(messages, receipts, strict=True):
                 _tell(f"took {message.place.offset} {'first' if receipt is not None and receipt.first else 'again'}")
 
-        settings = topic.intake_settings(take_at_once=AT_ONCE, client_id=FIRST)
-        await ToldIntake(settings, taker.take, take_together=take_together).run_until(stop)
+        settings = topic.intake_settings(batch_size=AT_ONCE, client_id=FIRST)
+        await ToldIntake(settings, taker.handle, handle_batch=take_together).run_until(stop)
 
 
 def main() -> None:

@@ -17,7 +17,7 @@ from opentelemetry.trace import NoOpTracer, SpanContext
 
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.transport import PooledTransport
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.kafka.commit_message import encode_commit
 from ledger.runtime import spans
 from ledger.runtime.tracing import export_spans, is_tracing_configured
@@ -125,7 +125,7 @@ def _received(bench: Bench, run_id: str) -> ReceivedMessage:
 async def test_the_intake_is_below_the_commit_that_it_takes(bench: Bench, exporter: InMemorySpanExporter) -> None:
     bench.commit([tag("a")], commit={"traceparent": _COMMIT})
     inbox: Any = _Inbox()
-    assert await MessageTaker(inbox, [BINDING]).take(_received(bench, "run-1")) is not None
+    assert await MessageHandler(inbox, [BINDING]).handle(_received(bench, "run-1")) is not None
     (intake,) = _named(exporter, "intake")
     assert (_above(intake), _trace_ids([intake])) == (int("b" * 16, 16), {"a" * 32})
     assert intake.attributes == {"apply_ledger.run_id": "run-1"}
@@ -140,7 +140,7 @@ async def test_commits_that_are_taken_together_stay_in_their_own_traces(
         bench.commit([tag("a")], run_id=run_id, commit={"traceparent": parent})
     inbox: Any = _Inbox()
     with spans.span("outer"):
-        received = await MessageTaker(inbox, [BINDING]).take_together([_received(bench, run_id) for run_id in parents])
+        received = await MessageHandler(inbox, [BINDING]).handle_batch([_received(bench, run_id) for run_id in parents])
     assert len(received) == 4
     by_run = {str((span.attributes or {})["apply_ledger.run_id"]): span for span in _named(exporter, "intake")}
     above = {run_id: _above(span) for run_id, span in by_run.items()}

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from consumers.intake.consumer import Alive, Intake
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.consumer import Heartbeat, Intake
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
@@ -69,21 +69,21 @@ def _messages(count: int) -> Sequence[ReceivedMessage]:
 @pytest.mark.rules("G7", "G10")
 async def test_g10_a_ledger_that_was_made_anew_takes_what_comes() -> None:
     inbox = _Inbox()
-    taker = MessageTaker(inbox, [BINDING])
+    taker = MessageHandler(inbox, [BINDING])
     first, second, third, fourth = _messages(4)
-    await taker.take(first)
-    await taker.take(second)
+    await taker.handle(first)
+    await taker.handle(second)
     assert inbox.registered == 1
     inbox.id = 2
-    await taker.take(third)
-    await taker.take(fourth)
+    await taker.handle(third)
+    await taker.handle(fourth)
     assert (inbox.registered, inbox.taken) == (2, ["run-0", "run-1", "run-2", "run-3"])
 
 
 @pytest.mark.rules("G7", "G10")
 async def test_g10_commits_of_one_destination_are_taken_in_one_call_and_in_their_order() -> None:
     inbox = _Inbox()
-    receipts = await MessageTaker(inbox, [BINDING]).take_together(_messages(5))
+    receipts = await MessageHandler(inbox, [BINDING]).handle_batch(_messages(5))
     assert (inbox.together, inbox.taken) == ([5], [f"run-{number}" for number in range(5)])
     assert [receipt.inbox_id for receipt in receipts if receipt is not None] == [1, 2, 3, 4, 5]
 
@@ -92,15 +92,15 @@ async def test_g10_commits_of_one_destination_are_taken_in_one_call_and_in_their
 @pytest.mark.parametrize("how", ["poison", "conflict", "made anew"])
 async def test_g10_where_one_speaks_against_it_each_is_taken_alone(how: str) -> None:
     inbox, messages = _Inbox(), list(_messages(4))
-    taker = MessageTaker(inbox, [BINDING])
-    await taker.take(messages.pop(0))
+    taker = MessageHandler(inbox, [BINDING])
+    await taker.handle(messages.pop(0))
     if how == "poison":
         messages[1] = replace(messages[1], value=b"\xff no commit")
     elif how == "conflict":
         inbox.conflicts.add("run-2")
     else:
         inbox.id = 2
-    receipts = await taker.take_together(messages)
+    receipts = await taker.handle_batch(messages)
     refused = [] if how == "made anew" else [2]
     assert (inbox.refused, [receipt is None for receipt in receipts]) == (refused, [False, bool(refused), False])
     assert inbox.taken == ["run-0", "run-1", *([] if refused else ["run-2"]), "run-3"]
@@ -115,7 +115,7 @@ async def test_g10_a_ledger_that_is_away_is_no_fault_of_the_messages() -> None:
 
     inbox.submit_commits = away  # type: ignore[method-assign]  # the ledger is away from here on
     with pytest.raises(LedgerUnavailableError):
-        await MessageTaker(inbox, [BINDING]).take_together(_messages(2))
+        await MessageHandler(inbox, [BINDING]).handle_batch(_messages(2))
     assert (inbox.taken, inbox.refused) == ([], [])
 
 
@@ -133,15 +133,15 @@ async def test_g10_many_single_takes_of_a_slow_ledger_do_not_look_like_one_that_
         return await submit(binding_id, commit)
 
     inbox.submit_commit = slowly  # type: ignore[method-assign]  # every answer takes its time from here on
-    taker = MessageTaker(inbox, [BINDING])
+    taker = MessageHandler(inbox, [BINDING])
 
-    async def together(messages: Sequence[ReceivedMessage], alive: Alive) -> None:
-        await taker.take_together(messages, alive=alive)
+    async def together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
+        await taker.handle_batch(messages, heartbeat=alive)
 
     for take_together in (together, None):
         settings = IntakeSettings(brokers="localhost:1")
-        intake = Intake(settings, taker.take, take_together=take_together, clock=lambda: now)
-        await intake._take_some(_messages(6))
+        intake = Intake(settings, taker.handle, handle_batch=take_together, clock=lambda: now)
+        await intake._handle_messages(_messages(6))
     assert silent == [20.0] * 12
 
 
@@ -161,7 +161,7 @@ async def test_g10_why_messages_are_taken_one_by_one_is_told(raised: Exception, 
 
     inbox.submit_commits = fails  # type: ignore[method-assign]  # it cannot take several from here on
     with capture_logs() as logs:
-        assert None not in await MessageTaker(inbox, [BINDING]).take_together(_messages(3))
+        assert None not in await MessageHandler(inbox, [BINDING]).handle_batch(_messages(3))
     (line,) = logs
     assert (line["log_level"], line["place"]) == (level, "commits/0/0")
     assert told in line["event"]
@@ -175,6 +175,6 @@ async def test_g10_messages_of_two_destinations_are_taken_alone_and_that_is_told
     message = encode_commit(make_commit("run-9", "9" * 64, binding=other))
     foreign = ReceivedMessage(MessageLocation("commits", 0, 9), message.key, message.value, tuple(message.headers))
     with capture_logs() as logs:
-        await MessageTaker(inbox, [BINDING, other]).take_together([*_messages(2), foreign])
+        await MessageHandler(inbox, [BINDING, other]).handle_batch([*_messages(2), foreign])
     assert (inbox.together, inbox.taken) == ([], ["run-0", "run-1", "run-9"])
     assert ["not all of one declared destination" in line["event"] for line in logs] == [True]

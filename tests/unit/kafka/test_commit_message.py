@@ -16,7 +16,7 @@ from ledger.kafka.commit_message import (
     MessageRefusedError,
     decode_commit,
     encode_commit,
-    message_key,
+    encode_message_key,
 )
 from tests.support.ledgers.store import BINDING, make_commit
 
@@ -47,9 +47,9 @@ def test_headers_are_the_attributes_of_cloud_events() -> None:
 
 def test_two_spellings_of_a_destination_have_one_key_so_that_their_commits_stay_in_order() -> None:
     spelled = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
-    assert message_key(spelled) == message_key(BINDING) == b'["http://infrahub.example:8000","main"]'
+    assert encode_message_key(spelled) == encode_message_key(BINDING) == b'["http://infrahub.example:8000","main"]'
     other = DestinationBinding(url=BINDING.url, branch="other")
-    assert message_key(other) != message_key(BINDING)
+    assert encode_message_key(other) != encode_message_key(BINDING)
 
 
 @pytest.mark.rules("G10", "G11")

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from consumers.intake.errors import BrokerUnavailableError
 from consumers.service import service
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.supervisor import Part, run_parts
+from consumers.service.supervisor import Component, run_components
 from ledger.app import service as serving
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent
@@ -31,7 +31,7 @@ def value(registry: CollectorRegistry, name: str, **labels: str) -> float | None
 
 def test_outcomes_and_endings_are_counted_by_kind_and_other_events_are_not() -> None:
     metrics = ServiceMetrics()
-    count = metrics.recorder(BINDING)
+    count = metrics.create_append_observer(BINDING)
     assert value(metrics.registry, "apply_ledger_runs_total", ending="interrupted") == 0
     count([_event("run.started"), _event("operation.applied"), _event("operation.applied")])
     count([_event("operation.unknown"), _event("run.interrupted")])
@@ -46,7 +46,7 @@ def test_outcomes_and_endings_are_counted_by_kind_and_other_events_are_not() -> 
 
 def test_each_outcome_and_each_ending_of_the_log_has_a_counter() -> None:
     metrics = ServiceMetrics()
-    count = metrics.recorder(BINDING)
+    count = metrics.create_append_observer(BINDING)
     count([_event(kind) for kind in BODIES])
     for outcome in (kind.removeprefix("operation.") for kind in BODIES if kind.startswith("operation.")):
         assert value(metrics.registry, "apply_ledger_operations_total", outcome=outcome) == 1, outcome
@@ -63,11 +63,11 @@ async def test_a_part_that_is_started_again_is_counted_under_its_name() -> None:
         nonlocal attempts
         attempts += 1
         if attempts < 3:
-            raise BrokerUnavailableError(checked="x", expected="y", found="z", next_action="w")
+            raise BrokerUnavailableError("localhost:1", 1.0, "connection refused")
         stop.set()
         await stopped.wait()
 
-    await run_parts([Part("relay", run)], stop, retry_wait=0, restarted=metrics.part_restarted)
+    await run_components([Component("relay", run)], stop, retry_wait=0, on_restart=metrics.count_restart)
     assert metrics.registry.get_sample_value("apply_ledger_part_restarts_total", {"part": "relay"}) == 2
     assert metrics.registry.get_sample_value("apply_ledger_part_restarts_total", {"part": "intake"}) == 0
 

@@ -21,8 +21,10 @@ CONTEXTS: dict[str, Callable[[], ssl.SSLContext]] = {
     "destination with a file": lambda: create_destination_tls_context(
         lab_settings(url="https://infrahub.test", ca_file=CERTIFICATE)
     ),
-    "brokers": lambda: BrokerSecurity(protocol="SSL").client_options()["ssl_context"],
-    "brokers with a file": lambda: BrokerSecurity(protocol="SSL", ca_file=CERTIFICATE).client_options()["ssl_context"],
+    "brokers": lambda: BrokerSecurity(protocol="SSL").build_client_options()["ssl_context"],
+    "brokers with a file": lambda: BrokerSecurity(protocol="SSL", ca_file=CERTIFICATE).build_client_options()[
+        "ssl_context"
+    ],
 }
 
 

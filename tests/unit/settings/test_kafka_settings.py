@@ -35,7 +35,7 @@ def test_both_ends_speak_of_the_same_topic_to_the_same_brokers(monkeypatch: pyte
     assert published.brokers == taken.brokers == "a.example:9092, b.example:9093"
     assert published.topic == taken.topic == "mine"
     assert (published.client_id, taken.client_id) == ("lab-commit", "lab-intake")
-    assert published.security.client_options() == {"security_protocol": "PLAINTEXT"}
+    assert published.security.build_client_options() == {"security_protocol": "PLAINTEXT"}
 
 
 @pytest.mark.rules("G12")
@@ -50,7 +50,7 @@ def test_g12_a_password_reaches_the_client_and_nobody_else(
         monkeypatch, tmp_path, BROKERS="a:1", SECURITY_PROTOCOL="SASL_PLAINTEXT", USERNAME="ledger", **given
     )
     published = settings.kafka.publish_settings()
-    assert published.security.client_options()["sasl_plain_password"] == PASSWORD
+    assert published.security.build_client_options()["sasl_plain_password"] == PASSWORD
     for shown in (repr(settings), str(settings.kafka), published.model_dump_json(), repr(published.security)):
         assert PASSWORD not in shown
     with pytest.raises(SecretInTextError):
@@ -73,7 +73,7 @@ def test_g11_what_does_not_belong_together_is_refused_by_name(
 ) -> None:
     settings = _settings(monkeypatch, tmp_path, BROKERS="a:1", **variables)
     with pytest.raises(ConfigurationError, match=told) as refused:
-        settings.kafka.publish_settings().security.client_options()
+        settings.kafka.publish_settings().security.build_client_options()
     assert PASSWORD not in str(refused.value)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
+from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
 from ledger.audit import verify_binding
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
@@ -32,9 +32,9 @@ async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
 
 def _keeper(
     folder: Path, *, events: int | None = None, seconds: float | None = None, keys: Sequence[SigningKey] = (KEY,)
-) -> CheckpointKeeper:
-    policy = CheckpointPolicy(events, seconds, lambda: keys, folder, look_every=0.01)
-    return CheckpointKeeper(policy, lambda: {BINDING.normalised()})
+) -> CheckpointScheduler:
+    policy = CheckpointPolicy(events, seconds, lambda: keys, folder, poll_interval=0.01)
+    return CheckpointScheduler(policy, lambda: {BINDING.normalised()})
 
 
 async def _row(ledger: Ledger) -> BindingRow:
@@ -43,7 +43,7 @@ async def _row(ledger: Ledger) -> BindingRow:
     return row
 
 
-async def _kept(keeper: CheckpointKeeper, ledger: Ledger, folder: Path, count: int) -> list[Path]:
+async def _kept(keeper: CheckpointScheduler, ledger: Ledger, folder: Path, count: int) -> list[Path]:
     """Look until there are so many notes."""
     stop = asyncio.Event()
     looking = asyncio.create_task(keeper.run_until(ledger, stop))
@@ -110,16 +110,16 @@ async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_pat
             raise CannotSignError(checked="the keys", expected="one", found="none", next_action="make one")
         return keys
 
-    policy = CheckpointPolicy(1, None, signing, tmp_path, look_every=0.01)
-    keeper = CheckpointKeeper(policy, lambda: {BINDING.normalised()})
+    policy = CheckpointPolicy(1, None, signing, tmp_path, poll_interval=0.01)
+    keeper = CheckpointScheduler(policy, lambda: {BINDING.normalised()})
     stop = asyncio.Event()
     looking = asyncio.create_task(keeper.run_until(ledger, stop))
-    await until(lambda: keeper.trouble != "")
-    assert keeper.trouble.startswith("CannotSignError")
+    await until(lambda: keeper.problem != "")
+    assert keeper.problem.startswith("CannotSignError")
     keys.append(KEY)
 
     async def published() -> bool:
-        return keeper.trouble == "" and bool(list(tmp_path.glob("*/*.note")))
+        return keeper.problem == "" and bool(list(tmp_path.glob("*/*.note")))
 
     await until_true(published)
     stop.set()

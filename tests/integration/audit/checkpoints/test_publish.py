@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from consumers.service.checkpoints import CheckpointKeeper, CheckpointPolicy
+from consumers.service.checkpoints import CheckpointPolicy, CheckpointScheduler
 from ledger.audit import Level, Status, verify_binding
 from ledger.audit.checkpoints.checkpoint import Checkpoint
 from ledger.audit.checkpoints.merkle import EMPTY_ROOT
@@ -85,7 +85,7 @@ async def test_g08_what_is_appended_while_a_head_is_signed_is_signed_next(ledger
     # what came meanwhile, and the event of the checkpoint behind it
     assert await _uncovered(ledger) == 2
 
-    keeper = CheckpointKeeper(CheckpointPolicy(2, None, lambda: [KEY], tmp_path), lambda: {BINDING.normalised()})
+    keeper = CheckpointScheduler(CheckpointPolicy(2, None, lambda: [KEY], tmp_path), lambda: {BINDING.normalised()})
     assert await keeper.is_due(ledger, await _row(ledger))
     again = await publish_checkpoint(ledger, await _row(ledger), [KEY])
     assert (again.new, again.position) == (True, done.event_position)

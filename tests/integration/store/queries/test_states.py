@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consumers.service.metrics import ServiceMetrics
-from consumers.service.sampler import SampledLedger
+from consumers.service.sampler import LedgerSampler
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding
@@ -104,7 +104,7 @@ async def test_a_process_shows_the_state_and_a_database_that_is_unreachable(ledg
     async with recorder(ledger_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         metrics = ServiceMetrics()
-        async with SampledLedger(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampled:
+        async with LedgerSampler(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampled:
             await sampled.refresh(metrics.ledger_state)
         row = await recording.ledger.get_binding(BINDING)
         assert row is not None
@@ -113,7 +113,7 @@ async def test_a_process_shows_the_state_and_a_database_that_is_unreachable(ledg
         assert metrics.registry.get_sample_value("apply_ledger_database_up") == 1
     elsewhere = ServiceMetrics()
     nowhere = "postgresql://nobody@127.0.0.1:1/nothing"
-    async with SampledLedger(nowhere) as sampled:
+    async with LedgerSampler(nowhere) as sampled:
         await sampled.refresh(elsewhere.ledger_state)
     assert elsewhere.registry.get_sample_value("apply_ledger_database_up") == 0
 

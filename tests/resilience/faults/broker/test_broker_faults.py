@@ -11,7 +11,7 @@ import pytest
 
 from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.relay.errors import EventsNotSentError
 from consumers.relay.relay import Relay
 from consumers.relay.sender import EventSender
@@ -53,8 +53,8 @@ async def new_topic(kafka: KafkaCluster) -> CommitTopic:
     return topic
 
 
-def taker(ledger: Ledger) -> MessageTaker:
-    return MessageTaker(ledger, [BINDING])
+def taker(ledger: Ledger) -> MessageHandler:
+    return MessageHandler(ledger, [BINDING])
 
 
 async def require_each_once(accounts: Accounts, topic: CommitTopic, distinct: int, *, refused: int = 0) -> None:
@@ -75,7 +75,7 @@ async def test_g07_a_broker_killed_and_restarted_while_commits_travel_loses_none
 ) -> None:
     topic, wanted = await new_topic(kafka), commits(COMMITS)
     (broker,) = kafka.brokers
-    async with topic.reading(taker(accounts.ledger).take):
+    async with topic.reading(taker(accounts.ledger).handle):
         publishing = asyncio.create_task(publish_until_all_are(topic.publish_settings, wanted))
         for part in kills(random.Random(SEED)):
             await until_true(accounts.has_taken(int(COMMITS * part)))
@@ -84,7 +84,7 @@ async def test_g07_a_broker_killed_and_restarted_while_commits_travel_loses_none
             await asyncio.to_thread(kafka.wait_ready)
         await publishing
         await until_true(accounts.has_taken(COMMITS))
-    await topic.read_to_the_end(taker(accounts.ledger).take)
+    await topic.read_to_the_end(taker(accounts.ledger).handle)
     await require_each_once(accounts, topic, COMMITS)
 
 
@@ -94,7 +94,7 @@ async def test_g07_a_broker_frozen_for_longer_than_the_session_of_an_intake_chan
 ) -> None:
     topic, wanted = await new_topic(kafka), commits(60)
     (broker,) = kafka.brokers
-    async with topic.reading(taker(accounts.ledger).take):
+    async with topic.reading(taker(accounts.ledger).handle):
         publishing = asyncio.create_task(publish_until_all_are(topic.publish_settings, wanted))
         await until_true(accounts.has_taken(10))
         broker.pause()
@@ -120,7 +120,9 @@ async def test_g10_three_deliveries_out_of_order_with_poison_between_them_throug
     shuffled.shuffle(messages)
     await topic.put(messages)
 
-    await asyncio.gather(*(topic.read_to_the_end(taker(accounts.ledger).take, group=group) for group in ("one", "two")))
+    await asyncio.gather(
+        *(topic.read_to_the_end(taker(accounts.ledger).handle, group=group) for group in ("one", "two"))
+    )
 
     await require_each_once(accounts, topic, 40, refused=len(poison))
     first_seen = dict.fromkeys(m.value for m in messages if isinstance(m, Message))
@@ -140,7 +142,7 @@ async def test_g10_a_database_killed_and_restarted_while_an_intake_takes_loses_n
         await topic.put_commits(wanted)
         async with await Ledger.open(dsn) as ledger:
             accounts = Accounts(ledger, admin_dsn)
-            async with topic.reading(taker(ledger).take):
+            async with topic.reading(taker(ledger).handle):
                 for part in (20, 70):
                     await until_true(accounts.has_taken(part))
                     await asyncio.to_thread(server.cluster.stop, mode="immediate")
@@ -175,7 +177,7 @@ async def test_g10_clients_that_are_given_up_while_the_broker_is_frozen_leave_no
     await publisher.publish(first)
     await sender.send(events)
     (broker,) = kafka.brokers
-    async with topic.reading(taker(accounts.ledger).take, call_within=1.0):
+    async with topic.reading(taker(accounts.ledger).handle, call_within=1.0):
         await until_true(accounts.has_taken(3))
         broker.pause()
         try:
@@ -211,7 +213,7 @@ async def test_g07_the_leader_of_three_brokers_is_killed_while_commits_are_publi
     three_brokers: KafkaCluster, accounts: Accounts
 ) -> None:
     topic, wanted = await new_topic(three_brokers), commits(COMMITS)
-    async with topic.reading(taker(accounts.ledger).take):
+    async with topic.reading(taker(accounts.ledger).handle):
         publishing = asyncio.create_task(publish_until_all_are(topic.publish_settings, wanted, at_once=8))
         await until_true(accounts.has_taken(COMMITS // 4))
         number = await topic.leader()

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient
 
-from consumers.intake.handler import MessageTaker
+from consumers.intake.handler import MessageHandler
 from scripts.servers.kafka_broker import KafkaCluster
 from tests.resilience.faults.broker.test_broker_faults import new_topic, require_each_once
 from tests.support.kafka.commit_topic import CommitTopic
@@ -96,7 +96,7 @@ async def test_g07_a_member_that_wakes_up_after_its_partition_moved_doubles_no_o
         assert await accounts.inbox() == (_HELD, _HELD)
         os.kill(zombie.process.pid, signal.SIGSTOP)
         try:
-            async with topic.reading(MessageTaker(accounts.ledger, [BINDING]).take, client_id=SECOND):
+            async with topic.reading(MessageHandler(accounts.ledger, [BINDING]).handle, client_id=SECOND):
                 await until_true(accounts.has_taken(_READ))  # its session had to end for this
                 await topic.put_commits(wanted[_READ:_LATER])
                 await until_true(lambda: _is_committed(topic, _LATER))

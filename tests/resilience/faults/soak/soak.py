@@ -18,7 +18,7 @@ import asyncpg
 
 from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
-from ledger.kafka.commit_message import message_key
+from ledger.kafka.commit_message import encode_message_key
 from producers.runs.publish import PublishSettings
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.resilience.faults.campaign.findings import nodes_of
@@ -143,7 +143,7 @@ class Soak:
         for branch in BRANCHES:
             rows = await rows_of(place.admin, url, branch)
             inbox += rows["inbox"]
-            bindings[message_key(DestinationBinding(url=url, branch=branch).normalised())] = (
+            bindings[encode_message_key(DestinationBinding(url=url, branch=branch).normalised())] = (
                 rows["binding"],
                 rows["event"],
             )

@@ -8,7 +8,7 @@ import signal
 import sys
 
 from consumers.intake.consumer import Intake
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING
@@ -16,12 +16,12 @@ from tests.support.ledgers.store import BINDING
 
 async def main(settings: IntakeSettings, dsn: str, kill_after: int) -> None:
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        taker = MessageTaker(ledger, [BINDING])
+        taker = MessageHandler(ledger, [BINDING])
         taken = 0
 
         async def take(message: ReceivedMessage) -> None:
             nonlocal taken
-            await taker.take(message)
+            await taker.handle(message)
             taken += 1
             if taken == kill_after:
                 os.kill(os.getpid(), signal.SIGKILL)

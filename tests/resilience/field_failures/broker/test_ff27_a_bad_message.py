@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
-from ledger.kafka.commit_message import Message, encode_commit, message_key
+from ledger.kafka.commit_message import Message, encode_commit, encode_message_key
 from ledger.store.db.errors import MessageConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import MessageLocation, Receipt
@@ -99,9 +99,9 @@ async def test_ff27_each_message_that_is_no_commit_is_recorded_and_the_next_one_
     for number, (_, message) in enumerate(bad):
         messages += [message, encode_commit(good(number))]
     await topic.put(messages)
-    taker = MessageTaker(inbox, [BINDING])
+    taker = MessageHandler(inbox, [BINDING])
 
-    await topic.read_to_the_end(taker.take)
+    await topic.read_to_the_end(taker.handle)
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [row["offset"] for row in rows] == [2 * number for number in range(len(bad))]
@@ -121,10 +121,10 @@ async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run
 ) -> None:
     taken = good(1)
     await topic.put([encode_commit(taken), raw(taken, plan_checksum="e" * 64), BAD["no JSON"][1]])
-    taker = MessageTaker(inbox, [BINDING])
+    taker = MessageHandler(inbox, [BINDING])
 
     for group in ("first", "second", "third"):
-        await topic.read_to_the_end(taker.take, group=group)
+        await topic.read_to_the_end(taker.handle, group=group)
 
     assert [row["offset"] for row in await refusals(postgres18_ledger_dsns)] == [1, 2]
     binding_id = await inbox.register_binding(BINDING)
@@ -148,7 +148,7 @@ async def test_ff27_a_commit_that_contradicts_what_is_recorded_is_refused_and_on
     other_plan = make_commit(taken.run_id, "e" * 64)
     await topic.put_commits([taken, other_policy, other_plan, taken])
 
-    await topic.read_to_the_end(MessageTaker(inbox, [BINDING]).take)
+    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle)
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [(row["offset"], row["reason"].split(":")[0]) for row in rows] == [
@@ -177,7 +177,7 @@ async def test_ff27_a_defect_at_one_message_is_recorded_without_its_text_and_the
 ) -> None:
     await topic.put_commits([good(1), good(2), good(3)])
 
-    await topic.read_to_the_end(MessageTaker(Broken(inbox, good(2).run_id), [BINDING]).take)
+    await topic.read_to_the_end(MessageHandler(Broken(inbox, good(2).run_id), [BINDING]).handle)
 
     (row,) = await refusals(postgres18_ledger_dsns)
     assert (row["offset"], row["reason"].split(":")[0]) == (1, "IntakeDefectError")
@@ -188,16 +188,16 @@ async def test_ff27_a_defect_at_one_message_is_recorded_without_its_text_and_the
 
 @pytest.mark.rules("G8", "G10")
 async def test_ff27_another_message_in_the_place_of_a_refused_one_is_an_alarm(inbox: Ledger) -> None:
-    taker = MessageTaker(inbox, [BINDING])
+    taker = MessageHandler(inbox, [BINDING])
     place = MessageLocation("plan-commits", 0, 2**31 + 1)
 
     def message(value: bytes) -> ReceivedMessage:
-        return ReceivedMessage(place, message_key(BINDING), value, ())
+        return ReceivedMessage(place, encode_message_key(BINDING), value, ())
 
-    assert await taker.take(message(b"one")) is None
-    assert await taker.take(message(b"one")) is None
+    assert await taker.handle(message(b"one")) is None
+    assert await taker.handle(message(b"one")) is None
     with pytest.raises(MessageConflictError, match=str(2**31 + 1)):
-        await taker.take(message(b"two"))
+        await taker.handle(message(b"two"))
 
 
 def test_ff27_every_class_of_refused_message_is_among_these_cases() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from consumers.intake.handler import MessageTaker
+from consumers.intake.handler import MessageHandler
 from ledger.events.commit import MAX_REASON_BYTES
 from ledger.kafka.commit_message import MAX_MESSAGE_BYTES, MessageTooLargeError, encode_commit
 from ledger.store.ledger import Ledger
@@ -29,7 +29,7 @@ async def test_ff28_a_plan_of_any_size_is_committed_by_a_small_message(
 
     async with CommitPublisher(topic.publish_settings) as publisher:
         place = await publisher.publish(commit)
-    await topic.read_to_the_end(MessageTaker(inbox, [BINDING]).take)
+    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle)
 
     assert (place.topic, place.offset) == (topic.name, 0)
     assert len(encode_commit(commit).value) < 4096
@@ -62,7 +62,7 @@ async def test_ff28_the_longest_commit_that_may_be_published_can_be_taken(topic:
 
     async with CommitPublisher(topic.publish_settings) as publisher:
         await publisher.publish(fits)
-    await topic.read_to_the_end(MessageTaker(inbox, [fits.binding]).take)
+    await topic.read_to_the_end(MessageHandler(inbox, [fits.binding]).handle)
 
     assert await inbox.get_run_commit(await inbox.register_binding(fits.binding), fits.run_id) == fits
 

@@ -10,7 +10,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.errors import CommitFailedError, IllegalStateError
 
-from consumers.intake.handler import MessageTaker
+from consumers.intake.handler import MessageHandler
 from consumers.sandbox import FaultRule, RunningSandbox
 from ledger.store.ledger import Ledger
 from producers.runs.publish import CommitPublisher
@@ -44,16 +44,16 @@ async def test_ff30_rebalances_in_the_middle_of_a_long_apply_change_nothing(
     topic: CommitTopic, writer: RealWriter, sandbox: RunningSandbox
 ) -> None:
     sandbox.faults.add(FaultRule(delay_before_write=0.1, branch=writer.branch, count=None))
-    taker = MessageTaker(writer.ledger, [writer.binding])
+    taker = MessageHandler(writer.ledger, [writer.binding])
     stop = asyncio.Event()
     applying = asyncio.create_task(writer.writer().run_until(stop))
 
-    async with topic.reading(taker.take):
+    async with topic.reading(taker.handle):
         await publish(topic, writer, 30)
         await until(lambda: len(writer.sent()) >= 3)
         for _ in range(2):  # each comes and goes: two rebalances while the apply runs
             before = len(writer.sent())
-            async with topic.reading(taker.take):
+            async with topic.reading(taker.handle):
                 await until(lambda before=before: len(writer.sent()) >= before + 5)  # type: ignore[misc]  # bound early
 
         async def ended() -> bool:
@@ -82,13 +82,13 @@ async def test_ff30_an_offset_that_cannot_be_committed_neither_ends_the_intake_n
         await whole(consumer, offsets)
 
     monkeypatch.setattr(AIOKafkaConsumer, "commit", failing)
-    taker = MessageTaker(writer.ledger, [writer.binding])
+    taker = MessageHandler(writer.ledger, [writer.binding])
     await publish(topic, writer, 3)
-    async with topic.reading(taker.take):
+    async with topic.reading(taker.handle):
         await until(lambda: bool(failed))
     await writer.writer().drain(RUN, by="grace")
 
-    await topic.read_to_the_end(taker.take)  # the same message again, of a run that is finished by now
+    await topic.read_to_the_end(taker.handle)  # the same message again, of a run that is finished by now
     assert await topic.committed() == 1
 
     assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 0
@@ -101,9 +101,9 @@ async def test_ff30_two_groups_on_one_topic_make_one_order_of_each_commit(
     topic: CommitTopic, writer: RealWriter
 ) -> None:
     await publish(topic, writer, 2)
-    taker = MessageTaker(writer.ledger, [writer.binding])
+    taker = MessageHandler(writer.ledger, [writer.binding])
 
-    await asyncio.gather(*(topic.read_to_the_end(taker.take, group=group) for group in ("one", "two")))
+    await asyncio.gather(*(topic.read_to_the_end(taker.handle, group=group) for group in ("one", "two")))
 
     (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
     assert (order.kind, order.run_id) == ("commit", RUN)

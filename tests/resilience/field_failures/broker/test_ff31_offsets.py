@@ -9,7 +9,7 @@ import pytest
 
 from consumers.intake.consumer import Intake
 from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, VanishedOffsetsError
-from consumers.intake.handler import MessageTaker, ReceivedMessage
+from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.events.commit import PlanCommit
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -66,7 +66,7 @@ async def test_ff31_a_process_killed_after_the_fourth_of_ten_messages_leaves_ten
     assert await runs(inbox) == [commit.run_id for commit in commits(4)]
     assert await topic.committed() is None
 
-    await topic.read_to_the_end(MessageTaker(inbox, [BINDING]).take)
+    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle)
 
     assert await runs(inbox) == [commit.run_id for commit in commits(10)]
     assert await topic.committed() == 10
