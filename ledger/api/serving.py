@@ -19,7 +19,7 @@ from ledger.api.http.middleware import Gate
 from ledger.api.http.streaming import HeadWatch
 from ledger.app.commands import Orders
 from ledger.app.queries.follower import ProjectionFollower
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.errors import ConfigurationError
 from ledger.plan.storage.private_copy import get_temp_folder

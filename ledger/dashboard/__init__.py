@@ -1,6 +1,6 @@
 """Pages for people: the ledger at a glance, served by ``apply-ledger serve`` beside the API.
 
-Everything is rendered here, by Jinja2, over the same reading layer as the API (:mod:`ledger.app.queries.runs`); no page runs
+Everything is rendered here, by Jinja2, over the same reading layer as the API (:mod:`ledger.app.queries.reader`); no page runs
 SQL. Without JavaScript every page works; with it, lists go on in place and a run is followed as it happens.
 
 How to add a page:

@@ -22,7 +22,7 @@ from ledger.app.commands import Orders
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.objects import ObjectReader
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.app.tokens import Caller
 from ledger.audit.checkpoints.keys import KeyFolder
 

@@ -11,7 +11,7 @@ from ledger.api.routes.audit_work import Evidence
 from ledger.app.queries import audit_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
 from ledger.app.queries.models import Page
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.audit.checkpoints.published import RecordedCheckpoint, decode_checkpoint, list_checkpoints
 from ledger.audit.checkpoints.signed_note import VerifyingKey, parse_verifying_key

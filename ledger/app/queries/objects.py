@@ -9,7 +9,7 @@ from typing import Any
 from ledger.api.http.errors import NotThereError, not_there
 from ledger.app.queries import object_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_partial_matches
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import get_outcome_name

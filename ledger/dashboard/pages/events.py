@@ -13,7 +13,7 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, PositionPath
 from ledger.api.http.errors import NotThereError
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.audit.model.records import is_canonical, try_parse_json
 from ledger.core.text import escape_json
 from ledger.dashboard.rendering.pages import Maker, Query

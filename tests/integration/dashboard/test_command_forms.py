@@ -12,7 +12,7 @@ import pytest
 
 from ledger.app.api_orders import CommandOrders
 from ledger.app.commands import CommitOrder
-from ledger.app.queries.runs import LedgerReader
+from ledger.app.queries.reader import LedgerReader
 from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.app.queries import runs as reading
+from ledger.app.queries import reader as reading
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.tokens import Role
 from ledger.dashboard.pages import runs as run_pages
