@@ -13,7 +13,7 @@ from functools import partial
 from ledger.api.application import PagesMaker, create_app
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.jobs import Audits
-from ledger.api.http.limits import ApiLimits, StreamSlots
+from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import Gate
 from ledger.api.http.streaming import HeadWatch
@@ -26,6 +26,7 @@ from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger, Ledger
 from ledger.store.projections import ProjectionStore
 

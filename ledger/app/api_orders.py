@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from ledger.api.http.errors import IdempotencyConflictError, NotThereError, not_there
 from ledger.app.lookup import RunNotFoundError, find_run_directory
+from ledger.app.queries.errors import IdempotencyConflictError, NotFoundError, build_not_found_error
 from ledger.app.queries.models import Receipt
 from ledger.app.submit import PlacedCommit, order_resume, place_commit_in
 from ledger.app.validation import refuse_secrets, require_reason
@@ -48,7 +48,7 @@ class CommandOrders:
             folder = find_run_directory(self._settings.cache_dir, order.run)
         except RunNotFoundError:
             # The command says where it looked; who asks from elsewhere need not know this machine's folders.
-            raise NotThereError(
+            raise NotFoundError(
                 checked=f"the saved plan {order.run} in the folder of runs of this server",
                 expected="exactly one folder of a saved plan of this name",
                 found="none, or the id alone names those of several sources",
@@ -131,4 +131,4 @@ class CommandOrders:
         for row in await self._ledger.list_bindings():
             if row.id == run.binding_id:
                 return row
-        raise not_there(f"the binding {run.binding_id}", "list the bindings: GET /api/v1/bindings")
+        raise build_not_found_error(f"the binding {run.binding_id}", "list the bindings: GET /api/v1/bindings")

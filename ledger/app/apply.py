@@ -8,7 +8,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,10 +17,11 @@ from rich.text import Text
 
 from ledger.app.context import ProgressCallback, build_infrahub_settings, get_dsns, get_schema_cache
 from ledger.app.lookup import find_run_directory
-from ledger.app.runs import RunResult, order_document, run_result
+from ledger.app.queries.run_models import Run
+from ledger.app.queries.runs import build_open_command
+from ledger.app.runs import load_run
 from ledger.cli.terminal.output import stderr
 from ledger.cli.terminal.progress import progress
-from ledger.cli.terminal.runs import order_words
 from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -63,7 +64,7 @@ async def carry_out(
     by: str,
     wait_timeout: float | None,
     is_new: bool = False,
-) -> RunResult:
+) -> Run:
     """Wait for a run to end; claim the binding and work its inbox in order if nobody else does.
 
     Ctrl-C stops the run after the operation in flight where this process writes, else it ends the waiting. SIGTERM and
@@ -85,10 +86,9 @@ async def carry_out(
         with progress("operations") as report, _ended_by_signals(ends), _ended_after(ends, wait_timeout) as timed_out:
             writer = new_writer(settings, dsns, binding, report, run_id=run_id)
             await _write_or_watch(writer, ledger, binding, run_id, by, ends, report)
-        goes_on = await _goes_on(ledger, binding, run_id)
-        found = await run_result(dsns, ledger, binding, run_id)
-        result = replace(found, goes_on=goes_on, was_over=was_over)
-    if timed_out.is_set() and result.state == "open":
+        found = await load_run(dsns, ledger, binding, run_id)
+        result = found.model_copy(update={"already_finished": was_over})
+    if timed_out.is_set() and result.is_pending:
         raise _waited_enough(run_id, wait_timeout)
     return result
 
@@ -105,7 +105,7 @@ async def _say_what_comes_first(ledger: Ledger, binding: DestinationBinding, run
         said.add(order.run_id)
         commit = None if row is None else await ledger.get_run_commit(row.id, order.run_id)
         of = "" if commit is None else f" of {shorten_text(commit.source)}"
-        asked = f"its {order.kind} was ordered {order_words(order_document(order))}"
+        asked = f"its {order.kind} was ordered {build_open_command(order).describe()}"
         stderr.print(Text.assemble(("waiting: ", "yellow"), f"run {order.run_id}{of} comes first: {asked}"))
 
 
@@ -243,7 +243,7 @@ def new_writer(
     )
 
 
-def finish_artifact(root: Path, run: str, result: RunResult) -> None:
+def finish_artifact(root: Path, run: str, result: Run) -> None:
     """Complete ``run.json`` and, after an applied run, the row-count baseline; nobody else writes them (P122).
 
     The ledger has recorded the run: files beside the plan that cannot be completed change nothing about its outcome.
@@ -254,15 +254,17 @@ def finish_artifact(root: Path, run: str, result: RunResult) -> None:
         stderr.print(Text(f"warning: the files of run {run} were not completed: {exc}", style="yellow"))
 
 
-def _finish_artifact(run_dir: Path, result: RunResult) -> None:
+def _finish_artifact(run_dir: Path, result: Run) -> None:
     from ledger.plan.format.layout import MANIFEST_FILE
     from ledger.plan.format.manifest import decode_manifest, parse_manifest
     from ledger.projections.run_summary import SUMMARY_KEYS
     from producers.runs.guards import count_snapshot_rows
     from producers.runs.run_directory import finish_run, write_rowcounts
 
-    summary = {key: result.document[key] for key in SUMMARY_KEYS}
-    finish_run(run_dir, status=result.state, summary=summary, finished_at=datetime.now(UTC))
+    summary = {key: getattr(result, key) for key in SUMMARY_KEYS}
+    finish_run(
+        run_dir, status="open" if result.is_pending else result.state, summary=summary, finished_at=datetime.now(UTC)
+    )
     if result.state == "applied":
         manifest = parse_manifest(decode_manifest((run_dir / MANIFEST_FILE).read_bytes()))
         write_rowcounts(run_dir.parent, count_snapshot_rows(manifest.source_snapshot))

@@ -48,6 +48,11 @@ class Caller:
     token_id: str | None
 
     @property
+    def can_read_events(self) -> bool:
+        """Whether the role may read events, which include the destination's error messages."""
+        return self.role is not Role.READER
+
+    @property
     def actor(self) -> str:
         """The name under which orders are recorded."""
         return self.name if self.token_id is None else f"{self.name} (token {self.token_id})"

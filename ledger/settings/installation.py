@@ -32,11 +32,11 @@ from pydantic_settings import (
 )
 
 from consumers.writer.state.settings import WriterTimes
-from ledger.api.http.limits import ApiLimits
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
 from ledger.plan.artifact.object_store import ObjectStore
+from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
 from ledger.settings.secret_files import secret_file
 

@@ -10,8 +10,9 @@ from typing import Any, cast
 
 from ledger.api.application import create_app
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.limits import ApiLimits, StreamSlots
+from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
+from ledger.settings.api import ApiLimits
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/openapi.json"

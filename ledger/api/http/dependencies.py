@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from ledger.api.http.errors import OrdersNotTakenError
 from ledger.api.http.jobs import Audits
-from ledger.api.http.limits import MAX_PAGE, ApiLimits, StreamSlots
+from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import NOBODY_ASKED, require_right
 from ledger.api.http.streaming import HeadWatch, StillWorks
@@ -25,6 +25,7 @@ from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
 from ledger.app.tokens import Caller
 from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.settings.api import ApiLimits
 
 
 @dataclass(frozen=True, slots=True)

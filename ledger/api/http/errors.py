@@ -15,10 +15,6 @@ class ApiError(ApplyLedgerError):
     headers: Mapping[str, str] = {}
 
 
-class InvalidCursorError(ApiError):
-    """The cursor is not from this list, or is from a list with other filters."""
-
-
 class InvalidIdentityError(ApiError):
     """The text is not an identity of an object."""
 
@@ -48,12 +44,6 @@ class ForeignOriginError(ApiError):
     status: ClassVar[int] = 403
 
 
-class NotThereError(ApiError):
-    """The ledger has nothing under this name."""
-
-    status: ClassVar[int] = 404
-
-
 class MethodNotAllowedError(ApiError):
     """This address does not take this method."""
 
@@ -62,12 +52,6 @@ class MethodNotAllowedError(ApiError):
 
 class PositionAheadError(ApiError):
     """The log has not reached this position: it is from another log, or a backup was restored."""
-
-    status: ClassVar[int] = 409
-
-
-class IdempotencyConflictError(ApiError):
-    """This idempotency key was used before with another request."""
 
     status: ClassVar[int] = 409
 
@@ -138,10 +122,3 @@ class DefectError(ApiError):
     """A defect of this program; the server's log has the details."""
 
     status: ClassVar[int] = 500
-
-
-def not_there(what: str, next_action: str) -> NotThereError:
-    """The refusal of a name that the ledger does not know."""
-    return NotThereError(
-        checked=what, expected="something that the ledger knows", found="nothing", next_action=next_action
-    )

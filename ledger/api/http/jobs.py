@@ -16,10 +16,11 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ledger.api.http.errors import AuditEndedError, AuditTooLongError
-from ledger.api.http.limits import ApiLimits, AuditSlots
+from ledger.api.http.limits import AuditSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.core.errors import ApplyLedgerError
 from ledger.runtime.resources import find_resource_error
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import Ledger
 
 T = TypeVar("T")

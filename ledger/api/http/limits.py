@@ -7,44 +7,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from pydantic import BaseModel, ConfigDict, Field
-
 from ledger.api.http.errors import TooManyAuditsError, TooManyRequestsError, TooManyStreamsError
 
 MAX_PAGE = 500
 MAX_NESTING = 32
 _KNOWN = 10_000
 """Callers that are tracked; the least recently seen one is dropped first and starts again with a full bucket."""
-
-
-class ApiLimits(BaseModel):
-    """The table ``[api]`` of the settings."""
-
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
-    requests_per_second: float = Field(default=50.0, gt=0, le=1e6, description="of one token, or in local mode of all")
-    burst: int = Field(default=200, ge=1, le=10**6, description="requests at once above that rate")
-    failed_logins_per_minute: float = Field(default=30.0, gt=0, le=1e6, description="of one address, then 429")
-    session_hours: float = Field(default=8.0, gt=0, le=24 * 30, description="how long a login to the pages lasts")
-    secure_cookies: bool = Field(default=False, description="something in front speaks TLS: mark cookies for it alone")
-    hsts_seconds: int = Field(
-        default=0,
-        ge=0,
-        le=2 * 366 * 86_400,
-        description="for which browsers speak nothing but TLS to this host (RFC 6797); 0 leaves that open",
-    )
-    max_body_bytes: int = Field(default=512 * 1024, ge=1024, le=16 * 1024 * 1024)
-    body_seconds: float = Field(default=30.0, gt=0, le=3600, description="within which a body has to come")
-    max_streams: int = Field(default=100, ge=1, le=10_000, description="event streams that are open at once")
-    max_streams_each: int = Field(default=60, ge=1, le=10_000, description="of one token")
-    stream_poll_seconds: float = Field(default=0.25, gt=0, le=60)
-    stream_send_seconds: float = Field(default=30.0, gt=0, le=3600, description="after which a slow reader is let go")
-    max_audits: int = Field(default=3, ge=1, le=100, description="audits that run at once, each on a thread of its own")
-    max_audits_each: int = Field(default=2, ge=1, le=100, description="of one token")
-    audit_seconds: float = Field(default=900.0, gt=0, le=86_400, description="after which an audit is ended")
-    max_export_bytes: int = Field(default=20 * 1024**3, ge=1, description="of the files of an export, while it is made")
-    cors_origins: tuple[str, ...] = Field(default=(), description="pages of other sites that may read; none by default")
-    host_names: tuple[str, ...] = Field(default=(), description="names under which this server answers; any by default")
 
 
 class RateLimiter:

@@ -16,13 +16,13 @@ from starlette.types import Message, Receive, Scope, Send
 
 from ledger.api.http.auth import Callers
 from ledger.api.http.errors import ForeignOriginError, TooManyRequestsError
-from ledger.api.http.limits import ApiLimits
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import NOBODY_ASKED
 from ledger.api.http.problems import problem_response
 from ledger.api.http.request_bodies import FORM, JSON, read_body
 from ledger.app.tokens import Caller, without_tokens
 from ledger.core.errors import ApplyLedgerError
+from ledger.settings.api import ApiLimits
 
 _log = structlog.get_logger(__name__)
 

@@ -14,13 +14,8 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.exceptions import HTTPException
 from starlette.responses import Response
 
-from ledger.api.http.errors import (
-    ApiError,
-    DefectError,
-    InvalidRequestError,
-    MethodNotAllowedError,
-    not_there,
-)
+from ledger.api.http.errors import ApiError, DefectError, InvalidRequestError, MethodNotAllowedError
+from ledger.app.queries.errors import IdempotencyConflictError, InvalidCursorError, NotFoundError, build_not_found_error
 from ledger.app.tokens import without_tokens
 from ledger.audit.model import errors as audit
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ConfigurationError, Finding
@@ -45,6 +40,9 @@ _BY_CLASS: Mapping[type[ApplyLedgerError], int] = {
     store.BodyRefusedError: 422,
     UnserializablePayloadValueError: 400,
     ConfigurationError: 409,
+    NotFoundError: 404,
+    InvalidCursorError: 400,
+    IdempotencyConflictError: 409,
     store.RunFinishedError: 409,
     store.RunStillOpenError: 409,
 }
@@ -195,7 +193,9 @@ async def _http(request: Request, error: Exception) -> Response:
     path = request.url.path
     status = error.status_code if isinstance(error, HTTPException) else 500
     if status == 404:
-        return problem_response(not_there("this address", "look at /api/v1/openapi.json for the addresses"), path)
+        return problem_response(
+            build_not_found_error("this address", "look at /api/v1/openapi.json for the addresses"), path
+        )
     if status == 405:
         response = problem_response(
             MethodNotAllowedError(

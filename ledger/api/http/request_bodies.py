@@ -9,7 +9,8 @@ from starlette.datastructures import Headers
 from starlette.types import Message, Receive
 
 from ledger.api.http.errors import InvalidRequestError, MediaTypeError, RequestTooLargeError
-from ledger.api.http.limits import MAX_NESTING, ApiLimits
+from ledger.api.http.limits import MAX_NESTING
+from ledger.settings.api import ApiLimits
 
 JSON = "application/json"
 FORM = "application/x-www-form-urlencoded"

@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib.metadata import version
 
-from ledger.api.http.errors import InvalidEvidenceError, InvalidPlaceError, not_there
+from ledger.api.http.errors import InvalidEvidenceError, InvalidPlaceError
 from ledger.api.routes.audit_work import Evidence
 from ledger.app.queries import audit_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.models import Page
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.checkpoints.keys import KeyFolder
@@ -35,7 +36,7 @@ class AuditReader:
     key_folder: KeyFolder
 
     async def binding_row(self, binding_id: int) -> BindingRow:
-        """A binding with its head as it is now; raises :class:`NotThereError`."""
+        """A binding with its head as it is now; raises :class:`NotFoundError`."""
         return await self.reader.binding_row(binding_id)
 
     async def last_position(self, row: BindingRow, place: str | None, parameter: str) -> int:
@@ -97,7 +98,7 @@ class AuditReader:
         """Checkpoints, newest first.
 
         Raises:
-            InvalidCursorError, NotThereError: the cursor; the binding.
+            InvalidCursorError, NotFoundError: the cursor; the binding.
         """
         row = await self.binding_row(binding_id)
         scope = ["checkpoints", binding_id]
@@ -113,13 +114,13 @@ class AuditReader:
         """The position that a checkpoint covers, and the bytes of its note.
 
         Raises:
-            NotThereError: there is no such binding, and no checkpoint that can be read in this event.
+            NotFoundError: there is no such binding, and no checkpoint that can be read in this event.
         """
         row = await self.binding_row(binding_id)
         marks = await self.reader.ledger.list_checkpoints(row.id, before=event + 1, limit=1)
         found = [decode_checkpoint(mark) for mark in marks if mark.position == event]
         if not found or found[0].body is None:
-            raise not_there(
+            raise build_not_found_error(
                 f"the checkpoint of event {event}", "list them: GET /api/v1/bindings/{binding_id}/checkpoints"
             )
         return found[0].body.position, found[0].body.note.encode()

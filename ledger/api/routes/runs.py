@@ -8,9 +8,9 @@ from fastapi import APIRouter, Query, Request
 from pydantic import Field
 from starlette.responses import Response
 
-from ledger.api.http.dependencies import BindingId, Ordinal, Page, Paging, RunIdPath, Service, answer
+from ledger.api.http.dependencies import Asking, BindingId, Ordinal, Page, Paging, RunIdPath, Service, answer
 from ledger.api.http.permissions import BASE
-from ledger.app.queries import models
+from ledger.app.queries import models, run_models
 from ledger.app.queries.cursors import UtcMoment
 from ledger.app.queries.filters import OperationFilter, RunFilter
 
@@ -24,7 +24,7 @@ class BindingRunsQuery(Paging):
     """Filters of the runs of one binding."""
 
     source: SourceName | None = None
-    state: models.RunStateName | None = None
+    state: run_models.RunStateName | None = None
     since: UtcMoment | None = Field(default=None, description="Committed then or later, by the ledger's clock.")
     until: UtcMoment | None = Field(default=None, description="Committed before then.")
 
@@ -54,7 +54,7 @@ async def binding(request: Request, service: Service, binding_id: BindingId) -> 
     return answer(request, await service.reader.binding(binding_id))
 
 
-@router.get("/runs", response_model=models.Page[models.RunView], summary="Runs of all destinations, newest first")
+@router.get("/runs", response_model=models.Page[run_models.RunView], summary="Runs of all destinations, newest first")
 async def runs(request: Request, service: Service, query: Annotated[RunsQuery, Query()]) -> Response:
     """Sorted by when their commits came, for display: there is no order between the logs of two destinations."""
     wanted = RunFilter(query.binding, query.source, query.state, query.since, query.until)
@@ -63,7 +63,7 @@ async def runs(request: Request, service: Service, query: Annotated[RunsQuery, Q
 
 @router.get(
     "/bindings/{binding_id}/runs",
-    response_model=models.Page[models.RunView],
+    response_model=models.Page[run_models.RunView],
     summary="Runs of one destination, newest first",
 )
 async def runs_of_binding(
@@ -74,18 +74,21 @@ async def runs_of_binding(
     return answer(request, await service.reader.runs(wanted, cursor=query.cursor, limit=query.limit))
 
 
-@router.get("/bindings/{binding_id}/runs/{run_id}", response_model=models.RunDetail, summary="One run")
-async def run(request: Request, service: Service, binding_id: BindingId, run_id: RunIdPath) -> Response:
+@router.get("/bindings/{binding_id}/runs/{run_id}", response_model=run_models.Run, summary="One run")
+async def run(request: Request, service: Service, caller: Asking, binding_id: BindingId, run_id: RunIdPath) -> Response:
     """Counts that add up to its plan, what was ordered, overlaps, how it ended, and what did not succeed."""
-    return answer(request, await service.reader.run(binding_id, run_id))
+    return answer(request, await service.reader.get_run(binding_id, run_id, messages=caller.can_read_events))
 
 
 @router.get(
-    "/bindings/{binding_id}/runs/{run_id}/summary", response_model=models.SummaryView, summary="The six keys of a run"
+    "/bindings/{binding_id}/runs/{run_id}/summary",
+    response_model=run_models.SummaryView,
+    summary="The six keys of a run",
 )
 async def summary(request: Request, service: Service, binding_id: BindingId, run_id: RunIdPath) -> Response:
     """All six keys with their lists whole, however long they are."""
-    return answer(request, await service.reader.summary(binding_id, run_id))
+    run = await service.reader.get_run(binding_id, run_id)
+    return answer(request, run_models.SummaryView(**dict(run)))
 
 
 @router.get(

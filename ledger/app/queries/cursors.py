@@ -16,7 +16,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, AwareDatetime
 
-from ledger.api.http.errors import InvalidCursorError
+from ledger.app.queries.errors import InvalidCursorError
 
 
 def in_utc(moment: datetime) -> datetime:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from ledger.app.queries import models, views
+from ledger.app.queries import models, run_models, views
 from ledger.audit.model.records import try_parse_object
 from ledger.store.queries.pages import OperationRow, RunRow
 
@@ -20,7 +20,7 @@ class RunFilter:
 
     binding_id: int | None = None
     source: str | None = None
-    state: models.RunStateName | None = None
+    state: run_models.RunStateName | None = None
     since: datetime | None = None
     until: datetime | None = None
     text: str | None = None

@@ -7,14 +7,11 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ledger.events.catalog import Overlap
-from ledger.events.commit import Policy
 from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
 Position = Annotated[int, Field(ge=0, description="A place in the log of one binding.", examples=[42])]
-RunStateName = Literal["open", "applied", "stopped", "failed", "interrupted", "refused"]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 
 T = TypeVar("T")
@@ -23,7 +20,7 @@ T = TypeVar("T")
 class View(BaseModel):
     """Base of all answers."""
 
-    model_config = ConfigDict(frozen=True)
+    model_config = ConfigDict(frozen=True, from_attributes=True)
 
 
 class Page(View, Generic[T]):
@@ -51,124 +48,30 @@ class WriterView(View):
     live: bool = Field(description="Whether a process holds the lease now.")
 
 
-class BindingView(View):
-    """One destination."""
+class BindingHead(View):
+    """A destination, the head of its log and its writer."""
 
     id: int
     url: str
     branch: str
+    destination: str = Field(description="The URL and branch as one name.")
     head_position: Position
     head_hash: Sha256
-    projected_position: Position = Field(description="Up to which event lists and counts have come.")
     writer: WriterView
     in_flight: InFlightView | None
-    settle_for: float = Field(description="Seconds for which nothing is sent, after an answer was lost.")
-    open_commands: int = Field(description="How many orders wait for the writer or are being carried out.")
-    oldest_open_order_at: datetime | None = Field(description="When the oldest of them came; null where none waits.")
+    settle_for: float = Field(description="Seconds left in the settle period that follows a lost response.")
+
+
+class BindingView(BindingHead):
+    """A destination with its open commands and latest lifecycle events."""
+
+    projected_position: Position = Field(description="The last event that lists and counts include.")
+    open_commands: int = Field(description="The number of commands that are queued or being executed.")
+    oldest_open_command_at: datetime | None
     last_commit: LifecycleEvent | None
     last_start: LifecycleEvent | None
     last_end: LifecycleEvent | None
     last_applied: LifecycleEvent | None
-
-
-class RunView(View):
-    """One run in a list. The five counts add up to ``planned``."""
-
-    binding_id: int
-    run_id: str
-    source: str
-    actor: str | None = Field(description="Who committed it, as claimed.")
-    reason: str | None = Field(description="The beginning of why, as claimed: at most 300 characters.")
-    state: RunStateName = Field(description="Its last end, also while it goes on again; open before the first.")
-    running: bool
-    command_state: Literal["open", "done", "refused"] = Field(description="What became of the order to carry it out.")
-    plan_checksum: Sha256 | None
-    planned: int | None
-    applied: int
-    skipped: int
-    failed: int
-    unknown: int
-    not_attempted: int | None
-    failed_operation: str | None = Field(description="The operation that stopped it and was not applied since.")
-    failed_operation_wrote: Literal[False] | None = Field(
-        description="false: proven to have written nothing; null: not known, or nothing failed."
-    )
-    may_have_partially_written: bool
-    committed_at: str | None = Field(description="By the committer's clock.")
-    received_at: datetime
-    committed_position: Position | None
-    started_at: str | None
-    started_position: Position | None
-    ended_at: str | None
-    ended_position: Position | None
-
-
-class CommitView(View):
-    """What was ordered, as received."""
-
-    commit_id: str
-    artifact: str
-    artifact_digest: Sha256
-    config_version: str
-    format_version: int
-    reason: str
-    policy: Policy
-    traceparent: str | None
-
-
-class EndView(View):
-    """The event that ended a run last, with its body."""
-
-    position: Position
-    kind: str
-    recorded_at: datetime
-    body: dict[str, Any]
-
-
-class PlanRefusalView(View):
-    """One refusal of a plan as its event says it, and its run as it is now; a resumption may have come behind it.
-
-    ``run`` is None where the inbox has no commit of it, which is for a verification to tell.
-    """
-
-    binding_id: int
-    run_id: str
-    position: Position
-    recorded_at: datetime
-    body: dict[str, Any]
-    run: RunView | None
-
-
-class UnsettledView(View):
-    """An operation that was attempted and never succeeded."""
-
-    ordinal: int
-    operation_id: str
-    outcome: Literal["failed", "unknown"]
-    error: str
-    position: Position
-
-
-class RunDetail(RunView):
-    """One run: what was ordered, what others had written, how it ended, and what did not succeed."""
-
-    commit: CommitView
-    ending: EndView | None
-    overlaps: list[Overlap]
-    overlaps_total: int
-    unsettled: list[UnsettledView] = Field(description="The last one is what stopped the run.")
-    plan_stored: bool = Field(description="Whether a writer has verified the plan, so that its operations are known.")
-
-
-class SummaryView(View):
-    """The six keys of a run's summary, whole, whatever happened."""
-
-    applied_operations: list[str] = Field(description="In the order in which they were applied.")
-    skipped_delete_operations: list[str]
-    skipped_delete_count: int
-    failed_operation: str | None
-    failed_operation_wrote: Literal[False] | None
-    may_have_partially_written: bool
 
 
 class OperationView(View):

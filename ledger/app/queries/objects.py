@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC
 from typing import Any
 
-from ledger.api.http.errors import NotThereError, not_there
 from ledger.app.queries import object_models as models
 from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.errors import NotFoundError, build_not_found_error
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_partial_matches
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
@@ -44,7 +44,7 @@ class ObjectReader:
 
         Raises:
             UnserializablePayloadValueError: an identity that no plan can have.
-            NotThereError: there is no such binding.
+            NotFoundError: there is no such binding.
         """
         rows = await self._rows(binding_id)
         for key in [object_key(kind, identity) for identity in identities]:
@@ -64,7 +64,7 @@ class ObjectReader:
         """Objects on which something was attempted lately, each once, the last one first.
 
         Raises:
-            NotThereError: there is no such binding.
+            NotFoundError: there is no such binding.
         """
         row = await self._reader.binding_row(binding_id)
         found: dict[bytes, models.ObjectView] = {}
@@ -77,7 +77,7 @@ class ObjectReader:
         """Assertions of an object, newest first.
 
         Raises:
-            InvalidCursorError, NotThereError: the cursor; no such binding, or nothing was ever attempted on it there.
+            InvalidCursorError, NotFoundError: the cursor; no such binding, or nothing was ever attempted on it there.
         """
         row = await self._reader.binding_row(binding_id)
         scope = ["history", binding_id, key]
@@ -102,7 +102,7 @@ class ObjectReader:
         )
 
     async def blame(self, binding_id: int, key: str) -> models.BlameView:
-        """Who is behind each value of an object; raises :class:`NotThereError` as :meth:`history`."""
+        """Who is behind each value of an object; raises :class:`NotFoundError` as :meth:`history`."""
         row = await self._reader.binding_row(binding_id)
         document = await load_blame_summary(self._ledger, row, bytes.fromhex(key), limit=MOST)
         if document is None:
@@ -130,8 +130,8 @@ def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes)
     )
 
 
-def _unknown_object(row: BindingRow, key: str) -> NotThereError:
-    return not_there(
+def _unknown_object(row: BindingRow, key: str) -> NotFoundError:
+    return build_not_found_error(
         f"the object {key[:12]}… on binding {row.id}",
         "look it up by kind and identity: GET /api/v1/objects?kind=KIND&identity={...}",
     )

@@ -10,11 +10,12 @@ from collections.abc import Collection, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from ledger.api.http.errors import not_there
-from ledger.app.queries import models, views
+from ledger.app.queries import models, run_models, views
 from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.follower import ProjectionFollower
+from ledger.app.queries.runs import add_operation_ids, list_attempted_operations, load_run_detail, load_run_views
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
@@ -62,7 +63,7 @@ class LedgerReader:
         """One destination.
 
         Raises:
-            NotThereError: there is none with this id.
+            NotFoundError: there is none with this id.
         """
         await self._fresh()
         [found] = await self._bindings([await self.binding_row(binding_id)])
@@ -73,7 +74,7 @@ class LedgerReader:
         row = await self.ledger.get_binding_by_id(binding_id)
         if row is not None:
             return row
-        raise not_there(f"the binding {binding_id}", _BINDINGS_URL)
+        raise build_not_found_error(f"the binding {binding_id}", _BINDINGS_URL)
 
     async def _bindings(self, rows: Sequence[BindingRow]) -> list[models.BindingView]:
         projected, waiting = await self.ledger.get_projected_positions(), await self.ledger.get_command_backlogs()
@@ -82,11 +83,11 @@ class LedgerReader:
             views.binding_view(row, statuses.get(row.id), projected.get(row.id, 0), waiting.get(row.id)) for row in rows
         ]
 
-    async def runs(self, wanted: RunFilter, *, cursor: str | None, limit: int) -> models.Page[models.RunView]:
+    async def runs(self, wanted: RunFilter, *, cursor: str | None, limit: int) -> models.Page[run_models.RunView]:
         """Runs of all bindings or of one, newest first.
 
         Raises:
-            InvalidCursorError, NotThereError: the cursor; the binding.
+            InvalidCursorError, NotFoundError: the cursor; the binding.
         """
         await self._fresh()
         scope = ["runs", wanted.binding_id, wanted.source, wanted.state, wanted.since, wanted.until, wanted.text]
@@ -106,40 +107,19 @@ class LedgerReader:
         if last is not None and wanted.is_behind(rows[-1]) and not any(map(wanted.takes, _behind(rows, last))):
             last = None  # what follows is older still
         return models.Page(
-            items=[views.run_view(row) for row in shown],
-            next=last and new_cursor(scope, last.place if wanted.by_time else (last.inbox_id,)),
+            items=await load_run_views(self.ledger, shown),
+            next=new_cursor(scope, last.place if wanted.by_time else (last.inbox_id,)) if last else None,
         )
 
-    async def run(self, binding_id: int, run_id: str) -> models.RunDetail:
-        """One run.
-
-        Raises:
-            NotThereError: it was never committed to this binding.
-        """
+    async def get_run_detail(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.RunDetail:
+        """Return a run without its operation IDs. ``messages`` includes the destination's error message."""
         await self._fresh()
         run = await self._committed(binding_id, run_id)
-        document = await self.ledger.get_run_document(binding_id, run_id)
-        return views.run_detail(
-            run,
-            await self.ledger.get_run_end(binding_id, run_id),
-            document.overlaps if document else (),
-            document.overlaps_total if document else 0,
-            plan_stored=await self.ledger.get_plan(run.commit.plan_checksum) is not None,
-        )
+        return await load_run_detail(self.ledger, await self.binding_row(binding_id), run, messages=messages)
 
-    async def summary(self, binding_id: int, run_id: str) -> models.SummaryView:
-        """The six keys of a run's summary; raises as :meth:`run`."""
-        await self._fresh()
-        line = (await self._committed(binding_id, run_id)).row.line
-        applied, skipped = await self.ledger.list_succeeded_operations(binding_id, run_id)
-        return models.SummaryView(
-            applied_operations=applied,
-            skipped_delete_operations=skipped,
-            skipped_delete_count=len(skipped),
-            failed_operation=line and line.failed_operation,
-            failed_operation_wrote=line and line.failed_operation_wrote,
-            may_have_partially_written=line is not None and line.may_have_partially_written,
-        )
+    async def get_run(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.Run:
+        """Return a complete run. ``messages`` includes the destination's error message."""
+        return await add_operation_ids(self.ledger, await self.get_run_detail(binding_id, run_id, messages=messages))
 
     async def operations(
         self, binding_id: int, run_id: str, wanted: OperationFilter, *, cursor: str | None, limit: int
@@ -147,7 +127,7 @@ class LedgerReader:
         """The operations of a run in stored order, none before a writer has verified its plan.
 
         Raises:
-            InvalidCursorError, NotThereError: the cursor; the run.
+            InvalidCursorError, NotFoundError: the cursor; the run.
         """
         await self._fresh()
         run = await self._committed(binding_id, run_id)
@@ -155,7 +135,7 @@ class LedgerReader:
         behind = -1 if cursor is None else read_cursor(cursor, scope, (int,))[0]
         scan = limit + 1 if wanted.takes_all else max(SCAN, limit + 1)
         if wanted.had is not None:
-            rows = await self._attempted(run, wanted.had, behind, scan)
+            rows = await list_attempted_operations(self.ledger, run, wanted.had, after=behind, limit=scan)
         elif wanted.outcome in ("failed", "unknown"):
             rows = await self._unsettled(run, wanted.outcome, behind)
         else:
@@ -165,21 +145,22 @@ class LedgerReader:
         shown = [row for row in rows if wanted.takes(row)][:limit]
         last = _last_seen(rows, shown, limit, scan)
         return models.Page(
-            items=[views.operation_view(row) for row in shown], next=last and new_cursor(scope, (last.ordinal,))
+            items=[views.operation_view(row) for row in shown],
+            next=new_cursor(scope, (last.ordinal,)) if last else None,
         )
 
     async def operation(self, binding_id: int, run_id: str, ordinal: int) -> models.OperationDetail:
         """One operation by its place in the plan.
 
         Raises:
-            NotThereError: the run, or no stored plan of it has this operation.
+            NotFoundError: the run, or no stored plan of it has this operation.
         """
         await self._fresh()
         run = await self._committed(binding_id, run_id)
         checksum = run.commit.plan_checksum
         rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, [ordinal])
         if not rows:
-            raise not_there(
+            raise build_not_found_error(
                 f"the operation {ordinal} of run {run_id}",
                 "list its operations; there are none before a writer has verified the plan",
             )
@@ -192,7 +173,7 @@ class LedgerReader:
         """Events by position, and the cursor behind them; ``of``: a run id, or a run id and an operation id.
 
         Raises:
-            InvalidCursorError, NotThereError: the cursor; the binding, or the run.
+            InvalidCursorError, NotFoundError: the cursor; the binding, or the run.
         """
         await self.binding_row(binding_id)
         if of:
@@ -210,12 +191,14 @@ class LedgerReader:
         """One event.
 
         Raises:
-            NotThereError: the binding, or its log has not come to this position.
+            NotFoundError: the binding, or its log has not come to this position.
         """
         await self.binding_row(binding_id)
         found = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
         if not found:
-            raise not_there(f"the event {position} of binding {binding_id}", "read the binding for its head")
+            raise build_not_found_error(
+                f"the event {position} of binding {binding_id}", "read the binding for its head"
+            )
         return found[0]
 
     async def orders(self, binding_id: int, *, cursor: str | None, limit: int) -> models.Page[models.OrderView]:
@@ -227,7 +210,7 @@ class LedgerReader:
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
             items=[views.order_view(row) for row in rows[:limit]],
-            next=last and new_cursor(scope, (last.order.inbox_id,)),
+            next=new_cursor(scope, (last.order.inbox_id,)) if last else None,
         )
 
     async def run_lines(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], RunLine]:
@@ -246,20 +229,23 @@ class LedgerReader:
         rows = await self.ledger.list_refused_messages(behind=place, limit=limit + 1)
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
-            items=[views.refused_message_view(row) for row in rows[:limit]], next=last and new_cursor(scope, last.place)
+            items=[views.refused_message_view(row) for row in rows[:limit]],
+            next=new_cursor(scope, last.place) if last else None,
         )
 
-    async def plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[models.PlanRefusalView]:
+    async def plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[run_models.PlanRefusalView]:
         """Every refusal of a plan in the logs of all bindings, newest first; raises InvalidCursorError."""
         await self._fresh()
         scope = ["plan-refusals"]
         place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, int, int))
         marks = await self.ledger.list_refusals(behind=place, limit=limit + 1)
         last = _last_seen(marks, marks[:limit], limit, limit + 1)
-        runs = [(mark, await self.ledger.get_committed_run(mark.binding_id, mark.run_id)) for mark in marks[:limit]]
+        committed = [await self.ledger.get_committed_run(mark.binding_id, mark.run_id) for mark in marks[:limit]]
+        run_views = await load_run_views(self.ledger, [run.row for run in committed if run])
+        runs = {(run.binding_id, run.run_id): run for run in run_views}
         return models.Page(
-            items=[views.plan_refusal_view(mark, run.row if run else None) for mark, run in runs],
-            next=last and new_cursor(scope, last.place),
+            items=[views.plan_refusal_view(mark, runs.get((mark.binding_id, mark.run_id))) for mark in marks[:limit]],
+            next=new_cursor(scope, last.place) if last else None,
         )
 
     async def workers(self) -> list[models.WorkerView]:
@@ -269,7 +255,7 @@ class LedgerReader:
     async def _committed(self, binding_id: int, run_id: str) -> CommittedRun:
         run = await self.ledger.get_committed_run(binding_id, run_id)
         if run is None:
-            raise not_there(f"the run {run_id} of binding {binding_id}", _RUNS_URL)
+            raise build_not_found_error(f"the run {run_id} of binding {binding_id}", _RUNS_URL)
         return run
 
     async def _unsettled(self, run: CommittedRun, outcome: str, behind: int) -> list[OperationRow]:
@@ -277,17 +263,6 @@ class LedgerReader:
         row = run.row
         named = row.line.unsettled if row.line else ()
         ordinals = [item.ordinal for item in named if item.outcome == outcome and item.ordinal > behind]
-        return await self.ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
-
-    async def _attempted(self, run: CommittedRun, outcome: str, behind: int, limit: int) -> list[OperationRow]:
-        """They are few, too: a run stops at each of them, and only the log still tells of those that were applied."""
-        row, line = run.row, run.row.line
-        if line is None:
-            return []
-        since = line.commitment.position if line.commitment else 0
-        ordinals = await self.ledger.list_attempted_ordinals(
-            row.binding_id, row.run_id, outcome, since=since, until=line.position, behind=behind, limit=limit
-        )
         return await self.ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
 
 

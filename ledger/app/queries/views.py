@@ -7,38 +7,31 @@ from collections.abc import Mapping
 from datetime import UTC
 from typing import Any, cast
 
-from ledger.app.queries import models
+from ledger.app.queries import models, run_models
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.events.commit import format_utc
 from ledger.projections.binding_status import BindingStatus
-from ledger.projections.run_lines import RunLine
 from ledger.store.queries.pages import (
     CommandBacklog,
     CommandRow,
-    CommittedRun,
-    LifecycleEvent,
     LiveWorker,
     OperationRow,
     RefusedMessage,
-    RunRow,
 )
 from ledger.store.queries.records import BindingRow
 from ledger.store.queries.timeline import RefusalEvent
 
 
-def binding_view(
-    row: BindingRow, status: BindingStatus | None, projected: int, waiting: CommandBacklog | None
-) -> models.BindingView:
-    """A binding. The owner of its lease stays inside: with the epoch it would be the right to write."""
-    mark = row.in_flight
-    return models.BindingView(
+def build_binding_head(row: BindingRow) -> models.BindingHead:
+    """Build the view of a binding row. It omits the lease owner, which together with the epoch authorizes writes."""
+    return models.BindingHead(
         id=row.id,
         url=row.url,
         branch=row.branch,
+        destination=str(row.binding),
         head_position=row.head_position,
         head_hash=row.head_hash.hex(),
-        projected_position=projected,
         writer=models.WriterView(
             epoch=row.writer_epoch,
             host=row.lease_host,
@@ -46,94 +39,36 @@ def binding_view(
             lease_expires_in=row.lease_expires_in,
             live=row.has_live_lease,
         ),
-        in_flight=mark and models.InFlightView(run_id=mark.run_id, ordinal=mark.ordinal, attempt=mark.attempt),
+        in_flight=models.InFlightView.model_validate(row.in_flight) if row.in_flight else None,
         settle_for=row.settle_for,
+    )
+
+
+def binding_view(
+    row: BindingRow, status: BindingStatus | None, projected: int, waiting: CommandBacklog | None
+) -> models.BindingView:
+    """Build the full view of a binding."""
+    return models.BindingView(
+        **dict(build_binding_head(row)),
+        projected_position=projected,
         open_commands=waiting.orders if waiting else 0,
-        oldest_open_order_at=waiting and waiting.since,
-        last_commit=status and status.last_commit,
-        last_start=status and status.last_start,
-        last_end=status and status.last_end,
-        last_applied=status and status.last_applied,
+        oldest_open_command_at=waiting.since if waiting else None,
+        last_commit=status.last_commit if status else None,
+        last_start=status.last_start if status else None,
+        last_end=status.last_end if status else None,
+        last_applied=status.last_applied if status else None,
     )
 
 
-def run_view(row: RunRow) -> models.RunView:
-    """One run of a list."""
-    return models.RunView(**_run_fields(row))
-
-
-def _run_fields(row: RunRow) -> dict[str, Any]:
-    line = row.line or RunLine(run_id=row.run_id, position=0)
-    commitment, first, end = line.commitment, line.first_start, line.last_end
-    return {
-        "binding_id": row.binding_id,
-        "run_id": row.run_id,
-        "source": row.source,
-        "actor": commitment and commitment.actor,
-        "reason": row.reason,
-        "state": line.state,
-        "running": line.is_running,
-        "command_state": row.command_state,
-        "plan_checksum": commitment and commitment.plan_checksum,
-        "planned": line.planned,
-        "applied": line.applied,
-        "skipped": line.skipped,
-        "failed": line.count("failed"),
-        "unknown": line.count("unknown"),
-        "not_attempted": line.not_attempted,
-        "failed_operation": line.failed_operation,
-        "failed_operation_wrote": line.failed_operation_wrote,
-        "may_have_partially_written": line.may_have_partially_written,
-        "committed_at": commitment and commitment.committed_at,
-        "received_at": row.received_at,
-        "committed_position": commitment and commitment.position,
-        "started_at": first and first.at,
-        "started_position": first and first.position,
-        "ended_at": end and end.at,
-        "ended_position": end and end.position,
-    }
-
-
-def run_detail(
-    run: CommittedRun, end: LifecycleEvent | None, overlaps: tuple[Any, ...], overlaps_total: int, *, plan_stored: bool
-) -> models.RunDetail:
-    """One run, whole but for its operations."""
-    line, commit = run.row.line, run.commit
-    return models.RunDetail(
-        **_run_fields(run.row),
-        commit=models.CommitView(
-            commit_id=commit.commit_id,
-            artifact=commit.artifact,
-            artifact_digest=commit.artifact_digest,
-            config_version=commit.config_version,
-            format_version=commit.format_version,
-            reason=commit.reason,
-            policy=commit.policy,
-            traceparent=commit.traceparent,
-        ),
-        ending=end
-        and models.EndView(
-            position=end.position,
-            kind=end.kind,
-            recorded_at=end.recorded_at,
-            body=try_parse_object(end.body) or {},
-        ),
-        overlaps=list(overlaps),
-        overlaps_total=overlaps_total,
-        unsettled=[models.UnsettledView(**item.model_dump()) for item in (line.unsettled if line else ())],
-        plan_stored=plan_stored,
-    )
-
-
-def plan_refusal_view(mark: RefusalEvent, run: RunRow | None) -> models.PlanRefusalView:
+def plan_refusal_view(mark: RefusalEvent, run: run_models.RunView | None) -> run_models.PlanRefusalView:
     """A refusal with its run."""
-    return models.PlanRefusalView(
+    return run_models.PlanRefusalView(
         binding_id=mark.binding_id,
         run_id=mark.run_id,
         position=mark.position,
         recorded_at=mark.recorded_at,
         body=try_parse_object(mark.body) or {},
-        run=None if run is None else run_view(run),
+        run=run,
     )
 
 

@@ -16,7 +16,8 @@ from rich.text import Text
 from ledger.app.apply import carry_out, finish_artifact
 from ledger.app.context import open_ledger
 from ledger.app.lookup import find_run_binding, find_run_directory, get_replan_command, parse_run_id
-from ledger.app.runs import RunResult, is_served, order_document
+from ledger.app.queries.run_models import Run
+from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.submit import PlacedCommit, order_resume, place_commit, until_taken
 from ledger.app.validation import refuse_secrets, require_reason
 from ledger.cli.terminal.invocation import get_settings, run_async, run_traced
@@ -43,7 +44,7 @@ from ledger.cli.terminal.options import (
     WaitTimeoutOption,
 )
 from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_document, write_records
-from ledger.cli.terminal.runs import order_words, show_result
+from ledger.cli.terminal.runs import show_result
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
@@ -115,7 +116,7 @@ def apply(
     require_reason(settings, reason)
     refuse_secrets(settings, config_file=config_file, reason=reason, actor=actor)
 
-    async def work() -> RunResult:
+    async def work() -> Run:
         placed = await _commit(settings, run, expected_checksum, reason, actor, policy, config_file)
         await until_taken(settings, placed)
         order = placed.commit
@@ -161,7 +162,7 @@ def resume(
     run_id = parse_run_id(run)
     by = actor or _this_user()
 
-    async def work() -> RunResult | None:
+    async def work() -> Run | None:
         async with open_ledger(settings) as ledger:
             row = await find_run_binding(ledger, run_id)
             receipt, _ = await order_resume(settings, ledger, row, run_id, by=by, reason=reason, changes=changes)
@@ -208,7 +209,7 @@ async def _say_ordered(ledger: ApiLedger, binding_id: int, receipt: Receipt, run
         stderr.print(f"run {run_id}: {kind} ordered{ends}")
         return
     known = await ledger.get_command(binding_id, receipt.command_id)
-    told = "" if known is None else f", {order_words(order_document(known))}"
+    told = "" if known is None else f", {build_open_command(known).describe()}"
     stderr.print(
         Text.assemble(
             ("note: ", "yellow"),
@@ -328,8 +329,8 @@ def _this_user() -> str:
         return "unknown"
 
 
-def _report(settings: Settings, result: RunResult, run: str, output: OutputFormat) -> int:
-    _write_record(result.document, output, stream="run-summary")
+def _report(settings: Settings, result: Run, run: str, output: OutputFormat) -> int:
+    _write_record(result.model_dump(mode="json"), output, stream="run-summary")
     show_result(result, run, table=output is OutputFormat.TABLE, fresh=get_replan_command(settings.cache_dir, run))
     return result.exit_code
 

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.app.context import get_dsns, require_ledger
-from ledger.app.current_projections import current_projections
 from ledger.app.lookup import find_run_binding, get_replan_command, parse_run_id
-from ledger.app.runs import RunResult, order_document, run_result, state_word, writer_document
+from ledger.app.queries.models import BindingHead
+from ledger.app.queries.run_models import Run, RunView
+from ledger.app.runs import load_run, load_runs, update_projections
 from ledger.cli.terminal.invocation import get_settings, run_async
 from ledger.cli.terminal.options import OutputOption, RunArgument
 from ledger.cli.terminal.output import (
@@ -21,16 +22,12 @@ from ledger.cli.terminal.output import (
     write_records,
     write_rows,
 )
-from ledger.cli.terminal.runs import binding_line, show_result
+from ledger.cli.terminal.runs import format_binding, show_result
 from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from ledger.projections.run_summary import RunOverview
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, RunCommand
 
 COLUMNS = (
     "run",
@@ -68,13 +65,15 @@ def list_runs(
     settings = get_settings(context)
     require_ledger(settings)
     rows, bindings = run_async(_overviews(settings))
-    shown = rows[:limit]
+    shown = [run.model_dump(mode="json") for run in rows[:limit]]
     left_out = set() if len(bindings) > 1 else {"destination"}
     if output is OutputFormat.TABLE:
         say_ledger(settings)
-        for binding, orders in bindings:
-            stderr.print(binding_line(binding, orders))
-        shown = [_table_row(row) for row in shown]
+        for binding in bindings:
+            stderr.print(
+                format_binding(binding, sum(len(run.open_commands) for run in rows if run.binding_id == binding.id))
+            )
+        shown = [_build_table_row(run) for run in rows[:limit]]
         if not any(row["waiting"] for row in shown):
             left_out.add("waiting")
     columns = [column for column in COLUMNS if column not in left_out]
@@ -92,60 +91,33 @@ def show_run(context: typer.Context, run: RunArgument, output: OutputOption = Ou
     require_ledger(settings)
     result = run_async(_one(settings, parse_run_id(run)))
     if output is OutputFormat.JSON:
-        write_document({**result.document, "findings": [finding.model_dump() for finding in result.findings]})
+        write_document(result.model_dump(mode="json"))
     elif output is OutputFormat.NDJSON:
-        write_records([result.document], stream="run-summary")
+        write_records([result.model_dump(mode="json")], stream="run-summary")
     else:
         show_result(result, run, table=True, fresh=get_replan_command(settings.cache_dir, run))
     return ExitCode.DONE
 
 
-def _table_row(row: dict[str, Any]) -> dict[str, Any]:
-    """A run for people: one word for its state, and who ordered what nobody has begun to carry out."""
-    begun = ("commit", "resume") if row["running"] else ("commit",)
-    waits = [f"{order['kind']} by {order['by']}" for order in row["open_commands"] if order["kind"] not in begun]
-    word = state_word(row["state"], running=row["running"], written=row["writer"] is not None)
-    return {**row, "state": word, "waiting": ", ".join(waits), "committed_at": format_timestamp(row["committed_at"])}
+def _build_table_row(run: RunView) -> dict[str, Any]:
+    waiting = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
+    return {**dict(run), "state": run.status, "waiting": waiting, "committed_at": format_timestamp(run.committed_at)}
 
 
-async def _overviews(settings: Settings) -> tuple[list[dict[str, Any]], list[tuple[BindingRow, int]]]:
-    from ledger.store.ledger import Ledger
+async def _overviews(settings: Settings) -> tuple[list[RunView], list[BindingHead]]:
+    from ledger.app.queries.views import build_binding_head
+    from ledger.store.ledger import ApiLedger
 
     dsns = await get_dsns(settings)
-    found: list[dict[str, Any]] = []
-    bindings = []
-    async with await Ledger.open(dsns.reader) as ledger, current_projections(dsns) as projections:
-        for row in await ledger.list_bindings():
-            orders = await ledger.list_open_commands(row.id)
-            bindings.append((row, len(orders)))
-            found += [_record(overview, row, orders) for overview in await projections.list_runs(row.id)]
-    return sorted(found, key=lambda record: record["committed_at"] or "", reverse=True), bindings
+    await update_projections(dsns)
+    async with await ApiLedger.open(dsns.reader) as ledger:
+        return await load_runs(ledger), [build_binding_head(row) for row in await ledger.list_bindings()]
 
 
-def _record(overview: RunOverview, row: BindingRow, orders: Sequence[RunCommand]) -> dict[str, Any]:
-    run, commitment = overview.run, overview.run.commitment
-    return {
-        "run": run.run_id,
-        "state": run.state,
-        "running": run.is_running,
-        "writer": writer_document(row),
-        "source": commitment.source if commitment else None,
-        "destination": str(row.binding),
-        "planned": run.planned,
-        "applied": overview.applied,
-        "skipped": overview.skipped,
-        "failed": overview.failed,
-        "unknown": overview.unknown,
-        "committed_at": commitment.committed_at if commitment else None,
-        "position": run.first_position,
-        "open_commands": [order_document(order) for order in orders if order.run_id == run.run_id],
-    }
-
-
-async def _one(settings: Settings, run_id: str) -> RunResult:
+async def _one(settings: Settings, run_id: str) -> Run:
     from ledger.store.ledger import ApiLedger
 
     dsns = await get_dsns(settings)
     async with await ApiLedger.open(dsns.reader) as ledger:
         row = await find_run_binding(ledger, run_id)
-        return await run_result(dsns, ledger, row.binding, run_id)
+        return await load_run(dsns, ledger, row.binding, run_id)

@@ -1,273 +1,201 @@
-"""One run, printed for people: state, counts that add up to its plan, what happened to it, and how it goes on."""
+"""Prints a run and suggests the next command."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from ledger.app.runs import state_word
-from ledger.cli.terminal.output import format_timestamp, get_stdout_console, print_next, stderr
+from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
 from ledger.core.text import shorten_text
 from ledger.plan.format.describe import format_object
 
 if TYPE_CHECKING:
-    from ledger.app.runs import RunResult
-    from ledger.store.ledger import BindingRow
+    from ledger.app.queries.models import BindingHead
+    from ledger.app.queries.run_models import Run
 
-STATE_STYLES = {
+STATUS_STYLES = {
     "applied": "green",
     "open": "yellow",
     "running": "cyan",
+    "stalled": "yellow",
     "stopped": "yellow",
     "failed": "red",
     "interrupted": "red",
     "refused": "red",
 }
-ALLOWING = {
+OVERRIDE_OPTIONS = {
     "StalePlanError": "--allow-stale",
     "OverlapRefusedError": "--on-overlap warn",
     "DestinationBindingMismatchError": "--allow-destination-change",
 }
-"""Refusals that a policy lifts, and how a resumption asks for it."""
-RESUMABLE = frozenset({"stopped", "failed", "interrupted", "refused"})
+"""The option of ``resume`` that overrides a finding, by error code."""
+
 COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
-OVERLAP_LIMIT = 20
-ATTEMPT_LIMIT = 20
-STEP_LIMIT = 20
-"""As many steps as a page of the dashboard shows."""
+MAX_ITEMS = 20
+"""Maximum number of steps, retried operations or overlaps to print."""
 
 
-def print_run(document: Mapping[str, Any]) -> None:
-    """Print a run's document on stdout."""
+def print_run(run: Run) -> None:
+    """Print a run to stdout."""
     console = get_stdout_console()
-    word = word_of(document)
-    again = f" again; it was {document['state']} before" if document["running"] and document["state"] != "open" else ""
-    console.print(
-        Text.assemble(
-            (f"run {document['run_id']} ", "bold"),
-            (word, f"bold {STATE_STYLES[word]}"),
-            again,
-            f"  source {shorten_text(str(document['source']))}",
-        )
+    for section in (_format_header, _format_activity, _format_timeline, _format_problems, _format_overlaps):
+        for line in section(run):
+            console.print(line, soft_wrap=True)
+
+
+def _format_header(run: Run) -> Iterator[Text]:
+    yield Text.assemble(
+        (f"run {run.run_id} ", "bold"),
+        (run.status, f"bold {STATUS_STYLES[run.status]}"),
+        f" (previously {run.state})" if run.running and run.state != "open" else "",
+        f"  source {shorten_text(run.source)}",
     )
-    counts = [f"{document[name] or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
-    if document["operations_per_second"] is not None:
-        counts.append(f"{document['operations_per_second']:,.0f} operations/s")
-    console.print("  " + " · ".join(counts), soft_wrap=True)
-    console.print(f"  {_events(document)} · plan {document['plan_checksum']}", soft_wrap=True, style="dim")
-    _print_now(document)
-    _print_happened(document["happened"])
-    if document["state"] == "refused" and document["started_position"] is not None and not document["running"]:
-        earlier = f"  this attempt wrote nothing; writes of earlier attempts stay: {counts[1]}"
-        console.print(Text(earlier, style="yellow"), soft_wrap=True)
-    _print_failure(document)
-    told = {document["failed_operation"]}
-    _print_attempts([it for it in document["attempts"] if len(it["attempts"]) > 1 or it["operation_id"] not in told])
-    if document["skipped_delete_count"]:
-        skipped = f"  warning: {document['skipped_delete_count']:,} recorded deletes were not executed"
-        console.print(Text(skipped, style="yellow"))
-    _print_overlaps(document)
+    counts = [f"{getattr(run, name) or 0:,} {name.replace('_', ' ')}" for name in COUNTS]
+    if run.operations_per_second is not None:
+        counts.append(f"{run.operations_per_second:,.0f} operations/s")
+    yield Text("  " + " · ".join(counts))
+    yield Text(f"  {_format_positions(run)} · plan {run.plan_checksum}", style="dim")
 
 
-def word_of(document: Mapping[str, Any]) -> str:
-    """The state of a run in one word, as the list of runs has it."""
-    return state_word(document["state"], running=document["running"], written=document["writer"] is not None)
+def _format_positions(run: Run) -> str:
+    if run.committed_position is None:
+        return f"ledger positions up to {run.position:,}"
+    others = run.position - run.committed_position + 1 - run.events
+    breakdown = f" ({run.events:,} events of this run, {others:,} unrelated)" if others > 0 else ""
+    return f"ledger positions {run.committed_position:,} to {run.position:,}{breakdown}"
 
 
-def _events(document: Mapping[str, Any]) -> str:
-    """Where a run stands in the log; what others recorded in between is not of it."""
-    first, last = document["committed_position"], document["position"]
-    if first is None:
-        return f"ledger positions up to {last:,}"
-    others = last - first + 1 - document["events"]
-    between = f" ({document['events']:,} events of this run, {others:,} of others between them)" if others > 0 else ""
-    return f"ledger positions {first:,} to {last:,}{between}"
-
-
-def _print_now(document: Mapping[str, Any]) -> None:
-    """Who writes the run, or that nobody does, and what is ordered for it and not carried out yet."""
-    console, writer, mark = get_stdout_console(), document["writer"], document["in_flight"]
-    if document["running"] and writer is not None:
-        said = f"  written by {shorten_text(writer['host'] or '?')}, which holds the lease since {format_timestamp(writer['since'])}"
-        if (pace := document["progress"]) is not None:
-            said += f" · {pace['operations_per_second']:,.0f}/s, about {pace['seconds_to_go']:,} s to go"
-        console.print(Text(said), soft_wrap=True)
-    elif document["running"]:
-        console.print(Text("  no process writes it now; its order stays valid", style="yellow"), soft_wrap=True)
-        if mark is not None:
-            doubt = (
-                f"  in flight: operation {mark['ordinal']:,}, attempt {mark['attempt']}, counted as not attempted; it"
-                " may have been written, and the next writer records it as unknown"
+def _format_activity(run: Run) -> Iterator[Text]:
+    if run.running and run.writer is not None:
+        line = f"  writer: {shorten_text(run.writer.host or '?')}, since {_format_time(run.writer.since)}"
+        if run.progress is not None:
+            line += f" · {run.progress.operations_per_second:,.0f}/s, about {run.progress.seconds_to_go:,} s to go"
+        yield Text(line)
+    elif run.running:
+        yield Text("  no active writer; the next writer will continue this run", style="yellow")
+        if run.in_flight is not None:
+            yield Text(
+                f"  in flight: operation {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}, counted as not"
+                " attempted; it may have been written, and the next writer records it as unknown",
+                style="yellow",
             )
-            console.print(Text(doubt, style="yellow"), soft_wrap=True)
-    for order in waiting(document):
-        said = f"  waiting: {order['kind']}, ordered {order_words(order)}"
-        console.print(Text(said, style="yellow"), soft_wrap=True)
+    for command in run.queued_commands:
+        yield Text(f"  waiting: {command.kind}, submitted {command.describe()}", style="yellow")
 
 
-def waiting(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """The open orders of a run that nobody has begun to carry out."""
-    begun = ("commit", "resume") if document["running"] else ()
-    return [order for order in document["open_commands"] if order["kind"] not in begun]
+def _format_timeline(run: Run) -> Iterator[Text]:
+    steps = run.happened[-MAX_ITEMS:]
+    yield from _format_omitted(len(run.happened))
+    width = max((len(f"{step.position:,}") for step in steps), default=0)
+    for step in steps:
+        details = ", ".join(text for text in (step.detail, step.by and f"by {step.by}") if text)
+        details += f": {step.reason}" if step.reason else ""
+        line = f"  {step.what:<11}  {_format_time(step.at)}  event {step.position:>{width},}  {details}"
+        yield Text(shorten_text(line).rstrip())
 
 
-def order_words(order: Mapping[str, Any]) -> str:
-    """When an order was given, by whom and why."""
-    reason = f": {order['reason']}" if order["reason"] else ""
-    return shorten_text(f"{format_timestamp(order['received_at'])} by {order['by']}{reason}")
-
-
-def _print_happened(happened: Sequence[Mapping[str, Any]]) -> None:
-    """What happened to the run as a whole, oldest first: what, when, at which event, by whom and why."""
-    console = get_stdout_console()
-    shown = happened[-STEP_LIMIT:]
-    if len(shown) < len(happened):
-        console.print(f"  … {len(happened) - len(shown):,} earlier steps; --output json has them", style="dim")
-    width = max((len(f"{step['position']:,}") for step in shown), default=0)
-    for step in shown:
-        by = f"by {step['by']}" if step["by"] else ""
-        told = ", ".join(text for text in (step["detail"], by) if text)
-        told += f": {step['reason']}" if step["reason"] else ""
-        line = f"  {step['what']:<11}  {format_timestamp(step['at'])}  event {step['position']:>{width},}  {told}"
-        console.print(Text(shorten_text(line).rstrip()), soft_wrap=True)
-
-
-def _print_failure(document: Mapping[str, Any]) -> None:
-    if document["failed_operation"] is None:
-        return
-    console = get_stdout_console()
-    proven = document["failed_operation_wrote"] is False
-    wrote = "proven to have written nothing" if proven else "may have written"
-    console.print(Text(f"  failed operation {document['failed_operation']}: {wrote}", style="red"))
-    if document.get("failure"):
-        reason = f"  {document['failure']['error']}: {document['failure']['message']}"
-        console.print(Text(shorten_text(reason), style="red"), soft_wrap=True)
-
-
-def _print_attempts(operations: Sequence[Mapping[str, Any]]) -> None:
-    """Operations that did not succeed at once, with what became of each attempt."""
-    console = get_stdout_console()
-    for operation in operations[:ATTEMPT_LIMIT]:
+def _format_problems(run: Run) -> Iterator[Text]:
+    if run.status == "refused" and run.started_position is not None:
+        yield Text(f"  this attempt wrote nothing; earlier writes remain: {run.applied:,} applied", style="yellow")
+    if run.failed_operation is not None:
+        effect = "may have written" if run.may_have_partially_written else "proven to have written nothing"
+        yield Text(f"  failed operation {run.failed_operation}: {effect}", style="red")
+    if run.failure is not None:
+        yield Text(shorten_text(f"  {run.failure.error}: {run.failure.message}"), style="red")
+    operations = [item for item in run.attempts if len(item.attempts) > 1 or item.operation_id != run.failed_operation]
+    for operation in operations[:MAX_ITEMS]:
         attempts = ", ".join(
-            f"attempt {attempt['attempt']} {attempt['outcome']}"
-            f" ({attempt['error'] + ', ' if attempt['error'] else ''}event {attempt['position']:,})"
-            for attempt in operation["attempts"]
+            f"attempt {attempt.attempt} {attempt.outcome}"
+            f" ({attempt.error + ', ' if attempt.error else ''}event {attempt.position:,})"
+            for attempt in operation.attempts
         )
-        line = f"  operation {operation['ordinal']:,} ({operation['operation_id']}): {attempts}"
-        console.print(Text(shorten_text(line)), soft_wrap=True)
-    if len(operations) > ATTEMPT_LIMIT:
-        console.print(f"  … and {len(operations) - ATTEMPT_LIMIT:,} more; --output json has them", style="dim")
+        yield Text(shorten_text(f"  operation {operation.ordinal:,} ({operation.operation_id}): {attempts}"))
+    yield from _format_omitted(len(operations))
+    if run.skipped:
+        yield Text(f"  warning: {run.skipped:,} recorded deletes were not executed", style="yellow")
 
 
-def _print_overlaps(document: Mapping[str, Any]) -> None:
-    overlaps, total = document["overlaps"], document["overlaps_total"]
-    if not overlaps:
+def _format_overlaps(run: Run) -> Iterator[Text]:
+    if not run.overlaps:
         return
-    console = get_stdout_console()
-    console.print(
-        Text(f"  writes objects that other sources have written since the plan was made: {total:,}", style="yellow")
-    )
-    for overlap in overlaps[:OVERLAP_LIMIT]:
-        fields = shorten_text(", ".join(overlap["fields"]))
-        differ = f"the values differ in {fields}" if fields else "no value differs"
-        what = format_object(overlap["kind"], overlap["identity"])
-        console.print(
-            Text(f"    {what}: {differ}  ({overlap['source']}, position {overlap['position']})"), soft_wrap=True
-        )
-    if total > OVERLAP_LIMIT:
-        console.print(f"    … and {total - OVERLAP_LIMIT:,} more; --output json has them", style="dim")
+    yield Text(f"  objects that other sources have written since the plan was made: {run.overlaps_total:,}", "yellow")
+    for overlap in run.overlaps[:MAX_ITEMS]:
+        fields = shorten_text(", ".join(overlap.fields))
+        difference = f"the values differ in {fields}" if fields else "no value differs"
+        name = format_object(overlap.kind, overlap.identity)
+        yield Text(f"    {name}: {difference}  ({overlap.source}, position {overlap.position})")
+    yield from _format_omitted(run.overlaps_total)
 
 
-def show_result(
-    result: RunResult, run: str, *, table: bool, fresh: str = "apply-ledger plan --config-file FILE"
-) -> None:
-    """The summary of a run for people, what refused it, and the next command.
+def _format_omitted(total: int) -> Iterator[Text]:
+    if total > MAX_ITEMS:
+        yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
+
+
+def _format_time(value: datetime | None) -> str:
+    return "?" if value is None else f"{value.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def show_result(run: Run, name: str, *, table: bool, fresh: str = "apply-ledger plan --config-file FILE") -> None:
+    """Print a run's findings and the suggested next commands to stderr.
 
     Args:
-        result: what became of it.
-        run: its name for the commands that are named.
-        table: whether to print the summary, too, on stdout.
-        fresh: the command that makes a fresh plan of the same source.
+        run: The run.
+        name: The name of the run in the suggested commands.
+        table: Also print the run itself to stdout.
+        fresh: The command that creates a new plan from the same source.
     """
     if table:
-        print_run(result.document)
-    for finding in result.findings:
+        print_run(run)
+    for finding in run.findings:
         stderr.print(Text(str(finding), style="red"))
-    if result.state == "applied" and result.was_over:
-        stderr.print(f"it was applied before, at {result.document['ended_at']}; nothing was sent again")
-    if result.state == "refused" and result.was_over:
-        stderr.print("this is the result of the earlier commit; `resume` checks again, if needed with another policy")
-    for command in next_commands(result, run, fresh):
+    if run.already_finished and run.state == "applied":
+        stderr.print(f"This run was already applied at {run.ended_at}; nothing was sent again.")
+    if run.already_finished and run.state == "refused":
+        stderr.print("This is the result of the earlier commit. Use `resume` to check the plan again.")
+    for command in suggest_commands(run, name, fresh):
         print_next(command)
 
 
-def next_commands(result: RunResult, run: str, fresh: str) -> list[str]:
-    """What to do next, ready to be copied; which of several is right, only a person can tell.
-
-    Args:
-        result: what became of the run.
-        run: its name for the commands.
-        fresh: the command that makes a fresh plan of the same source.
-    """
-    document = result.document
-    word = word_of(document)
-    if word == "running":
-        return [f"apply-ledger runs show {run}   (again, for how far it is; `apply-ledger stop {run}` stops it)"]
-    if word == "open" or (word in RESUMABLE and any(order["kind"] != "stop" for order in document["open_commands"])):
-        return _while_it_waits(document, run)
-    resume = f"apply-ledger resume {run} --reason TEXT"
-    if word in ("interrupted", "stopped"):
-        return [resume]
-    if word == "refused" and (allowed := _allowing(result)):
-        return [f"{fresh}   (review and apply that one)", f"{resume} {allowed}   (if you decide to apply this one)"]
-    if word in ("failed", "refused"):
-        ways = [
-            f"{resume}   (if the cause was fixed outside the plan)",
-            f"{fresh}   (if the plan is the cause: review and apply the fresh one)",
+def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
+    """Return the commands that a user may want to run next, the most likely one first."""
+    if run.status == "running":
+        return [f"apply-ledger runs show {name}   (to check progress; `apply-ledger stop {name}` stops it)"]
+    if run.is_pending or run.state == "open":
+        if run.served:
+            return [f"apply-ledger runs show {name}"]
+        return [
+            "apply-ledger work   (executes all queued commands)",
+            f"apply-ledger apply {name} --expected-checksum {run.plan_checksum}   (applies the queue up to this run)",
         ]
-        return ways[::-1] if _advises_a_fresh_plan(result) else ways
-    return [f"apply-ledger replay --run {document['run_id']}"]
+    if run.state == "applied":
+        return [f"apply-ledger replay --run {run.run_id}"]
+    resume = f"apply-ledger resume {name} --reason TEXT"
+    if run.state in ("interrupted", "stopped"):
+        return [resume]
+    codes = {finding.name for finding in run.findings}
+    if codes and codes <= OVERRIDE_OPTIONS.keys():
+        options = " ".join(OVERRIDE_OPTIONS[code] for code in sorted(codes))
+        return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
+    commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
+    return commands[::-1] if run.new_plan_advice else commands
 
 
-def _while_it_waits(document: Mapping[str, Any], run: str) -> list[str]:
-    if document["served"]:
-        return [f"apply-ledger runs show {run}"]
-    reviewed = f"--expected-checksum {document['plan_checksum']}"
-    return [
-        "apply-ledger work   (carries out everything that is ordered)",
-        f"apply-ledger apply {run} {reviewed}   (carries out this run and what waits before it)",
-    ]
-
-
-def _allowing(result: RunResult) -> str:
-    """The options under which a refused plan is applied after all; empty where anything else refused it."""
-    names = {finding.name for finding in result.findings}
-    return " ".join(ALLOWING[name] for name in sorted(names)) if names <= ALLOWING.keys() else ""
-
-
-def _advises_a_fresh_plan(result: RunResult) -> bool:
-    """Whether what stopped the run says itself that the plan is the cause; the words are those of this program."""
-    failure = result.document["failure"]
-    advice = [finding.next_action for finding in result.findings] + ([failure["next_action"]] if failure else [])
-    return any("fresh plan" in text for text in advice)
-
-
-def binding_line(row: BindingRow, waiting_orders: int = 0) -> Text:
-    """One binding in a line: how long its record is, who writes it, what is under way, and how many orders wait."""
-    parts = [f"{row.head_position:,} events"]
-    if row.has_live_lease:
-        parts.append(
-            f"written by {row.lease_host} under epoch {row.writer_epoch}, lease for {row.lease_expires_in:.0f} s"
-        )
+def format_binding(binding: BindingHead, open_commands: int = 0) -> Text:
+    """Return one line with a binding's event count, writer, in-flight operation and open commands."""
+    writer, marker = binding.writer, binding.in_flight
+    parts = [f"{binding.head_position:,} events"]
+    if writer.live:
+        parts.append(f"writer {writer.host}, epoch {writer.epoch}, lease expires in {writer.lease_expires_in:.0f} s")
     else:
-        parts.append("no writer now")
-    if row.in_flight is not None:
-        mark = row.in_flight
-        parts.append(f"in flight: operation {mark.ordinal:,} of run {mark.run_id}, attempt {mark.attempt}")
-    if waiting_orders:
-        parts.append(f"{waiting_orders:,} {'order waits' if waiting_orders == 1 else 'orders wait'}")
-    if row.settle_for > 0:
-        parts.append(f"quiet for {row.settle_for:.0f} s, until the destination has settled")
-    return Text.assemble((str(row.binding), "bold"), "  " + " · ".join(parts))
+        parts.append("no active writer")
+    if marker is not None:
+        parts.append(f"in flight: operation {marker.ordinal:,} of run {marker.run_id}, attempt {marker.attempt}")
+    if open_commands:
+        parts.append(f"{open_commands:,} open command{'' if open_commands == 1 else 's'}")
+    if binding.settle_for > 0:
+        parts.append(f"settle period ends in {binding.settle_for:.0f} s")
+    return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

@@ -17,14 +17,11 @@ from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
 from ledger.api.http.dependencies import BindingId, RunIdPath
-from ledger.api.http.errors import (
-    IdempotencyConflictError,
-    InvalidRequestError,
-    UnauthenticatedError,
-)
+from ledger.api.http.errors import InvalidRequestError, UnauthenticatedError
 from ledger.api.http.problems import headers_of, problem_of, status_of
 from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder, order_id_of
-from ledger.app.queries.models import RunDetail
+from ledger.app.queries.errors import IdempotencyConflictError
+from ledger.app.queries.run_models import RunDetail
 from ledger.app.tokens import Caller
 from ledger.core.errors import ApplyLedgerError, SecretInTextError
 from ledger.dashboard.rendering.pages import Maker, OwnForm, PageMaker, Query
@@ -127,7 +124,7 @@ def _commit_form(
 @router.get(_RUN + "/resume")
 async def resume_page(request: Request, maker: Maker, binding_id: BindingId, run_id: RunIdPath) -> Response:
     """Asks how to go on with a run; the policy is that of its commit until another one is chosen."""
-    committed = (await maker.service.reader.run(binding_id, run_id)).commit.policy
+    committed = (await maker.service.reader.get_run_detail(binding_id, run_id)).commit.policy
     form = ResumeForm(order_key=_new_key(), **PolicyForm.of(committed).model_dump())
     return await _run_form(maker, request, "resume", binding_id, run_id, form.model_dump())
 
@@ -200,7 +197,7 @@ async def _run_form(
 async def _run_for(maker: PageMaker, binding_id: int, run_id: str, error: ApplyLedgerError | None) -> RunDetail | None:
     """The run that a form is for; a form that comes back needs none, as its key must not be lost with the ledger."""
     try:
-        return await maker.service.reader.run(binding_id, run_id)
+        return await maker.service.reader.get_run_detail(binding_id, run_id)
     except ApplyLedgerError as exc:
         if error is None or status_of(exc) < 500:
             raise

@@ -12,7 +12,7 @@ from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId, PositionPath
-from ledger.api.http.errors import NotThereError
+from ledger.app.queries.errors import NotFoundError
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.model.records import is_canonical, try_parse_json
 from ledger.core.text import escape_json
@@ -110,7 +110,7 @@ async def _event_before(reader: LedgerReader, binding_id: int, position: int) ->
         return bytes(32)
     try:
         return (await reader.event(binding_id, position - 1)).hash
-    except NotThereError:
+    except NotFoundError:
         return None
 
 

@@ -11,7 +11,8 @@ from pydantic import Field
 from starlette.responses import Response
 
 from ledger.app.queries.models import Page as ListPage
-from ledger.app.queries.models import PlanRefusalView, RefusedMessageView
+from ledger.app.queries.models import RefusedMessageView
+from ledger.app.queries.run_models import PlanRefusalView
 from ledger.app.tokens import Caller
 from ledger.dashboard.rendering.pages import Maker, Query
 from ledger.dashboard.rendering.permissions import SEES_THE_RECORD

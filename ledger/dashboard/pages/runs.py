@@ -14,7 +14,8 @@ from ledger.api.http.dependencies import BindingId, Ordinal, RunIdPath
 from ledger.api.routes.runs import KindName, SourceName
 from ledger.app.queries.cursors import MAX_LENGTH, in_utc
 from ledger.app.queries.filters import OperationFilter, RunFilter
-from ledger.app.queries.models import OperationView, OutcomeName, Page, RunDetail, RunStateName
+from ledger.app.queries.models import OperationView, OutcomeName, Page
+from ledger.app.queries.run_models import RunDetail, RunStateName
 from ledger.audit.history.timeline import build_timeline, format_policy
 from ledger.audit.model.records import try_parse_object
 from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, may_read_the_record
@@ -126,7 +127,7 @@ async def run(
     """One run: what is wrong first, then how far it is, what was ordered, and its operations."""
     reader = maker.service.reader
     place = await reader.binding_row(binding_id)
-    found = await reader.run(binding_id, run_id)
+    found = await reader.get_run_detail(binding_id, run_id)
     partial = request.headers.get("hx-request") == "true"
     return maker.page(
         request,
@@ -197,7 +198,7 @@ async def operations(
     query: Annotated[OperationsQuery, Parameters()],
 ) -> Response:
     """The operations of a run, in the order of its plan."""
-    found = await maker.service.reader.run(binding_id, run_id)
+    found = await maker.service.reader.get_run_detail(binding_id, run_id)
     return maker.page(
         request,
         "operations.html",

@@ -10,7 +10,7 @@ from pathlib import Path
 from fastapi import APIRouter, Request
 from starlette.responses import Response
 
-from ledger.api.http.errors import not_there
+from ledger.app.queries.errors import build_not_found_error
 
 FOLDER = Path(__file__).parents[1] / "static"
 PREFIX = "/static/"
@@ -60,7 +60,9 @@ async def static(request: Request, version: str, name: str) -> Response:
     assets: Assets = request.app.state.assets
     asset = assets.find(version, name)
     if asset is None:
-        raise not_there("this file", "load the page again: this server may have been replaced by another version")
+        raise build_not_found_error(
+            "this file", "load the page again: this server may have been replaced by another version"
+        )
     return Response(
         asset.data, media_type=asset.media_type, headers={"Cache-Control": "public, max-age=31536000, immutable"}
     )

@@ -11,14 +11,9 @@ from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from ledger.api.http.errors import (
-    DefectError,
-    InvalidRequestError,
-    MethodNotAllowedError,
-    UnauthenticatedError,
-    not_there,
-)
+from ledger.api.http.errors import DefectError, InvalidRequestError, MethodNotAllowedError, UnauthenticatedError
 from ledger.api.http.problems import headers_of, problem_of, status_of
+from ledger.app.queries.errors import build_not_found_error
 from ledger.app.tokens import without_tokens
 from ledger.core.errors import ApplyLedgerError
 from ledger.dashboard.rendering.pages import MAX_ADDRESS, PageMaker, address_of, own_address, page_of
@@ -114,7 +109,7 @@ async def _http(request: Request, error: Exception) -> Response:
             next_action="begin at the overview",
         )
     elif status == 404:
-        refusal = not_there("this address", "begin at the overview")
+        refusal = build_not_found_error("this address", "begin at the overview")
     else:
         refusal = InvalidRequestError(
             checked="the request", expected="one that can be read", found="one that cannot", next_action="send it again"

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.app.queries.models import OperationDetail, OrderView, RunDetail, RunView, UnsettledView
+from ledger.app.queries.models import OperationDetail, OrderView
+from ledger.app.queries.run_models import RunDetail, RunView, UnsettledView
 from ledger.audit.model.records import try_parse_object
 from ledger.events.catalog import StoredEvent
 from ledger.store.queries.pages import LifecycleEvent

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from ledger.app.queries.models import BindingView, RunView
+from ledger.app.queries.models import BindingView
+from ledger.app.queries.run_models import RunView
 from ledger.dashboard.rendering.templating import moment
 from ledger.projections.binding_status import LifecycleEvent
 

@@ -10,7 +10,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.api.application import addresses
-from ledger.api.http.limits import ApiLimits
 from ledger.api.http.middleware import HEADERS
 from ledger.api.http.permissions import NOBODY_ASKED, RIGHTS, Address
 from ledger.api.serving import ApiAddressError, UnguardedAddressError, listen
@@ -18,6 +17,7 @@ from ledger.app.tokens import SHAPE, Role, belongs, digest, new_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to

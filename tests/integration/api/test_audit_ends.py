@@ -20,7 +20,6 @@ import pytest
 from ledger.api.http.auth import Callers
 from ledger.api.http.errors import AuditEndedError
 from ledger.api.http.jobs import Audit
-from ledger.api.http.limits import ApiLimits
 from ledger.api.routes import audit_responses, audit_work
 from ledger.api.routes.audit_reading import AuditReader
 from ledger.api.serving import AUDITS
@@ -29,6 +28,7 @@ from ledger.audit.export import archive
 from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.events.catalog import RunStopped
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to, until

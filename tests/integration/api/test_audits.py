@@ -13,12 +13,12 @@ import httpx
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.checkpoint import Checkpoint, parse_checkpoint
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.events.catalog import PlanSealed, new_event
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import Ledger
 from tests.support.harness.command_on_ledger import CommandOnLedger
 from tests.support.ledgers.audit_scenario import UPDATED

@@ -12,9 +12,9 @@ import httpx
 import pytest
 
 from ledger.api.http import streaming
-from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
 from ledger.events.catalog import RunStopped
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import until

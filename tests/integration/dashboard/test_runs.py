@@ -41,7 +41,7 @@ async def test_the_overview_says_of_each_destination_what_is_with_it(site: Serve
         assert "1 order oldest" in said
         bindings = (await somebody.get(f"{BASE}/bindings")).json()
         assert [binding["open_commands"] for binding in bindings] == [1, 1]
-        assert all(binding["oldest_open_order_at"] for binding in bindings)
+        assert all(binding["oldest_open_command_at"] for binding in bindings)
         assert f"{bindings[0]['head_position']:,}" in said
         signed = (await somebody.get(f"{BASE}/bindings/1")).json()["head_position"] - 1
         assert f"for event {signed:,}; no other event later" in said, "what is recorded, and nothing of its truth"

@@ -8,8 +8,8 @@ from http.cookies import SimpleCookie
 import httpx
 import pytest
 
-from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role, new_token
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import ORIGIN, visitor

@@ -13,7 +13,6 @@ import httpx
 
 from ledger.api.application import PagesMaker
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.limits import ApiLimits
 from ledger.api.http.middleware import Gate
 from ledger.api.serving import Connections, listen, open_api, serve_until
 from ledger.app.commands import Orders
@@ -21,6 +20,7 @@ from ledger.app.tokens import Role, new_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
 from ledger.runtime.http_server import get_listener_url
+from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 
 BASE = "/api/v1"

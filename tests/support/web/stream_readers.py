@@ -10,8 +10,8 @@ from functools import partial
 
 import httpx
 
-from ledger.api.http.limits import ApiLimits
 from ledger.app.tokens import Role
+from ledger.settings.api import ApiLimits
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, make_plan
 from tests.support.ledgers.store import until
 from tests.support.web.api import BASE, listening, make_tokens, served

@@ -13,12 +13,11 @@ from consumers.infrahub.client.errors import DestinationReadError
 from consumers.writer.state import errors as writer_errors
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
 from ledger.app import apply as applying
-from ledger.app.runs import RunResult
-from ledger.cli.terminal.runs import ALLOWING, next_commands, show_result
+from ledger.cli.terminal.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, LedgerPermissionError
-from tests.support.ledgers.run_documents import run_document
+from tests.support.ledgers.run_documents import make_run
 
 BINDING = DestinationBinding(url="http://one.example:8000", branch="main")
 
@@ -162,7 +161,7 @@ async def test_who_holds_the_lease_is_told_once_and_not_with_every_look(
 def test_g11_what_comes_next_leaves_open_what_only_a_person_can_tell(
     capsys: pytest.CaptureFixture[str], state: str, resumable: bool, plannable: bool
 ) -> None:
-    result = RunResult(document=run_document(state=state), findings=[])
+    result = make_run(state=state)
     show_result(result, "tags/r", table=False)
     told = capsys.readouterr().err
     assert ("apply-ledger resume tags/r --reason" in told) == resumable
@@ -185,23 +184,23 @@ def test_g11_a_refused_run_is_resumed_with_what_lifts_its_refusal_and_what_it_ad
 ) -> None:
     assert issubclass(getattr(writer_errors, name, DestinationReadError), ApplyLedgerError)
     finding = Finding(name=name, checked="it", expected="one", found="another", next_action=advice)
-    result = RunResult(document=run_document(state="refused"), findings=[finding])
+    result = make_run(state="refused", findings=[finding])
     named = [
-        command.split("   ")[0].removeprefix("apply-ledger ") for command in next_commands(result, "tags/r", "fresh")
+        command.split("   ")[0].removeprefix("apply-ledger ") for command in suggest_commands(result, "tags/r", "fresh")
     ]
     assert named == told
-    assert ALLOWING.keys() <= vars(writer_errors).keys()
+    assert OVERRIDE_OPTIONS.keys() <= vars(writer_errors).keys()
 
 
 def test_a_run_that_waits_is_carried_out_by_who_is_there_or_else_by_a_command() -> None:
     waits = {"open_commands": [{"kind": "resume", "by": "ana", "reason": "", "received_at": "2026-11-30T03:00:00"}]}
     for state, changes in (("open", {}), ("stopped", waits), ("interrupted", waits)):
-        alone = RunResult(document=run_document(state=state, **changes), findings=[])
-        assert [line.split()[1] for line in next_commands(alone, "tags/r", "fresh")] == ["work", "apply"]
-        served = RunResult(document=run_document(state=state, served=True, **changes), findings=[])
-        assert next_commands(served, "tags/r", "fresh") == ["apply-ledger runs show tags/r"]
-    applied = RunResult(document=run_document(state="applied", **waits), findings=[])
-    assert [line.split()[1] for line in next_commands(applied, "tags/r", "fresh")] == ["replay"]
+        alone = make_run(state=state, **changes)
+        assert [line.split()[1] for line in suggest_commands(alone, "tags/r", "fresh")] == ["work", "apply"]
+        served = make_run(state=state, served=True, **changes)
+        assert suggest_commands(served, "tags/r", "fresh") == ["apply-ledger runs show tags/r"]
+    applied = make_run(state="applied", **waits)
+    assert [line.split()[1] for line in suggest_commands(applied, "tags/r", "fresh")] == ["replay"]
 
 
 def test_a_wait_is_told_once_and_again_only_when_it_ends_later() -> None:

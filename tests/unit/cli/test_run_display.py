@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.terminal.runs import ATTEMPT_LIMIT, STEP_LIMIT, print_run
-from tests.support.ledgers.run_documents import run_document
+from ledger.cli.terminal.runs import MAX_ITEMS, print_run
+from tests.support.ledgers.run_documents import make_run
 
 WRITER = {"host": "there", "since": "2026-11-30T02:52:00.000000+00:00", "epoch": 3}
 
 
 def _told(capsys: pytest.CaptureFixture[str], **changes: Any) -> list[str]:
-    print_run(run_document(**changes))
+    print_run(make_run(**changes))
     return capsys.readouterr().out.splitlines()
 
 
@@ -76,10 +76,10 @@ def test_an_order_that_is_being_carried_out_waits_no_more_but_a_stop_does(capsys
 
 
 def test_what_happened_is_told_oldest_first_and_cut_at_the_old_end(capsys: pytest.CaptureFixture[str]) -> None:
-    steps = [_step(number, "resumed", by="ana", detail="from operation 3 on") for number in range(STEP_LIMIT + 2)]
+    steps = [_step(number, "resumed", by="ana", detail="from operation 3 on") for number in range(MAX_ITEMS + 2)]
     steps.append(_step(2000, "stopped", by="jo\x1b[2J", reason="freeze"))
     told = [line for line in _told(capsys, happened=steps) if "event" in line and "2026" in line]
-    assert len(told) == STEP_LIMIT
+    assert len(told) == MAX_ITEMS
     assert told[0].endswith("event     3  from operation 3 on, by ana")
     assert told[-1] == "  stopped      2026-11-30T02:52:00Z  event 2,000  by jo\\u001b[2J: freeze"
 
@@ -97,5 +97,5 @@ def test_g03_each_attempt_at_what_did_not_succeed_at_once_is_told(capsys: pytest
     assert "operation 1 (op_1): attempt 1 unknown (E, event 11), attempt 2 applied (event 12)" in told
     assert "operation 2 (op_2): attempt 1 failed (E, event 11)" in told
     assert "operation 3 (" not in told  # its only attempt is the failure that is told anyway
-    many = _told(capsys, attempts=[_operation(number, "unknown", "applied") for number in range(ATTEMPT_LIMIT + 3)])
+    many = _told(capsys, attempts=[_operation(number, "unknown", "applied") for number in range(MAX_ITEMS + 3)])
     assert any("and 3 more; --output json has them" in line for line in many)

@@ -14,7 +14,7 @@ from ledger.cli import main as program
 from ledger.cli.terminal import output
 from ledger.cli.terminal import runs as run_display
 from ledger.cli.terminal.output import OutputFormat, write_rows
-from tests.support.ledgers.run_documents import run_document
+from tests.support.ledgers.run_documents import make_run
 
 EVENT: dict[str, Any] = {
     "position": 1_000_000,
@@ -98,11 +98,11 @@ def test_the_help_of_each_command_names_its_options_in_full_at_80_columns(comman
 @pytest.mark.rules("G5")
 def test_g05_a_refused_attempt_says_that_an_earlier_one_of_its_run_wrote(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = _Terminal(monkeypatch, 200)
-    run_display.print_run(run_document(state="refused"))
+    run_display.print_run(make_run(state="refused"))
     assert "this attempt wrote nothing; writes of earlier attempts stay: 2 applied" in terminal.data.getvalue()
     for other in ({"started_position": None, "applied": 0}, {"state": "stopped"}):
         terminal = _Terminal(monkeypatch, 200)
-        run_display.print_run(run_document(**{"state": "refused"} | other))
+        run_display.print_run(make_run(**{"state": "refused"} | other))
         assert "earlier attempts" not in terminal.data.getvalue()
 
 

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.app.queries.models import BindingView, RunView, WriterView
+from ledger.app.queries.models import BindingView, WriterView
+from ledger.app.queries.run_models import RunView
 from ledger.dashboard.rendering.assets import Assets
 from ledger.dashboard.rendering.run_view import changes, parts, refusal_in
 from ledger.dashboard.rendering.states import STATES
@@ -37,6 +38,7 @@ def _mark(kind: str, position: int) -> LifecycleEvent:
 
 def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> BindingView:
     return BindingView(
+        destination="http://infrahub.example [main]",
         id=1,
         url="http://infrahub.example",
         branch="main",
@@ -47,7 +49,7 @@ def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> 
         in_flight=None,
         settle_for=0,
         open_commands=orders,
-        oldest_open_order_at=NOW if orders else None,
+        oldest_open_command_at=NOW if orders else None,
         last_commit=marks.get("last_commit"),
         last_start=marks.get("last_start"),
         last_end=marks.get("last_end"),

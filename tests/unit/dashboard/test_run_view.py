@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.client.classification import TABLE, Row
-from ledger.app.queries.models import OrderView, RunView
+from ledger.app.queries.models import OrderView
+from ledger.app.queries.run_models import RunView
 from ledger.dashboard.rendering.run_view import (
     is_ordered,
     only_a_fresh_plan_helps,
