@@ -1,28 +1,23 @@
-"""A small Infrahub: HTTP and GraphQL over objects in memory, for demo, rehearsal and tests.
+"""An in-memory Infrahub for demos, dry runs and tests.
 
-It is generated from a schema document (what ``GET /api/schema`` serves) and answers as Infrahub 1.11 does, in the same
-words and codes where they matter to a client that has to know whether something was written.
+The sandbox is generated from a schema document (the response of ``GET /api/schema``). It imitates Infrahub 1.11,
+including its error messages, codes and quirks. The contract tests compare it with a real server.
 
-What is simulated
-    ``/api/schema``, ``/api/config``, ``/api/info``; per kind the mutations Create, Update, Upsert and Delete; list
-    queries for kinds and generics with ``ids``, ``hfid``, filters on attributes and across one relationship, offset,
-    limit, order and count; branches (``BranchCreate``, ``BranchDelete``, ``BranchMerge``, ``BranchRebase``,
-    ``Branch``), conflicts and violations that a merge is refused for; one token for all, one of an account without a
-    role, anonymous reads. The order in which an upsert looks for its object, mandatory fields, value checks and normal
-    forms, null and default, uniqueness also across a generic and against the default branch, replace-sets, both sides
-    of a relationship, mandatory peers and cascades on a delete, RelationshipAdd and RelationshipRemove, several errors
-    at once, ``updated_at`` that moves with a real change only; namespaces of prefixes and addresses, and the tree that
-    these form. Writes are serial, except one that a fault holds ``amid-write``: it overlaps with those that come
-    meanwhile, and corrupts what a server would let it.
+Simulated:
 
-What is not
-    Diff; ``at`` (a moment is checked and answered as now); accounts and roles; resource pools; profiles, groups and the
-    other ``Core`` kinds that a document names but does not describe; computed and read-only attributes but those of
-    prefixes (they stay null); ordering that a request asks for; events, webhooks, tasks; schema loading. Everything is
-    forgotten when the process ends, unless the store is kept in a file (:mod:`.store_file`).
+* ``/api/schema``, ``/api/config`` and ``/api/info``.
+* Create, Update, Upsert and Delete for each kind, and RelationshipAdd and RelationshipRemove.
+* List queries with ids, human-friendly ids, filters, pagination and counts.
+* Creating, deleting, merging and rebasing branches, including conflicts.
+* A token with all permissions, a token without a role, and anonymous reads.
+* Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
+* Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
 
-Faults can be switched on for chosen requests (:class:`SandboxFaults`), and every mutation that arrived is in a
-:class:`Journal`; over HTTP both are below ``/sandbox``.
+Not simulated: diffs, reads of past states, accounts and roles, resource pools, profiles, groups, computed attributes
+other than those of prefixes, custom ordering, events, webhooks, tasks, schema loading and persistence.
+
+:class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
+are also available over HTTP under ``/sandbox``.
 """
 
 from __future__ import annotations
@@ -30,7 +25,7 @@ from __future__ import annotations
 from consumers.sandbox.app import Sandbox, create_app
 from consumers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule, SandboxFaults
 from consumers.sandbox.journal import Journal, JournalEntry
-from consumers.sandbox.server import RunningSandbox, SandboxStartError, serve
+from consumers.sandbox.server import RunningSandbox, serve
 from consumers.sandbox.store.store import SandboxStore
 
 __all__ = [
@@ -42,7 +37,6 @@ __all__ = [
     "RunningSandbox",
     "Sandbox",
     "SandboxFaults",
-    "SandboxStartError",
     "SandboxStore",
     "create_app",
     "serve",

@@ -15,20 +15,20 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from consumers.sandbox.admin import Access, AdminRoutes
+from consumers.sandbox.admin import AdminRoutes, Authenticator, build_error_response
 from consumers.sandbox.faults import SandboxFaults
 from consumers.sandbox.graphql.execution import Engine
 from consumers.sandbox.graphql_endpoint import GraphQLEndpoint
 from consumers.sandbox.journal import Journal
-from consumers.sandbox.responses import TransportAccess
+from consumers.sandbox.responses import TransportMiddleware
 from consumers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
 
 VERSION = "1.11.9"
-"""The version of Infrahub whose answers are imitated; given out as the sandbox's own."""
+"""The Infrahub version that the sandbox imitates and reports."""
 
 
 class Sandbox:
-    """One sandbox, an ASGI application, with the store, the faults and the journal behind it."""
+    """The ASGI application, with its store, fault rules and journal."""
 
     def __init__(
         self, store: SandboxStore, *, token: str, reader_token: str | None = None, version: str = VERSION
@@ -36,52 +36,52 @@ class Sandbox:
         self.store = store
         self.faults = SandboxFaults()
         self.journal = Journal()
-        self._access = Access(token, reader_token)
+        self._auth = Authenticator(token, reader_token)
         self._version = version
-        endpoint = GraphQLEndpoint(Engine(store, version), self._access, self.faults, self.journal)
-        admin = AdminRoutes(self._access, self.faults, self.journal)
+        endpoint = GraphQLEndpoint(Engine(store, version), self._auth, self.faults, self.journal)
+        admin = AdminRoutes(self._auth, self.faults, self.journal)
         starlette = Starlette(
             routes=[
                 Route("/graphql", endpoint, methods=["POST"]),
                 Route("/graphql/{branch:path}", endpoint, methods=["POST"]),
-                Route("/api/schema", self._schema, methods=["GET"]),
-                Route("/api/schema/summary", self._summary, methods=["GET"]),
-                Route("/api/config", self._config, methods=["GET"]),
-                Route("/api/info", self._info, methods=["GET"]),
-                *admin.routes(),
+                Route("/api/schema", self._get_schema, methods=["GET"]),
+                Route("/api/schema/summary", self._get_summary, methods=["GET"]),
+                Route("/api/config", self._get_config, methods=["GET"]),
+                Route("/api/info", self._get_info, methods=["GET"]),
+                *admin.build_routes(),
             ],
-            exception_handlers={404: _no_route},
+            exception_handlers={404: _handle_not_found},
         )
-        self._app: ASGIApp = TransportAccess(starlette)
+        self._app: ASGIApp = TransportMiddleware(starlette)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve one connection's event, as ASGI asks of an application."""
+        """Handle an ASGI request."""
         await self._app(scope, receive, send)
 
-    async def _schema(self, request: Request) -> Response:
-        return self._of_a_branch(request) or JSONResponse({**self.store.model.document, "main": self._hashes["main"]})
+    async def _get_schema(self, request: Request) -> Response:
+        return self._check_access(request) or JSONResponse({**self.store.model.document, "main": self._hashes["main"]})
 
-    async def _summary(self, request: Request) -> Response:
-        return self._of_a_branch(request) or JSONResponse(self._hashes)
+    async def _get_summary(self, request: Request) -> Response:
+        return self._check_access(request) or JSONResponse(self._hashes)
 
-    def _of_a_branch(self, request: Request) -> Response | None:
-        """The refusal of a question about a branch; None where it is to be answered."""
-        if self._access.credential(request) == "wrong":
-            return _refused(401, "Invalid token")
+    def _check_access(self, request: Request) -> Response | None:
+        """Return an error response if the token or branch is invalid, otherwise None."""
+        if self._auth.identify(request) == "invalid":
+            return build_error_response(401, "Invalid token")
         branch = request.query_params.get("branch", DEFAULT_BRANCH)
-        return None if branch in self.store.branches else _refused(400, f"Branch: {branch} not found.")
+        return None if branch in self.store.branches else build_error_response(400, f"Branch: {branch} not found.")
 
     @cached_property
     def _hashes(self) -> Mapping[str, Any]:
-        """As a server gives them: of the content, so another schema never has the same one."""
+        """Content hashes of the schema and of each kind, as in ``/api/schema/summary``."""
         document = self.store.model.document
-        of_kinds = {part: {raw["kind"]: _hash(raw) for raw in document[part]} for part in ("nodes", "generics")}
-        return {"main": _hash(of_kinds), **of_kinds}
+        by_kind = {part: {raw["kind"]: _hash(raw) for raw in document[part]} for part in ("nodes", "generics")}
+        return {"main": _hash(by_kind), **by_kind}
 
-    async def _config(self, _request: Request) -> Response:
+    async def _get_config(self, _request: Request) -> Response:
         return JSONResponse({"main": {"docs_index_path": None}, "logging": {}, "analytics": {"enable": False}})
 
-    async def _info(self, _request: Request) -> Response:
+    async def _get_info(self, _request: Request) -> Response:
         return JSONResponse({"deployment_id": self.store.deployment_id, "version": self._version})
 
 
@@ -94,10 +94,10 @@ def create_app(
     clock: Callable[[], datetime] = utc_now,
     version: str = VERSION,
 ) -> Sandbox:
-    """The ASGI application of a sandbox for a schema document (the shape of ``GET /api/schema``).
+    """Create a sandbox for a schema document in the format of ``GET /api/schema``.
 
     Raises:
-        ConfigurationError: the document has not that shape.
+        ConfigurationError: The document is invalid.
     """
     store = SandboxStore(schema_document, seed=seed, clock=clock)
     return Sandbox(store, token=token, reader_token=reader_token, version=version)
@@ -107,10 +107,5 @@ def _hash(content: Any) -> str:
     return hashlib.md5(json.dumps(content, sort_keys=True).encode(), usedforsecurity=False).hexdigest()
 
 
-def _no_route(request: Request, _error: Exception) -> Response:
-    return _refused(404, f"The requested endpoint {request.url.path} does not exist")
-
-
-def _refused(status: int, message: str) -> Response:
-    error = {"message": message, "extensions": {"code": status}}
-    return JSONResponse({"data": None, "errors": [error]}, status_code=status)
+def _handle_not_found(request: Request, _error: Exception) -> Response:
+    return build_error_response(404, f"The requested endpoint {request.url.path} does not exist")

@@ -1,7 +1,7 @@
-"""Faults of a destination, switched on for chosen requests.
+"""Fault injection for the sandbox.
 
-A rule says which requests it is for, whether their write happens, what waits before and after it, and what is answered
-instead of the truth. Rules are tried in the order in which they were added; the first that fits a request serves it.
+A rule selects requests, and defines whether they are executed, where they are delayed and which response they get.
+Rules are tried in the order in which they were added, and the first one that fires handles the request.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from pydantic import BaseModel, ConfigDict, Field
 
 
 class FaultAnswer(StrEnum):
-    """What the client gets. Those below the line are answered without writing unless the rule says otherwise."""
+    """The response that a fault produces. ``TRUE`` is the normal response."""
 
     TRUE = "true"
     TRUE_THEN_GONE = "true-then-gone"
-    """The truth; then the connection is lost with its next request, as behind a write whose event is too large."""
+    """Respond normally, then drop the connection at its next request, as Infrahub does after a very large write."""
     DROP = "drop"
     TEXT_500 = "text-500"
     NOT_JSON = "not-json"
@@ -33,7 +33,7 @@ class FaultAnswer(StrEnum):
     DEFUNCT_CONNECTION = "defunct-connection"
     DATABASE_AWAY = "database-away"
     TRUNCATED = "truncated"
-    # --- answered without writing
+    # By default, the following faults do not execute the write.
     SHED_429 = "shed-429"
     UNAVAILABLE_503 = "unavailable-503"
     UNAUTHORISED_401 = "unauthorised-401"
@@ -53,14 +53,14 @@ _UNWRITTEN = frozenset(
 
 
 class FaultRule(BaseModel):
-    """Which requests fail, and how.
+    """Selects requests and defines how they fail.
 
-    Matching: ``mutation`` is a field's name (``LocationSiteUpsert``), ``kind`` and ``action`` its parts; for reads set
-    ``operation`` to ``query`` and ``kind`` to the root field. ``contains`` has to stand in the request's variables or
-    text. Of the requests that fit, the ``nth`` (from 1) and the ``count - 1`` after it are hit; ``count`` None is all.
+    ``mutation`` matches a field name such as ``LocationSiteUpsert``, and ``kind`` and ``action`` match its parts. To
+    match reads, set ``operation`` to ``query`` and ``kind`` to the root field. ``contains`` is a substring of the
+    request body. The rule fires ``count`` times (None for no limit), starting with the ``nth`` match (from 1).
 
-    ``write`` None means: as the answer implies. Delays are seconds; ``hold`` waits until the rule is released;
-    ``amid-write`` between reading and writing, so that what others write meanwhile is not seen.
+    ``write`` overrides whether the request is executed. Delays are in seconds. ``hold`` blocks the request until the
+    rule is released. ``amid-write`` blocks between reading and writing, so that concurrent changes go unnoticed.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -86,8 +86,8 @@ class FaultRule(BaseModel):
 
 
 @dataclass(frozen=True, slots=True)
-class RequestFacts:
-    """What rules are matched against; ``roots`` are (field, kind, action) of each root field."""
+class RequestSummary:
+    """The parts of a request that rules match on. ``roots`` has the name, kind and action of each root field."""
 
     operation: Literal["mutation", "query"]
     branch: str
@@ -97,7 +97,7 @@ class RequestFacts:
 
 @dataclass(slots=True)
 class ActiveFault:
-    """A rule at work. ``seen`` counts requests that fit, ``fired`` those that it hit."""
+    """An active rule. ``seen`` counts the matching requests, and ``fired`` those that it handled."""
 
     number: int
     rule: FaultRule
@@ -108,20 +108,20 @@ class ActiveFault:
     released: threading.Event = field(default_factory=threading.Event)
 
     def release(self) -> None:
-        """Let a held request go on."""
+        """Let held requests continue."""
         self.released.set()
 
     def wait_reached(self, timeout: float) -> bool:
-        """Wait until a request is held; False when none came within ``timeout`` seconds."""
+        """Wait until a request is held. Return False after ``timeout`` seconds."""
         return self.reached.wait(timeout)
 
     def as_json(self) -> dict[str, Any]:
-        """The rule with its counters."""
+        """Return the rule and its counters as a JSON object."""
         return {"number": self.number, "seen": self.seen, "fired": self.fired, **self.rule.model_dump(mode="json")}
 
 
 class SandboxFaults:
-    """The rules of one sandbox; safe to change from any thread while it serves."""
+    """The thread-safe set of active fault rules."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -129,31 +129,31 @@ class SandboxFaults:
         self._active: list[ActiveFault] = []
 
     def add(self, rule: FaultRule, *, before: Callable[[], None] | None = None) -> ActiveFault:
-        """Switch a rule on. ``before`` is called at each request that it hits, before anything is executed."""
+        """Activate a rule. ``before`` is called each time it fires, before the request is executed."""
         with self._lock:
             fault = ActiveFault(next(self._numbers), rule, before)
             self._active.append(fault)
             return fault
 
     def clear(self) -> None:
-        """Switch all rules off and let what they hold go on."""
+        """Remove all rules and release the requests that they hold."""
         with self._lock:
             for fault in self._active:
                 fault.release()
             self._active.clear()
 
     def active(self) -> list[ActiveFault]:
-        """The rules that are switched on, in the order in which they are tried."""
+        """Return the active rules in the order in which they are tried."""
         with self._lock:
             return list(self._active)
 
-    def hit(self, request: RequestFacts) -> ActiveFault | None:
-        """The first rule that serves this request; counts it for every rule that it fits until then."""
+    def match(self, request: RequestSummary) -> ActiveFault | None:
+        """Return the first rule that fires. The request also counts toward earlier rules that match it."""
         if not self._active:
             return None
         with self._lock:
             for fault in self._active:
-                if _fits(fault.rule, request):
+                if _matches(fault.rule, request):
                     fault.seen += 1
                     last = None if fault.rule.count is None else fault.rule.nth + fault.rule.count - 1
                     if fault.seen >= fault.rule.nth and (last is None or fault.seen <= last):
@@ -162,13 +162,13 @@ class SandboxFaults:
         return None
 
 
-def _fits(rule: FaultRule, request: RequestFacts) -> bool:
+def _matches(rule: FaultRule, request: RequestSummary) -> bool:
     if rule.operation not in ("any", request.operation) or rule.branch not in (None, request.branch):
         return False
-    if not any(_fits_root(rule, *root) for root in request.roots):
+    if not any(_matches_root(rule, *root) for root in request.roots):
         return False
     return rule.contains is None or rule.contains in request.text()
 
 
-def _fits_root(rule: FaultRule, name: str, kind: str | None, action: str | None) -> bool:
+def _matches_root(rule: FaultRule, name: str, kind: str | None, action: str | None) -> bool:
     return rule.mutation in (None, name) and rule.kind in (None, kind) and rule.action in (None, action)

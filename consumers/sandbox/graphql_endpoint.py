@@ -1,4 +1,4 @@
-"""``POST /graphql`` and ``POST /graphql/{branch}``: the one way in for reads and writes."""
+"""The ``POST /graphql`` and ``POST /graphql/{branch}`` endpoint."""
 
 from __future__ import annotations
 
@@ -14,221 +14,234 @@ from graphql import GraphQLSyntaxError
 from starlette.requests import Request
 from starlette.types import Receive, Scope, Send
 
-from consumers.sandbox.admin import Access, Credential
-from consumers.sandbox.faults import ActiveFault, RequestFacts, SandboxFaults
-from consumers.sandbox.graphql.documents import RequestRefusedError
-from consumers.sandbox.graphql.execution import Answer, Engine, MutationField, PreparedRequest
+from consumers.sandbox.admin import Authenticator, Credential
+from consumers.sandbox.faults import ActiveFault, RequestSummary, SandboxFaults
+from consumers.sandbox.graphql.documents import InvalidRequestError
+from consumers.sandbox.graphql.execution import Engine, GraphQLResult, MutationField, PreparedRequest
+from consumers.sandbox.graphql.permissions import list_viewed_kinds
 from consumers.sandbox.journal import SENDER_HEADER, Journal, JournalEntry
 from consumers.sandbox.model.errors import UNDEFINED, PlainServerError
-from consumers.sandbox.model.overlap import Glimpse
+from consumers.sandbox.model.overlap import ReadSnapshot
 from consumers.sandbox.model.records import Node
 from consumers.sandbox.responses import (
-    HttpAnswer,
-    branch_not_found,
-    faulty_answer,
-    forbidden,
-    json_answer,
-    made_up_success,
-    plain_500,
-    plain_refusal,
-    unauthorised,
+    HttpResponse,
+    build_branch_not_found,
+    build_crash_response,
+    build_fault_response,
+    build_forbidden,
+    build_json_response,
+    build_plain_error,
+    build_unauthorized,
+    fake_success,
 )
 from consumers.sandbox.store.store import DEFAULT_BRANCH, GLOBAL_BRANCH
 
-_SPANS = {
+_DURATIONS = {
     "seconds": re.compile(r"(\d+)(s|sec|second|seconds)"),
     "minutes": re.compile(r"(\d+)(m|min|minute|minutes)"),
     "hours": re.compile(r"(\d+)(h|hour|hours)"),
 }
-"""Found anywhere in the text, as at the server."""
+"""Infrahub accepts these anywhere in the text."""
 
 
-class MomentRefusedError(Exception):
-    """A text that names no moment, or one at which there was nothing yet; ``status`` is that of HTTP."""
+class InvalidTimestampError(Exception):
+    """The ``at`` parameter is invalid or predates the default branch. ``status`` is the HTTP status."""
 
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
         self.status = status
 
 
-def check_moment(text: str, *, beginning: str | None, now: datetime) -> None:
-    """Refuse what the server refuses of ``?at=``.
+def validate_timestamp(text: str, *, earliest: str | None, now: datetime) -> None:
+    """Validate the ``at`` parameter as Infrahub does.
 
     Args:
-        text: the moment.
-        beginning: when the default branch was made; None where that does not matter.
-        now: that spans count back from.
+        text: A timestamp, or a duration before ``now``.
+        earliest: The creation time of the default branch, or None for no lower limit.
+        now: The current time.
 
     Raises:
-        MomentRefusedError: it is none, or before the beginning.
+        InvalidTimestampError: The value is malformed or too early.
     """
-    moment = _parsed(text, now)
-    if moment is None:
-        raise MomentRefusedError(f"Invalid time format for {text}", 400)
-    if beginning is not None and moment < datetime.fromisoformat(beginning):
-        shown = moment.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
-        raise MomentRefusedError(f"Requested time '{shown}' is before branch 'main' was created at '{beginning}'.", 422)
+    timestamp = _parse_timestamp(text, now)
+    if timestamp is None:
+        raise InvalidTimestampError(f"Invalid time format for {text}", 400)
+    if earliest is not None and timestamp < datetime.fromisoformat(earliest):
+        formatted = timestamp.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+        raise InvalidTimestampError(
+            f"Requested time '{formatted}' is before branch 'main' was created at '{earliest}'.", 422
+        )
 
 
-def _parsed(text: str, now: datetime) -> datetime | None:
+def _parse_timestamp(text: str, now: datetime) -> datetime | None:
     try:
-        moment = datetime.fromisoformat(text)
+        timestamp = datetime.fromisoformat(text)
     except ValueError:
-        found = {name: float(match[1]) for name, span in _SPANS.items() if (match := span.search(text))}
-        return now - timedelta(**found) if found else None
+        duration = {name: float(match[1]) for name, pattern in _DURATIONS.items() if (match := pattern.search(text))}
+        return now - timedelta(**duration) if duration else None
     if "T" not in text and " " not in text:
-        moment = datetime.combine(moment, time(12))  # a day is taken for its noon
-    return moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
+        timestamp = datetime.combine(timestamp, time(12))  # A date without a time means noon.
+    return timestamp if timestamp.tzinfo is not None else timestamp.replace(tzinfo=UTC)
 
 
-_RIGHTS = {"Create": ("create",), "Upsert": ("create", "update"), "Update": ("update",), "Delete": ("delete",)}
-"""What an account must be allowed for each mutation of a kind."""
+_PERMISSIONS = {"Create": ("create",), "Upsert": ("create", "update"), "Update": ("update",), "Delete": ("delete",)}
+"""The permissions that each mutation needs."""
 
-_LARGEST_WRITE = 750_000
-"""Bytes of a write from which on the server loses the connection behind the answer.
+_MAX_WRITE_BYTES = 750_000
+"""Request size in bytes above which the connection is dropped after the response.
 
-What it cannot send is an event of 1.5 MB, in which every value is twice. Old values are in there too; here the new ones
-are taken for the whole.
+Infrahub fails to send change events over 1.5 MB, which contain each value twice. The old values count too, but the
+sandbox ignores them.
 """
 
 
 class GraphQLEndpoint:
-    """Authenticates, finds the branch, runs the request, and answers it truly or by a fault."""
+    """Authenticates and runs GraphQL requests, applying any matching fault rule."""
 
-    def __init__(self, engine: Engine, access: Access, faults: SandboxFaults, journal: Journal) -> None:
+    def __init__(self, engine: Engine, auth: Authenticator, faults: SandboxFaults, journal: Journal) -> None:
         self._engine = engine
-        self._access = access
+        self._auth = auth
         self._faults = faults
         self._journal = journal
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request."""
-        answer = await self._answer(Request(scope, receive))
-        await answer(scope, receive, send)
+        response = await self._respond(Request(scope, receive))
+        await response(scope, receive, send)
 
-    async def _answer(self, request: Request) -> HttpAnswer:
-        credential = self._access.credential(request)
-        if credential == "wrong":
-            return unauthorised("Invalid token")
+    async def _respond(self, request: Request) -> HttpResponse:
+        credential = self._auth.identify(request)
+        if credential == "invalid":
+            return build_unauthorized("Invalid token")
         name = request.path_params.get("branch", DEFAULT_BRANCH)
         branch = self._engine.store.branches.get(name)
         if branch is None:
-            return plain_500() if name == GLOBAL_BRANCH else branch_not_found(name)
+            return build_crash_response() if name == GLOBAL_BRANCH else build_branch_not_found(name)
         raw = await request.body()
-        body = _body(raw)
-        if isinstance(body, HttpAnswer):
+        body = _parse_body(raw)
+        if isinstance(body, HttpResponse):
             return body
         variables = body.get("variables") or {}
         sender = request.headers.get(SENDER_HEADER)
         try:
             prepared = self._engine.prepare(branch, body["query"], variables, body.get("operationName"))
         except GraphQLSyntaxError:
-            return plain_500()
-        except RequestRefusedError as exc:
-            self._refused(name, exc, variables, sender)
-            return self._not_allowed(credential, name, [what for _, what in exc.mutations]) or json_answer(exc.answer)
-        asked = [mutation.name for mutation in prepared.mutations]
-        if refused := self._moment_refused(request, reads=not asked):
-            return refused
-        prepared = replace(prepared, may_write=credential == "good")
-        if credential == "reader" and not asked and (seen := self._engine.looked_into(prepared)):
-            ending = "default" if name == DEFAULT_BRANCH else "other"
-            return _denied([self._engine.permission(kind, "view", on=ending) for kind in seen])
-        answer = self._not_allowed(credential, name, asked) or await self._serve(prepared, body, sender)
-        return replace(answer, last=True) if asked and len(raw) > _LARGEST_WRITE else answer
+            return build_crash_response()
+        except InvalidRequestError as exc:
+            self._record_invalid(name, exc, variables, sender)
+            return self._check_write_access(
+                credential, name, [mutation_name for _, mutation_name in exc.mutations]
+            ) or build_json_response(exc.result)
+        mutations = [mutation.name for mutation in prepared.mutations]
+        if rejection := self._check_timestamp(request, is_read=not mutations):
+            return rejection
+        prepared = replace(prepared, may_write=credential == "writer")
+        if (
+            credential == "reader"
+            and not mutations
+            and (viewed := list_viewed_kinds(prepared.plan, self._engine.store.model))
+        ):
+            scope = "default" if name == DEFAULT_BRANCH else "other"
+            return _deny([self._engine.format_permission(kind, "view", on=scope) for kind in viewed])
+        response = self._check_write_access(credential, name, mutations) or await self._serve(prepared, body, sender)
+        return replace(response, drop_next=True) if mutations and len(raw) > _MAX_WRITE_BYTES else response
 
-    def _moment_refused(self, request: Request, *, reads: bool) -> HttpAnswer | None:
-        """The refusal of a moment; on mutations any will do."""
+    def _check_timestamp(self, request: Request, *, is_read: bool) -> HttpResponse | None:
+        """Return an error response if ``at`` is invalid. Only reads have a lower limit."""
         store = self._engine.store
-        beginning = store.default_branch.info.branched_from if reads else None
-        given = request.query_params.get("at")
+        earliest = store.default_branch.info.branched_from if is_read else None
+        requested = request.query_params.get("at")
         try:
-            if given is not None:
-                check_moment(given, beginning=beginning, now=datetime.fromisoformat(store.now()))
-        except MomentRefusedError as exc:
+            if requested is not None:
+                validate_timestamp(requested, earliest=earliest, now=datetime.fromisoformat(store.now()))
+        except InvalidTimestampError as exc:
             extensions = {"code": UNDEFINED, "http_status": exc.status, "data": {}}
             error = {"message": str(exc), "extensions": extensions}
-            return json_answer({"data": None, "errors": [error]}, exc.status)
+            return build_json_response({"data": None, "errors": [error]}, exc.status)
         return None
 
-    def _not_allowed(self, credential: Credential, branch: str, mutations: Sequence[str]) -> HttpAnswer | None:
-        """The refusal of writes that this credential may not send; it comes before a word about a bad document."""
+    def _check_write_access(self, credential: Credential, branch: str, mutations: Sequence[str]) -> HttpResponse | None:
+        """Return an error response if the credential may not write. It takes precedence over validation errors."""
         if credential == "none":
-            return unauthorised() if mutations else None
-        needed = [right for name in mutations for right in self._rights(name)] if credential == "reader" else []
+            return build_unauthorized() if mutations else None
+        needed = (
+            [permission for name in mutations for permission in self._list_permissions(name)]
+            if credential == "reader"
+            else []
+        )
         if not needed:
             return None
         if branch == DEFAULT_BRANCH:
-            return forbidden("You are not allowed to change data in the default branch")
-        return _denied(needed)
+            return build_forbidden("You are not allowed to change data in the default branch")
+        return _deny(needed)
 
-    def _rights(self, mutation: str) -> list[str]:
-        """What an account must be allowed for a mutation of a kind; that of others is seen to where they run."""
-        kind, action = self._engine.kind_and_action(mutation)
+    def _list_permissions(self, mutation: str) -> list[str]:
+        """Return the permissions needed to mutate a kind. Other mutations are checked by their resolvers."""
+        kind, action = self._engine.split_mutation_name(mutation)
         if kind is None or action is None:
             return []
-        return [self._engine.permission(kind, right) for right in _RIGHTS[action]]
+        return [self._engine.format_permission(kind, permission) for permission in _PERMISSIONS[action]]
 
-    async def _serve(self, prepared: PreparedRequest, body: dict[str, Any], sender: str | None) -> HttpAnswer:
-        entries = {mutation.key: self._received(prepared, mutation, body, sender) for mutation in prepared.mutations}
-        fault = self._faults.hit(_facts(prepared, body))
+    async def _serve(self, prepared: PreparedRequest, body: dict[str, Any], sender: str | None) -> HttpResponse:
+        entries = {mutation.key: self._record(prepared, mutation, body, sender) for mutation in prepared.mutations}
+        fault = self._faults.match(_describe_request(prepared, body))
         if fault is None:
-            return self._truth(prepared, entries)
+            return self._serve_normally(prepared, entries)
         for entry in entries.values():
             entry.fault = fault.rule.answer.value
-        return await self._serve_by_fault(fault, prepared, entries)
+        return await self._serve_with_fault(fault, prepared, entries)
 
-    async def _serve_by_fault(
+    async def _serve_with_fault(
         self, fault: ActiveFault, prepared: PreparedRequest, entries: dict[str, JournalEntry]
-    ) -> HttpAnswer:
+    ) -> HttpResponse:
         rule = fault.rule
         if fault.before is not None:
             fault.before()
         await _wait(fault, rule.delay_before_write, held=rule.hold == "before-write")
-        glimpse = None
+        snapshot = None
         if rule.hold == "amid-write":
-            glimpse = self._engine.glimpse(prepared)
+            snapshot = self._engine.take_snapshot(prepared)
             await _wait(fault, 0.0, held=True)
-        answer: Answer = made_up_success(prepared.mutations)
+        result: GraphQLResult = fake_success(prepared.mutations)
         if rule.writes:
             try:
-                answer = self._run(prepared, entries, glimpse)
+                result = self._run(prepared, entries, snapshot)
             except PlainServerError:
-                return plain_500()
+                return build_crash_response()
         else:
             for entry in entries.values():
-                entry.decided()
+                entry.finish()
         await _wait(fault, rule.delay_before_answer, held=rule.hold == "before-answer")
-        return faulty_answer(rule.answer, answer, prepared.mutations)
+        return build_fault_response(rule.answer, result, prepared.mutations)
 
-    def _truth(self, prepared: PreparedRequest, entries: dict[str, JournalEntry]) -> HttpAnswer:
+    def _serve_normally(self, prepared: PreparedRequest, entries: dict[str, JournalEntry]) -> HttpResponse:
         try:
-            return json_answer(self._run(prepared, entries))
+            return build_json_response(self._run(prepared, entries))
         except PlainServerError:
-            return plain_500()
+            return build_crash_response()
 
     def _run(
-        self, prepared: PreparedRequest, entries: dict[str, JournalEntry], glimpse: Glimpse | None = None
-    ) -> Answer:
+        self, prepared: PreparedRequest, entries: dict[str, JournalEntry], snapshot: ReadSnapshot | None = None
+    ) -> GraphQLResult:
         if not prepared.mutations:
             return self._engine.run_query(prepared)
 
-        def written(mutation: MutationField, node: Node | None) -> None:
+        def on_write(mutation: MutationField, node: Node | None) -> None:
             entries[mutation.key].written = True
             entries[mutation.key].object_id = node.id if node is not None else mutation.data.get("id")
 
         try:
-            return self._engine.run_mutations(prepared, written, glimpse)
+            return self._engine.run_mutations(prepared, on_write, snapshot)
         finally:
             for entry in entries.values():
-                entry.decided()
+                entry.finish()
 
-    def _refused(
-        self, branch: str, refusal: RequestRefusedError, variables: dict[str, Any], sender: str | None
+    def _record_invalid(
+        self, branch: str, error: InvalidRequestError, variables: dict[str, Any], sender: str | None
     ) -> None:
-        """Mutations that never ran were on the wire all the same."""
-        for key, name in refusal.mutations:
-            kind, action = self._engine.kind_and_action(name)
+        """Record the mutations of an invalid request in the journal, although they never ran."""
+        for key, name in error.mutations:
+            kind, action = self._engine.split_mutation_name(name)
             entry = self._journal.receive(
                 branch=branch,
                 mutation=name,
@@ -239,9 +252,9 @@ class GraphQLEndpoint:
                 variables=variables,
                 sender=sender,
             )
-            entry.decided()
+            entry.finish()
 
-    def _received(
+    def _record(
         self, prepared: PreparedRequest, mutation: MutationField, body: dict[str, Any], sender: str | None
     ) -> JournalEntry:
         return self._journal.receive(
@@ -256,8 +269,8 @@ class GraphQLEndpoint:
         )
 
 
-def _denied(needed: Sequence[str]) -> HttpAnswer:
-    return forbidden(f"You do not have one of the following permissions: {' | '.join(needed)}")
+def _deny(needed: Sequence[str]) -> HttpResponse:
+    return build_forbidden(f"You do not have one of the following permissions: {' | '.join(needed)}")
 
 
 async def _wait(fault: ActiveFault, seconds: float, *, held: bool) -> None:
@@ -265,25 +278,25 @@ async def _wait(fault: ActiveFault, seconds: float, *, held: bool) -> None:
         await asyncio.sleep(seconds)
     if held:
         fault.reached.set()
-        # Released from any thread, so it is no event of this loop.
+        # A threading.Event, because any thread may release it.
         await asyncio.to_thread(fault.released.wait)
 
 
-def _facts(prepared: PreparedRequest, body: dict[str, Any]) -> RequestFacts:
+def _describe_request(prepared: PreparedRequest, body: dict[str, Any]) -> RequestSummary:
     operation: Literal["mutation", "query"] = "mutation" if prepared.mutations else "query"
     names = [root.selected.name for root in prepared.plan.roots]
     roots = tuple((m.name, m.kind, m.action) for m in prepared.mutations) or tuple((n, n, None) for n in names)
-    return RequestFacts(operation, prepared.branch.info.name, roots, lambda: json.dumps(body, ensure_ascii=False))
+    return RequestSummary(operation, prepared.branch.info.name, roots, lambda: json.dumps(body, ensure_ascii=False))
 
 
-def _body(raw: bytes) -> dict[str, Any] | HttpAnswer:
-    """The request, or what is answered where it is none."""
+def _parse_body(raw: bytes) -> dict[str, Any] | HttpResponse:
+    """Return the parsed request body, or an error response if it is invalid."""
     try:
         body = json.loads(raw)
     except ValueError:
-        return plain_refusal("Request body is not a valid JSON")
+        return build_plain_error("Request body is not a valid JSON")
     if isinstance(body, list):
-        return plain_refusal("This server does not support batching")
+        return build_plain_error("This server does not support batching")
     if not isinstance(body, dict) or not isinstance(body.get("query"), str):
-        return plain_500()
-    return body if isinstance(body.get("variables"), dict | None) else plain_500()
+        return build_crash_response()
+    return body if isinstance(body.get("variables"), dict | None) else build_crash_response()

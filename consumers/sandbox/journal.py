@@ -1,4 +1,4 @@
-"""What was on the wire: every mutation that the sandbox received, in order, and whether it wrote."""
+"""A record of every mutation that the sandbox received, and whether it was written."""
 
 from __future__ import annotations
 
@@ -9,18 +9,22 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 SENDER_HEADER = "x-sandbox-sender"
-"""A client that wants its requests to be told apart names itself here; Infrahub knows nothing of it."""
+"""An optional header with which a client identifies itself in the journal. Infrahub has no equivalent."""
 
 
 @dataclass(slots=True)
 class JournalEntry:
-    """One mutation as it was received. ``data`` is the mutation's coerced input (empty where GraphQL itself
-    refused the request), ``variables`` what was sent.
+    """A received mutation.
 
-    ``written`` says whether it wrote (an upsert that changed nothing counts), ``object_id`` what it wrote to.
-    ``fault`` is the answer that a fault gave instead of the true one. ``sender`` is who the client said it was (in
-    :data:`SENDER_HEADER`). ``received_at`` is the moment of its arrival, ``decided_at`` the one from which on it writes
-    nothing any more, both in seconds since 1970; None where it is still under way, or ended with the sandbox.
+    Attributes:
+        data: The coerced input. Empty if the request failed GraphQL validation.
+        variables: The variables as sent.
+        sender: The value of :data:`SENDER_HEADER`.
+        received_at: The Unix time of arrival.
+        decided_at: The Unix time after which the mutation can no longer write, or None while it is in progress.
+        written: Whether it succeeded, even if it changed nothing.
+        object_id: The id of the written object.
+        fault: The injected fault, if any.
     """
 
     position: int
@@ -38,34 +42,34 @@ class JournalEntry:
     object_id: str | None = None
     fault: str | None = None
 
-    def decided(self) -> None:
-        """It was executed, or is known not to be: it writes nothing after this."""
+    def finish(self) -> None:
+        """Record that the mutation has been executed or discarded."""
         self.decided_at = time.time()
 
 
 class Journal:
-    """The entries of one sandbox; readable from any thread while it serves."""
+    """The thread-safe list of received mutations."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._entries: list[JournalEntry] = []
         self._dropped = 0
 
-    def receive(self, **facts: Any) -> JournalEntry:
-        """Append a mutation at the moment of its arrival; positions start at 1 and are never used again."""
+    def receive(self, **fields: Any) -> JournalEntry:
+        """Append a mutation on arrival. Positions start at 1 and are never reused."""
         with self._lock:
             position = self._dropped + len(self._entries) + 1
-            entry = JournalEntry(position=position, received_at=time.time(), **facts)
+            entry = JournalEntry(position=position, received_at=time.time(), **fields)
             self._entries.append(entry)
             return entry
 
     def entries(self, *, after: int = 0) -> list[JournalEntry]:
-        """All entries behind a position, oldest first."""
+        """Return the entries after a position, oldest first."""
         with self._lock:
             return [entry for entry in self._entries if entry.position > after]
 
     def clear(self) -> None:
-        """Forget all entries."""
+        """Remove all entries."""
         with self._lock:
             self._dropped += len(self._entries)
             self._entries.clear()
@@ -75,5 +79,5 @@ class Journal:
             return len(self._entries)
 
     def as_json(self, *, after: int = 0) -> list[dict[str, Any]]:
-        """The entries as documents."""
+        """Return the entries after a position as JSON objects."""
         return [asdict(entry) for entry in self.entries(after=after)]

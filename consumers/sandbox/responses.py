@@ -1,4 +1,4 @@
-"""HTTP answers, honest and faulty, as the bytes that leave the sandbox."""
+"""The sandbox's HTTP responses, including faulty ones and dropped connections."""
 
 from __future__ import annotations
 
@@ -13,21 +13,20 @@ from weakref import WeakSet
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from consumers.sandbox.faults import FaultAnswer
-from consumers.sandbox.graphql.execution import Answer, MutationField, located_error
-from consumers.sandbox.model.errors import UNDEFINED, MutationRefusedError
+from consumers.sandbox.graphql.execution import GraphQLResult, MutationField, format_resolver_error
+from consumers.sandbox.model.errors import UNDEFINED, ResolverError
 
 _KEY = "sandbox.transport"
 
 
 class ConnectionDroppedError(ConnectionError):
-    """Raised in place of a broken connection where there is no socket, as under an in-process client."""
+    """Simulates a dropped connection for an in-process client, which has no socket."""
 
 
-class TransportAccess:
-    """Hands the server's socket on to the endpoint.
+class TransportMiddleware:
+    """Middleware that exposes the connection's transport to the endpoint.
 
-    It has to be the outermost application: only there is ``send`` still the method of uvicorn's request cycle, whose
-    transport is the connection.
+    It must be the outermost application, where ``send`` is still a bound method of uvicorn's request cycle.
     """
 
     def __init__(self, app: ASGIApp) -> None:
@@ -36,53 +35,56 @@ class TransportAccess:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the application with the transport in its scope."""
         scope[_KEY] = getattr(getattr(send, "__self__", None), "transport", None)
-        if scope[_KEY] in _ENDING:
+        if scope[_KEY] in _DROP_PENDING:
             await close_connection(scope, send)
             return
         await self._app(scope, receive, send)
 
 
-_ENDING: WeakSet[asyncio.BaseTransport] = WeakSet()
-"""Connections whose next request finds nobody."""
+_DROP_PENDING: WeakSet[asyncio.BaseTransport] = WeakSet()
+"""Connections to drop when their next request arrives."""
 
 
-def end_with_next_request(scope: Scope) -> None:
-    """Leave the client's connection open, and close it without an answer as soon as it is used again.
+def drop_on_next_request(scope: Scope) -> None:
+    """Close the connection without a response when it is next used.
 
-    The server itself closes it some moments after the answer; a client that is quick enough sees just this.
+    Infrahub closes it shortly after responding, which looks the same to a fast client.
     """
     if scope.get(_KEY) is not None:
-        _ENDING.add(scope[_KEY])
+        _DROP_PENDING.add(scope[_KEY])
 
 
 async def close_connection(scope: Scope, _send: Send) -> None:
-    """Close the client's connection after what was sent so far.
+    """Close the client's connection.
 
     Raises:
-        ConnectionDroppedError: there is no connection to close.
+        ConnectionDroppedError: The client is in-process.
     """
     transport = scope.get(_KEY)
     if transport is None:
         raise ConnectionDroppedError("the sandbox dropped the connection")
     transport.close()
-    # The server learns of it in the loop's next turn; before that it would answer 500 for us.
+    # Let uvicorn notice the close, or it would send a 500.
     await asyncio.sleep(0)
 
 
 _JSON = "application/json"
 _TEXT = "text/plain; charset=utf-8"
 _DEFUNCT = "Failed to read from defunct connection IPv4Address(('127.0.0.1', 7687))"
-_DATABASE_GONE = "Unable to connect to the database"
+_DATABASE_DOWN = "Unable to connect to the database"
 _MERGING = "A merge is in progress; try again later."
 _MERGE_FAILED = "A merge failed and has to be recovered first."
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
-    """An answer ready to be sent.
+class HttpResponse:
+    """An ASGI response that can also break its connection.
 
-    ``sent`` below the length of the body, or ``drop``, breaks the connection; ``closes`` ends it behind the answer,
-    ``last`` when the next request comes.
+    Attributes:
+        drop: Close the connection without responding.
+        closes: Close it after the response.
+        drop_next: Close it when the next request arrives.
+        truncate_at: Close it after this many bytes of the body.
     """
 
     status: int = 200
@@ -91,130 +93,132 @@ class HttpAnswer:
     headers: tuple[tuple[str, str], ...] = ()
     drop: bool = False
     closes: bool = False
-    last: bool = False
-    sent: int | None = None
+    drop_next: bool = False
+    truncate_at: int | None = None
 
     async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        """Send it."""
+        """Send the response."""
         if self.drop:
             await close_connection(scope, send)
             return
-        if self.last:
-            end_with_next_request(scope)
+        if self.drop_next:
+            drop_on_next_request(scope)
         headers = [(b"content-type", self.content_type.encode()), (b"content-length", str(len(self.body)).encode())]
         headers += [(name.encode(), value.encode()) for name, value in self.headers]
         await send({"type": "http.response.start", "status": self.status, "headers": headers})
-        whole = self.sent is None
-        await send({"type": "http.response.body", "body": self.body[: self.sent], "more_body": not whole})
-        if self.closes or not whole:
+        complete = self.truncate_at is None
+        await send({"type": "http.response.body", "body": self.body[: self.truncate_at], "more_body": not complete})
+        if self.closes or not complete:
             await close_connection(scope, send)
 
 
-def json_answer(document: Any, status: int = 200, headers: tuple[tuple[str, str], ...] = ()) -> HttpAnswer:
-    """A JSON answer. Escaped to ASCII, since a stored text may hold a lone surrogate, which UTF-8 cannot."""
+def build_json_response(document: Any, status: int = 200, headers: tuple[tuple[str, str], ...] = ()) -> HttpResponse:
+    """Build a JSON response. It is escaped to ASCII, because stored text may contain lone surrogates."""
     body = json.dumps(document, separators=(",", ":")).encode()
-    return HttpAnswer(status=status, body=body, headers=headers)
+    return HttpResponse(status=status, body=body, headers=headers)
 
 
-def plain_500() -> HttpAnswer:
-    """A crash: text, and the server closes the connection behind it without having said so."""
-    return HttpAnswer(status=500, body=b"Internal Server Error", content_type=_TEXT, closes=True)
+def build_crash_response() -> HttpResponse:
+    """Build the response to a crash: plain text, after which the connection closes without notice."""
+    return HttpResponse(status=500, body=b"Internal Server Error", content_type=_TEXT, closes=True)
 
 
-def rest_error(status: int, message: str, headers: tuple[tuple[str, str], ...] = ()) -> HttpAnswer:
-    """The error shape of everything but GraphQL resolvers: an integer code in ``extensions``."""
+def build_rest_error(status: int, message: str, headers: tuple[tuple[str, str], ...] = ()) -> HttpResponse:
+    """Build an error in the REST format, which has an integer code in ``extensions``."""
     error = {"message": message, "extensions": {"code": status}}
-    return json_answer({"data": None, "errors": [error]}, status, headers)
+    return build_json_response({"data": None, "errors": [error]}, status, headers)
 
 
-def unauthorised(message: str = "Authentication is required to perform this operation") -> HttpAnswer:
-    """No, or a wrong, token, where GraphQL is spoken."""
+def build_unauthorized(message: str = "Authentication is required to perform this operation") -> HttpResponse:
+    """Build the response to a GraphQL request with a missing or invalid token."""
     extensions = {"code": "AUTHENTICATION_REQUIRED", "http_status": 401, "data": {}}
-    return json_answer({"data": None, "errors": [{"message": message, "extensions": extensions}]}, 401)
+    return build_json_response({"data": None, "errors": [{"message": message, "extensions": extensions}]}, 401)
 
 
-def forbidden(message: str) -> HttpAnswer:
-    """A token whose account may not do this: said before anything ran."""
+def build_forbidden(message: str) -> HttpResponse:
+    """Build the response to a request that lacks a permission."""
     extensions = {"code": "PERMISSION_DENIED", "http_status": 403, "data": {"action": None, "resource_kind": None}}
-    return json_answer({"data": None, "errors": [{"message": message, "extensions": extensions}]}, 403)
+    return build_json_response({"data": None, "errors": [{"message": message, "extensions": extensions}]}, 403)
 
 
-def plain_refusal(message: str, status: int = 400) -> HttpAnswer:
-    """A request that is no GraphQL request: errors are plain strings."""
-    return json_answer({"errors": [message]}, status)
+def build_plain_error(message: str, status: int = 400) -> HttpResponse:
+    """Build the response to a malformed request, whose errors are plain strings."""
+    return build_json_response({"errors": [message]}, status)
 
 
-def branch_not_found(name: str) -> HttpAnswer:
-    """An answer whose errors are plain strings."""
-    return plain_refusal(f"Branch: {name} not found.", 404)
+def build_branch_not_found(name: str) -> HttpResponse:
+    """Build the response for an unknown branch."""
+    return build_plain_error(f"Branch: {name} not found.", 404)
 
 
-def faulty_answer(fault: FaultAnswer, answer: Answer, mutations: tuple[MutationField, ...]) -> HttpAnswer:
-    """What goes out in place of ``answer``; ``answer`` is the truth, or a made-up success where nothing ran."""
+def build_fault_response(
+    fault: FaultAnswer, result: GraphQLResult, mutations: tuple[MutationField, ...]
+) -> HttpResponse:
+    """Build the response that ``fault`` produces from a real or fake ``result``."""
     match fault:
         case FaultAnswer.TRUE:
-            return json_answer(answer)
+            return build_json_response(result)
         case FaultAnswer.DROP:
-            return HttpAnswer(drop=True)
+            return HttpResponse(drop=True)
         case FaultAnswer.TEXT_500:
-            return plain_500()
+            return build_crash_response()
         case FaultAnswer.NOT_JSON:
-            return HttpAnswer(body=b"<html><body>upstream said hello</body></html>", content_type="text/html")
+            return HttpResponse(body=b"<html><body>upstream said hello</body></html>", content_type="text/html")
         case FaultAnswer.EMPTY_ERRORS:
-            return json_answer({**answer, "errors": []})
+            return build_json_response({**result, "errors": []})
         case FaultAnswer.TRUNCATED:
-            full = json_answer(answer)
-            return replace(full, sent=len(full.body) // 2)
+            full = build_json_response(result)
+            return replace(full, truncate_at=len(full.body) // 2)
         case FaultAnswer.SHED_429:
             shed = (("retry-after", "1"), ("x-infrahub-admission", "shed"))
-            return rest_error(429, "Server is shedding load; retry later.", shed)
+            return build_rest_error(429, "Server is shedding load; retry later.", shed)
         case FaultAnswer.UNAVAILABLE_503:
             extensions = {"code": UNDEFINED, "http_status": 503, "data": {}}
-            error = {"message": _DATABASE_GONE, "extensions": extensions}
-            return json_answer({"data": None, "errors": [error]}, 503)
+            error = {"message": _DATABASE_DOWN, "extensions": extensions}
+            return build_json_response({"data": None, "errors": [error]}, 503)
         case FaultAnswer.UNAUTHORISED_401:
-            return unauthorised()
+            return build_unauthorized()
         case FaultAnswer.TRUE_THEN_GONE:
-            return replace(json_answer(answer), last=True)
+            return replace(build_json_response(result), drop_next=True)
         case FaultAnswer.DEFUNCT_CONNECTION:
-            return _refused_by_all(mutations, _DEFUNCT)
+            return _fail_all(mutations, _DEFUNCT)
         case FaultAnswer.DATABASE_AWAY:
-            return _refused_by_all(mutations, _DATABASE_GONE, http_status=503)
+            return _fail_all(mutations, _DATABASE_DOWN, http_status=503)
         case FaultAnswer.MERGE_IN_PROGRESS:
-            return _refused_by_all(mutations, _MERGING, code="MERGE_IN_PROGRESS", http_status=423)
+            return _fail_all(mutations, _MERGING, code="MERGE_IN_PROGRESS", http_status=423)
         case FaultAnswer.MERGE_RECOVERY_REQUIRED:
-            return _refused_by_all(mutations, _MERGE_FAILED, code="MERGE_RECOVERY_REQUIRED", http_status=423)
+            return _fail_all(mutations, _MERGE_FAILED, code="MERGE_RECOVERY_REQUIRED", http_status=423)
         case _:
-            data = {key: _altered(fault, payload) for key, payload in (answer.get("data") or {}).items()}
-            return json_answer({**answer, "data": data})
+            data = {key: _corrupt(fault, payload) for key, payload in (result.get("data") or {}).items()}
+            return build_json_response({**result, "data": data})
 
 
-def _refused_by_all(
+def _fail_all(
     mutations: tuple[MutationField, ...], message: str, *, code: str = UNDEFINED, http_status: int = 500
-) -> HttpAnswer:
-    """HTTP 200 in which each mutation, once begun, ended in the same error."""
-    error = MutationRefusedError(message, code, http_status)
-    errors = [located_error(mutation, error) for mutation in mutations]
-    return json_answer({"errors": errors, "data": {mutation.key: None for mutation in mutations}})
+) -> HttpResponse:
+    """Build an HTTP 200 response in which every mutation fails with the same error."""
+    error = ResolverError(message, code, http_status)
+    errors = [format_resolver_error(mutation, error) for mutation in mutations]
+    return build_json_response({"errors": errors, "data": {mutation.key: None for mutation in mutations}})
 
 
-def made_up_success(mutations: tuple[MutationField, ...]) -> Answer:
-    """The answer to a write that did not happen, for faults that only alter an answer."""
+def fake_success(mutations: tuple[MutationField, ...]) -> GraphQLResult:
+    """Build a successful result for mutations that were not executed."""
     return {
         "data": {
             mutation.key: {
-                item.key: True if item.name == "ok" else _made_up_object(item.name) for item in mutation.root.payload
+                item.key: True if item.name == "ok" else _fake_object(item.name) for item in mutation.root.payload
             }
             for mutation in mutations
         }
     }
 
 
-def _made_up_object(name: str) -> Any:
-    return {"id": _other_id("nothing was written")} if name == "object" else None
+def _fake_object(name: str) -> Any:
+    return {"id": _derive_wrong_id("nothing was written")} if name == "object" else None
 
 
-def _altered(fault: FaultAnswer, payload: Any) -> Any:
+def _corrupt(fault: FaultAnswer, payload: Any) -> Any:
     if not isinstance(payload, Mapping):
         return payload
     if fault is FaultAnswer.NOT_OK:
@@ -224,9 +228,9 @@ def _altered(fault: FaultAnswer, payload: Any) -> Any:
     node = payload.get("object")
     if not isinstance(node, Mapping):
         return payload
-    other = "" if fault is FaultAnswer.EMPTY_ID else _other_id(str(node.get("id")))
-    return {**payload, "object": {**node, "id": other}}
+    wrong_id = "" if fault is FaultAnswer.EMPTY_ID else _derive_wrong_id(str(node.get("id")))
+    return {**payload, "object": {**node, "id": wrong_id}}
 
 
-def _other_id(node_id: str) -> str:
+def _derive_wrong_id(node_id: str) -> str:
     return str(uuid.uuid5(uuid.NAMESPACE_OID, node_id))

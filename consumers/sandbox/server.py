@@ -1,4 +1,4 @@
-"""Serving a sandbox: in the foreground for the command line, in a thread for tests and the demo."""
+"""Running a sandbox in the foreground or in a background thread."""
 
 from __future__ import annotations
 
@@ -28,22 +28,20 @@ _STOP_SECONDS = 10.0
 _KEEP_ALIVE_SECONDS = 5
 
 
-class SandboxStartError(ConfigurationError):
-    """The sandbox could not begin to serve."""
-
-
 def load_schema_document(path: Path) -> Mapping[str, Any]:
     """Read a schema document from a file.
 
     Raises:
-        ConfigurationError: there is no such file, or it holds no JSON object.
+        ConfigurationError: The file is unreadable or does not contain a JSON object.
     """
     try:
         document = json.loads(path.read_bytes())
-    except (OSError, ValueError) as exc:
-        raise _bad_document(path, f"{type(exc).__name__}: {exc}") from exc
+    except OSError as exc:
+        raise _build_document_error(path, exc.strerror or str(exc)) from exc
+    except ValueError as exc:
+        raise _build_document_error(path, f"invalid JSON ({exc})") from exc
     if not isinstance(document, dict):
-        raise _bad_document(path, type(document).__name__)
+        raise _build_document_error(path, "not a JSON object")
     return document
 
 
@@ -67,10 +65,9 @@ def serve(
 
 
 class RunningSandbox:
-    """A sandbox in a thread with a loop of its own.
+    """A sandbox in a background thread, usable as a synchronous or asynchronous context manager.
 
-    A context manager, synchronous and asynchronous. ``store``, ``faults`` and ``journal`` are the living ones; they may
-    be used from any thread. ``port`` 0 takes a free one.
+    ``store``, ``faults`` and ``journal`` are live and can be used from any thread. Port 0 selects a free port.
     """
 
     def __init__(
@@ -97,23 +94,19 @@ class RunningSandbox:
 
     @property
     def url(self) -> str:
-        """The address of the running sandbox, without a trailing slash.
-
-        Raises:
-            SandboxStartError: it does not run.
-        """
+        """The URL of the running sandbox, without a trailing slash."""
         if self._url is None:
-            raise _not_running("it was not started, or stopped again")
+            raise RuntimeError("the sandbox is not running")
         return self._url
 
     @property
     def store(self) -> SandboxStore:
-        """What the sandbox holds."""
+        """The sandbox's branches and objects."""
         return self._sandbox.store
 
     @property
     def faults(self) -> SandboxFaults:
-        """The faults that are switched on."""
+        """The active fault rules."""
         return self._sandbox.faults
 
     @property
@@ -122,10 +115,11 @@ class RunningSandbox:
         return self._sandbox.journal
 
     def start(self) -> Self:
-        """Listen and serve; returns once requests are taken.
+        """Start the server and wait until it accepts requests.
 
         Raises:
-            SandboxStartError: the address is taken, or the server did not come up.
+            ConfigurationError: The address is not available.
+            TimeoutError: The server did not start.
         """
         listener, self._url = _listen(*self._address)
         ready = threading.Event()
@@ -136,11 +130,11 @@ class RunningSandbox:
         self._thread.start()
         if not ready.wait(_START_SECONDS):
             self.stop()
-            raise _not_running(f"no start within {_START_SECONDS:.0f} s")
+            raise TimeoutError(f"the sandbox did not start within {_START_SECONDS:.0f} s")
         return self
 
     def stop(self) -> None:
-        """End the server; requests that a fault holds are let go. The store stays readable."""
+        """Stop the server and release held requests. The store remains readable."""
         self.faults.clear()
         if self._server is not None:
             self._server.request_stop()
@@ -166,7 +160,7 @@ class RunningSandbox:
 
 
 class _Server(uvicorn.Server):
-    """Says when it takes requests, and leaves no word on stderr."""
+    """A uvicorn server that logs nothing and calls ``ready`` after startup."""
 
     def __init__(self, sandbox: ASGIApp, ready: Callable[[], None]) -> None:
         super().__init__(
@@ -191,20 +185,20 @@ class _Server(uvicorn.Server):
 
 
 class _ForegroundServer(_Server):
-    """Ends on SIGINT and SIGTERM and leaves it at that; uvicorn would raise the signal again behind it."""
+    """Exits normally on SIGINT and SIGTERM, which uvicorn would otherwise raise again."""
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        before = {number: signal.signal(number, self.handle_exit) for number in (signal.SIGINT, signal.SIGTERM)}
+        previous = {number: signal.signal(number, self.handle_exit) for number in (signal.SIGINT, signal.SIGTERM)}
         try:
             yield
         finally:
-            for number, handler in before.items():
+            for number, handler in previous.items():
                 signal.signal(number, handler)
 
 
 class _ThreadServer(_Server):
-    """Stops at once: uvicorn looks for a wish to stop ten times a second and then waits for its connections."""
+    """Stops immediately, without uvicorn's polling interval or its wait for open connections."""
 
     def __init__(self, sandbox: Sandbox, ready: Callable[[], None]) -> None:
         super().__init__(sandbox, ready)
@@ -212,7 +206,7 @@ class _ThreadServer(_Server):
         self._stopping = asyncio.Event()
 
     def request_stop(self) -> None:
-        """End the loop, from any thread."""
+        """Ask the server to stop. This is thread-safe."""
         if self._loop is not None and self._loop.is_running():
             self._loop.call_soon_threadsafe(self._stopping.set)
 
@@ -235,36 +229,29 @@ class _ThreadServer(_Server):
 
 def _listen(host: str, port: int) -> tuple[socket.socket, str]:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # With the protocol named, asyncio switches Nagle off; without it each answer waits 40 ms for an acknowledgement.
+    # asyncio disables Nagle's algorithm only if the protocol is explicit. Otherwise each response waits 40 ms.
     listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listener.bind((host, port))
     except OSError as exc:
         listener.close()
-        raise SandboxStartError(
+        raise ConfigurationError(
+            f"The sandbox cannot listen on {host} port {port}: {exc.strerror or exc}.",
             checked="the address of the sandbox",
-            expected="an address that can be listened on",
+            expected="an available address",
             found=f"{host} port {port}: {exc.strerror or exc}",
             next_action="choose another port, or 0 for a free one",
         ) from exc
-    shown = f"[{host}]" if family is socket.AF_INET6 else host
-    return listener, f"http://{shown}:{listener.getsockname()[1]}"
+    url_host = f"[{host}]" if family is socket.AF_INET6 else host
+    return listener, f"http://{url_host}:{listener.getsockname()[1]}"
 
 
-def _bad_document(path: Path, found: str) -> ConfigurationError:
+def _build_document_error(path: Path, reason: str) -> ConfigurationError:
     return ConfigurationError(
+        f"Could not load the schema document {path}: {reason}.",
         checked=f"the schema document {path}",
-        expected="a JSON object in the shape of Infrahub's GET /api/schema",
-        found=found,
-        next_action="name a file that was saved from such a server",
-    )
-
-
-def _not_running(found: str) -> SandboxStartError:
-    return SandboxStartError(
-        checked="the sandbox",
-        expected="a running server",
-        found=found,
-        next_action="start it before use",
+        expected="a JSON object",
+        found=reason,
+        next_action="pass a file that contains the response of Infrahub's GET /api/schema",
     )

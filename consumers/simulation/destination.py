@@ -210,7 +210,7 @@ class DryRunDestination(PlannedWriteDestination):
     def _describe_peer(self, branch: BranchStore, node_id: str) -> dict[str, Any]:
         """Return a peer's kind, human-friendly id and id. An id that only the sandbox has is left out."""
         node = branch.nodes[node_id]
-        peer = {"kind": node.kind.name, "hfid": branch.human_friendly_id(node)}
+        peer = {"kind": node.kind.name, "hfid": branch.get_hfid(node)}
         return peer if node_id in self._created and peer["hfid"] else {**peer, "id": node_id}
 
 

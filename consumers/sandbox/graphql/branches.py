@@ -1,4 +1,4 @@
-"""GraphQL types of branches and of the server itself."""
+"""GraphQL types and resolvers for branches and server information."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ _INFO = GraphQLObjectType(
 )
 
 
-def branch_queries() -> dict[str, GraphQLField]:
-    """``Branch`` and ``InfrahubInfo``."""
+def build_branch_queries() -> dict[str, GraphQLField]:
+    """Return the ``Branch`` and ``InfrahubInfo`` query fields."""
     arguments = {
         "ids": GraphQLArgument(GraphQLList(GraphQLID)),
         "name": GraphQLArgument(GraphQLString),
@@ -66,8 +66,8 @@ def branch_queries() -> dict[str, GraphQLField]:
     }
 
 
-def branch_mutations(context: GraphQLInputObjectType) -> dict[str, GraphQLField]:
-    """The mutations of branches, with the arguments that clients send."""
+def build_branch_mutations(context: GraphQLInputObjectType) -> dict[str, GraphQLField]:
+    """Return the mutation fields for branches."""
     task = GraphQLObjectType("TaskInfo", {"id": GraphQLField(GraphQLString)})
     create_input = GraphQLInputObjectType(
         "BranchCreateInput",
@@ -86,16 +86,18 @@ def branch_mutations(context: GraphQLInputObjectType) -> dict[str, GraphQLField]
     by_name = GraphQLInputObjectType("BranchNameInput", {"name": GraphQLInputField(GraphQLString)})
     deleted = {"ok": GraphQLField(GraphQLBoolean), "task": GraphQLField(task)}
     return {
-        "BranchCreate": GraphQLField(GraphQLObjectType("BranchCreate", created), _arguments(create_input, context)),
-        "BranchDelete": GraphQLField(GraphQLObjectType("BranchDelete", deleted), _arguments(name_input, context)),
+        "BranchCreate": GraphQLField(
+            GraphQLObjectType("BranchCreate", created), _build_arguments(create_input, context)
+        ),
+        "BranchDelete": GraphQLField(GraphQLObjectType("BranchDelete", deleted), _build_arguments(name_input, context)),
         **{
-            name: GraphQLField(GraphQLObjectType(name, created), _arguments(by_name, context))
+            name: GraphQLField(GraphQLObjectType(name, created), _build_arguments(by_name, context))
             for name in ("BranchMerge", "BranchRebase")
         },
     }
 
 
-def _arguments(data: GraphQLInputObjectType, context: GraphQLInputObjectType) -> dict[str, GraphQLArgument]:
+def _build_arguments(data: GraphQLInputObjectType, context: GraphQLInputObjectType) -> dict[str, GraphQLArgument]:
     return {
         "data": GraphQLArgument(GraphQLNonNull(data)),
         "context": GraphQLArgument(context),
@@ -107,24 +109,24 @@ def _arguments(data: GraphQLInputObjectType, context: GraphQLInputObjectType) ->
 PayloadGetter = Callable[[SelectedField, Selector], Any]
 
 
-def answer_branches(
+def resolve_branches(
     store: SandboxStore, item: SelectedField, arguments: Mapping[str, Any], selector: Selector
 ) -> list[dict[str, Any]]:
-    """The ``Branch`` query: all branches, or those of a name or of ids."""
-    wanted = [
+    """Resolve the ``Branch`` query, optionally filtered by name or ids."""
+    matches = [
         branch.info
         for branch in store.branches.values()
         if arguments.get("name") in (None, branch.info.name)
         and (arguments.get("ids") is None or branch.info.id in arguments["ids"])
     ]
-    return [_branch(info, item, selector) for info in wanted]
+    return [_project_branch(info, item, selector) for info in matches]
 
 
 def run_branch_mutation(store: SandboxStore, name: str, data: Mapping[str, Any]) -> PayloadGetter:
-    """A mutation of branches; done at once, so that waiting for completion changes nothing.
+    """Run a branch mutation synchronously, and return a function that resolves the fields of its payload.
 
     Raises:
-        MutationRefusedError: nothing was done.
+        ResolverError: The mutation failed without changing anything.
     """
     info: BranchInfo | None = None
     if name == "BranchCreate":
@@ -138,16 +140,16 @@ def run_branch_mutation(store: SandboxStore, name: str, data: Mapping[str, Any])
         }[name]
         run(data.get("name") or "")
 
-    def payload(item: SelectedField, selector: Selector) -> Any:
+    def resolve_payload(item: SelectedField, selector: Selector) -> Any:
         if item.name == "ok":
             return True
-        return _branch(info, item, selector) if item.name == "object" and info is not None else None
+        return _project_branch(info, item, selector) if item.name == "object" and info is not None else None
 
-    return payload
+    return resolve_payload
 
 
-def _branch(info: BranchInfo, item: SelectedField, selector: Selector) -> dict[str, Any]:
-    facts = {
+def _project_branch(info: BranchInfo, item: SelectedField, selector: Selector) -> dict[str, Any]:
+    values = {
         "id": info.id,
         "name": info.name,
         "description": info.description,
@@ -161,4 +163,4 @@ def _branch(info: BranchInfo, item: SelectedField, selector: Selector) -> dict[s
         "graph_version": 1,
         "__typename": "Branch",
     }
-    return {below.key: facts[below.name] for below in selector.fields(item.below, frozenset())}
+    return {child.key: values[child.name] for child in selector.collect(item.selections, frozenset())}

@@ -1,4 +1,4 @@
-"""Parsed and validated documents, kept by their text, with all that does not change from request to request."""
+"""A cache of parsed, validated and compiled GraphQL documents."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from graphql import (
     validate,
 )
 
-from consumers.sandbox.graphql.projection import Projector, Reading
+from consumers.sandbox.graphql.projection import Projector, ReadContext
 from consumers.sandbox.graphql.selection import SelectedField, Selector
 from consumers.sandbox.model.errors import UNDEFINED
 from consumers.sandbox.model.records import Node
@@ -27,26 +27,27 @@ from consumers.sandbox.model.records import Node
 _CACHED_DOCUMENTS = 1024
 _NO_TYPES = frozenset[str]()
 
-ListAnswer = Callable[[Reading], dict[str, Any]]
-ObjectAnswer = Callable[[Node, Reading], dict[str, Any]]
+ListResolver = Callable[[ReadContext], dict[str, Any]]
+ObjectResolver = Callable[[Node, ReadContext], dict[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
 class RootField:
-    """One field of an operation's root.
+    """A root field of an operation.
 
-    ``payload`` are the fields below it; ``listing`` answers a list query, ``object`` the ``object`` of a mutation.
+    ``payload`` holds its subfields. ``listing`` resolves a list query, and ``objects`` resolves the ``object`` fields
+    of a mutation, by response key.
     """
 
     selected: SelectedField
     payload: tuple[SelectedField, ...]
-    listing: ListAnswer | None
-    objects: Mapping[str, ObjectAnswer]
+    listing: ListResolver | None
+    objects: Mapping[str, ObjectResolver]
 
 
 @dataclass(frozen=True, slots=True)
 class OperationPlan:
-    """One operation, ready to run."""
+    """A compiled operation."""
 
     operation: OperationDefinitionNode
     roots: tuple[RootField, ...]
@@ -54,30 +55,30 @@ class OperationPlan:
 
     @property
     def is_mutation(self) -> bool:
-        """Whether running it can write."""
+        """Whether the operation is a mutation."""
         return self.operation.operation is OperationType.MUTATION
 
 
 @dataclass(slots=True)
 class Document:
-    """A text after parsing and validation. With ``@skip`` or ``@include`` in it no plan is kept."""
+    """A parsed and validated document. Plans are not cached if it uses ``@skip`` or ``@include``."""
 
     ast: DocumentNode
     errors: list[GraphQLError]
-    keeps_plans: bool
+    cacheable: bool
     plans: dict[str | None, OperationPlan] = field(default_factory=dict)
 
 
-class RequestRefusedError(Exception):
-    """Document or variables are wrong: nothing ran, and the errors have no path.
+class InvalidRequestError(Exception):
+    """The document or its variables are invalid, so nothing ran.
 
-    ``mutations`` are (response key, name) of the mutations that were asked for.
+    ``mutations`` lists the response key and name of each requested mutation.
     """
 
     def __init__(self, errors: list[GraphQLError], mutations: Sequence[tuple[str, str]] = ()) -> None:
         super().__init__("; ".join(error.message for error in errors))
         self.mutations = tuple(mutations)
-        self.answer: dict[str, Any] = {"data": None, "errors": [_formatted(error) for error in errors]}
+        self.result: dict[str, Any] = {"data": None, "errors": [_format_error(error) for error in errors]}
 
 
 class DocumentCache:
@@ -88,68 +89,72 @@ class DocumentCache:
         self._kinds = kinds
         self._documents: OrderedDict[str, Document] = OrderedDict()
 
-    def plan(self, text: str, variables: Mapping[str, Any], operation_name: str | None) -> OperationPlan:
-        """The plan of one operation of a text.
+    def get_plan(self, text: str, variables: Mapping[str, Any], operation_name: str | None) -> OperationPlan:
+        """Return the compiled form of an operation in ``text``.
 
         Raises:
-            GraphQLSyntaxError: the text is no document.
-            RequestRefusedError: it does not fit the schema, or has no such operation.
+            GraphQLSyntaxError: The text cannot be parsed.
+            InvalidRequestError: The document does not match the schema or has no such operation.
         """
-        document = self._document(text)
+        document = self._load(text)
         if document.errors:
-            raise RequestRefusedError(document.errors, _mutations(document.ast))
+            raise InvalidRequestError(document.errors, _list_mutations(document.ast))
         plan = document.plans.get(operation_name)
         if plan is None:
             plan = self._make_plan(document.ast, operation_name, variables)
-            if document.keeps_plans:
+            if document.cacheable:
                 document.plans[operation_name] = plan
         return plan
 
-    def _document(self, text: str) -> Document:
+    def _load(self, text: str) -> Document:
         document = self._documents.get(text)
         if document is not None:
             self._documents.move_to_end(text)
             return document
         ast = parse(text)
-        keeps_plans = "@skip" not in text and "@include" not in text
-        document = self._documents[text] = Document(ast, validate(self._schema, ast), keeps_plans)
+        cacheable = "@skip" not in text and "@include" not in text
+        document = self._documents[text] = Document(ast, validate(self._schema, ast), cacheable)
         if len(self._documents) > _CACHED_DOCUMENTS:
             self._documents.popitem(last=False)
         return document
 
     def _make_plan(self, ast: DocumentNode, name: str | None, variables: Mapping[str, Any]) -> OperationPlan:
-        operation = _operation(ast, name)
+        operation = _select_operation(ast, name)
         fragments = {item.name.value: item for item in ast.definitions if isinstance(item, FragmentDefinitionNode)}
         selector = Selector(fragments, variables)
         projector = Projector(self._schema, selector)
         types = frozenset(("Mutation" if operation.operation is OperationType.MUTATION else "Query",))
         roots = tuple(
-            self._root(item, selector, projector, mutates="Mutation" in types)
-            for item in selector.fields((operation.selection_set,), types)
+            self._compile_root(item, selector, projector, mutates="Mutation" in types)
+            for item in selector.collect((operation.selection_set,), types)
         )
         return OperationPlan(operation, roots, selector)
 
-    def _root(self, item: SelectedField, selector: Selector, projector: Projector, *, mutates: bool) -> RootField:
-        payload = tuple(selector.fields(item.below, _NO_TYPES))
+    def _compile_root(
+        self, item: SelectedField, selector: Selector, projector: Projector, *, mutates: bool
+    ) -> RootField:
+        payload = tuple(selector.collect(item.selections, _NO_TYPES))
         if mutates:
-            objects = {field.key: projector.object(field.below) for field in payload if field.name == "object"}
+            objects = {
+                field.key: projector.compile_object(field.selections) for field in payload if field.name == "object"
+            }
             return RootField(item, payload, None, objects)
-        listing = projector.list_query(item, item.name) if item.name in self._kinds else None
+        listing = projector.compile_list_query(item, item.name) if item.name in self._kinds else None
         return RootField(item, payload, listing, {})
 
 
-def _operation(ast: DocumentNode, name: str | None) -> OperationDefinitionNode:
+def _select_operation(ast: DocumentNode, name: str | None) -> OperationDefinitionNode:
     operations = [item for item in ast.definitions if isinstance(item, OperationDefinitionNode)]
     if name is not None:
         operations = [item for item in operations if item.name is not None and item.name.value == name]
         if not operations:
-            raise RequestRefusedError([GraphQLError(f"Unknown operation named '{name}'.")])
+            raise InvalidRequestError([GraphQLError(f"Unknown operation named '{name}'.")])
     if len(operations) != 1:
-        raise RequestRefusedError([GraphQLError("Must provide operation name if query contains multiple operations.")])
+        raise InvalidRequestError([GraphQLError("Must provide operation name if query contains multiple operations.")])
     return operations[0]
 
 
-def _mutations(ast: DocumentNode) -> list[tuple[str, str]]:
+def _list_mutations(ast: DocumentNode) -> list[tuple[str, str]]:
     return [
         (field.alias.value if field.alias else field.name.value, field.name.value)
         for item in ast.definitions
@@ -159,7 +164,7 @@ def _mutations(ast: DocumentNode) -> list[tuple[str, str]]:
     ]
 
 
-def _formatted(error: GraphQLError) -> dict[str, Any]:
+def _format_error(error: GraphQLError) -> dict[str, Any]:
     formatted: dict[str, Any] = {"message": error.message}
     if error.locations:
         formatted["locations"] = [{"line": item.line, "column": item.column} for item in error.locations]

@@ -1,4 +1,4 @@
-"""The arguments of a list query, turned into the objects that match."""
+"""Filtering, sorting and pagination for list queries."""
 
 from __future__ import annotations
 
@@ -15,57 +15,61 @@ _PAGING = frozenset({"offset", "limit", "order", "partial_match"})
 
 
 def find(branch: BranchStore, kind_name: str, arguments: Mapping[str, Any]) -> Iterable[Node]:
-    """All objects of a kind or generic that every filter lets through, in the server's order (:func:`ordered`).
+    """Return the objects of a kind or generic that match all filters, in the server's order.
 
-    A filter whose value is null is dropped before the query, as on the server: it matches everything.
+    Like Infrahub, this ignores a filter whose value is null.
     """
     filters = {name: value for name, value in arguments.items() if value is not None and name not in _PAGING}
     kind = branch.model.kinds.get(kind_name)
     if not filters:
-        return ordered(branch, kind, branch.of_kind(kind_name), arguments)
+        return sort_nodes(branch, kind, branch.iter_nodes(kind_name), arguments)
     partial = bool(arguments.get("partial_match"))
-    found: Matches | None = None
-    # Filters on the objects themselves first: what they leave is mostly one object, whose peers are few.
-    for name in sorted(filters, key=lambda name: _end_of(kind, name) is not None):
-        end = _end_of(kind, name)
-        if found is not None and kind is not None and end is not None:
-            found = _narrowed(branch, found, end, name.partition("__")[2], filters[name], partial=partial)
+    selected: Matches | None = None
+    # Apply attribute filters first. They usually leave one object, whose peers are cheap to check.
+    for name in sorted(filters, key=lambda name: _get_end(kind, name) is not None):
+        end = _get_end(kind, name)
+        if selected is not None and kind is not None and end is not None:
+            selected = _narrow_by_peer(branch, selected, end, name.partition("__")[2], filters[name], partial=partial)
         else:
-            matches = _matches(branch, kind_name, name, filters[name], partial=partial)
-            found = matches if found is None else {node_id: found[node_id] for node_id in found if node_id in matches}
-    return ordered(branch, kind, (found or {}).values(), arguments)
+            matches = _apply_filter(branch, kind_name, name, filters[name], partial=partial)
+            selected = (
+                matches
+                if selected is None
+                else {node_id: selected[node_id] for node_id in selected if node_id in matches}
+            )
+    return sort_nodes(branch, kind, (selected or {}).values(), arguments)
 
 
-def ordered(
+def sort_nodes(
     branch: BranchStore, kind: KindModel | None, nodes: Iterable[Node], arguments: Mapping[str, Any]
 ) -> list[Node]:
-    """By id, so that pages fit together; before that as the kind says, unless the request forbids it."""
+    """Sort by the kind's ``order_by`` unless the request disables it, then by id so that pages are stable."""
     by_id = sorted(nodes, key=lambda node: node.id)
     if kind is None or not kind.order_by or (arguments.get("order") or {}).get("disable"):
         return by_id
-    return sorted(by_id, key=lambda node: [_sortable(branch, node, path) for path in kind.order_by])
+    return sorted(by_id, key=lambda node: [_get_sort_key(branch, node, path) for path in kind.order_by])
 
 
-def _sortable(branch: BranchStore, node: Node, path: str) -> tuple[int, Any]:
-    """The value at a path; nothing comes behind everything."""
+def _get_sort_key(branch: BranchStore, node: Node, path: str) -> tuple[int, Any]:
+    """Return the sort key for the value at ``path``. Missing values sort last."""
     head, *rest = path.split("__")
     end = node.kind.ends.get(head)
     if end is not None and rest:
         peer = next(iter(node.peer_ids(end.slot)), None)
-        return (1, "") if peer is None else _sortable(branch, branch.nodes[peer], "__".join(rest))
+        return (1, "") if peer is None else _get_sort_key(branch, branch.nodes[peer], "__".join(rest))
     value = node.read(head) if head in node.kind.attributes else None
     return (1, "") if value is None else (0, value)
 
 
-def page(items: Iterable[Node], arguments: Mapping[str, Any]) -> list[Node]:
-    """The part of a list that offset and limit name; no limit means all."""
-    chosen = items if isinstance(items, list) else list(items)
+def paginate(items: Iterable[Node], arguments: Mapping[str, Any]) -> list[Node]:
+    """Apply the ``offset`` and ``limit`` arguments."""
+    nodes = items if isinstance(items, list) else list(items)
     offset = arguments.get("offset") or 0
     limit = arguments.get("limit")
-    return chosen[offset:] if limit is None else chosen[offset : offset + limit]
+    return nodes[offset:] if limit is None else nodes[offset : offset + limit]
 
 
-def _matches(branch: BranchStore, kind_name: str, name: str, value: Any, *, partial: bool) -> Matches:
+def _apply_filter(branch: BranchStore, kind_name: str, name: str, value: Any, *, partial: bool) -> Matches:
     if name == "ids":
         allowed = set(branch.model.concrete(kind_name))
         nodes = (branch.nodes.get(str(node_id)) for node_id in value)
@@ -77,69 +81,67 @@ def _matches(branch: BranchStore, kind_name: str, name: str, value: Any, *, part
     head, _, rest = name.partition("__")
     end = kind.ends.get(head)
     if end is None:
-        return _by_attribute(branch, kind.concrete, head, rest, value, partial=partial)
-    return _by_relationship(branch, kind, end, rest, value, partial=partial)
+        return _filter_by_attribute(branch, kind.concrete, head, rest, value, partial=partial)
+    return _filter_by_relationship(branch, kind, end, rest, value, partial=partial)
 
 
-def _by_attribute(
+def _filter_by_attribute(
     branch: BranchStore, kinds: Iterable[str], attribute: str, operator: str, value: Any, *, partial: bool
 ) -> Matches:
-    found: Matches = {}
+    selected: Matches = {}
     for kind in kinds:
         if operator == "isnull":
             nodes = branch.by_kind[kind].values()
-            found |= {node.id: node for node in nodes if (node.values.get(attribute) is None) is value}
+            selected |= {node.id: node for node in nodes if (node.values.get(attribute) is None) is value}
         elif partial and isinstance(value, str):
             nodes = branch.by_kind[kind].values()
-            found |= {node.id: node for node in nodes if _contains(node.values.get(attribute), value)}
+            selected |= {node.id: node for node in nodes if _contains(node.values.get(attribute), value)}
         else:
-            for wanted in value if operator == "values" else (value,):
-                found |= branch.with_value(kind, attribute, wanted)
-    return found
+            for candidate in value if operator == "values" else (value,):
+                selected |= branch.find_by_value(kind, attribute, candidate)
+    return selected
 
 
 def _contains(value: Any, part: str) -> bool:
     return isinstance(value, str) and part.lower() in value.lower()
 
 
-def _end_of(kind: KindModel | None, name: str) -> RelationshipEnd | None:
+def _get_end(kind: KindModel | None, name: str) -> RelationshipEnd | None:
     return kind.ends.get(name.partition("__")[0]) if kind is not None else None
 
 
-def _narrowed(
-    branch: BranchStore, found: Matches, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
+def _narrow_by_peer(
+    branch: BranchStore, selected: Matches, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
 ) -> Matches:
-    """Those of some objects that have a peer which fits."""
+    """Keep the objects that have a matching peer."""
     if rest == "isnull":
-        return {node.id: node for node in found.values() if bool(node.peer_ids(end.slot)) is not value}
-    peers = {peer.id for peer in _fitting_peers(branch, end, rest, value, partial=partial)}
-    return {node.id: node for node in found.values() if not peers.isdisjoint(node.peer_ids(end.slot))}
+        return {node.id: node for node in selected.values() if bool(node.peer_ids(end.slot)) is not value}
+    peers = {peer.id for peer in _find_peers(branch, end, rest, value, partial=partial)}
+    return {node.id: node for node in selected.values() if not peers.isdisjoint(node.peer_ids(end.slot))}
 
 
-def _by_relationship(
+def _filter_by_relationship(
     branch: BranchStore, kind: KindModel, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
 ) -> Matches:
-    """Through the peers: their edges lead back to the objects that are asked for."""
+    """Find the matching peers, and follow their edges back to objects of ``kind``."""
     if rest == "isnull":
-        return _all_where(branch, kind, lambda node: bool(node.peer_ids(end.slot)) is not value)
+        return _select(branch, kind, lambda node: bool(node.peer_ids(end.slot)) is not value)
     allowed = set(kind.concrete)
-    found: Matches = {}
-    for peer in _fitting_peers(branch, end, rest, value, partial=partial):
+    selected: Matches = {}
+    for peer in _find_peers(branch, end, rest, value, partial=partial):
         for node_id in peer.peer_ids(end.reverse_slot):
             node = branch.nodes[node_id]
             if node.kind.name in allowed:
-                found[node_id] = node
-    return found
+                selected[node_id] = node
+    return selected
 
 
-def _fitting_peers(
-    branch: BranchStore, end: RelationshipEnd, rest: str, value: Any, *, partial: bool
-) -> Iterable[Node]:
+def _find_peers(branch: BranchStore, end: RelationshipEnd, rest: str, value: Any, *, partial: bool) -> Iterable[Node]:
     if rest == "ids":
         return [branch.nodes[str(peer_id)] for peer_id in value if str(peer_id) in branch.nodes]
     attribute, _, operator = rest.rpartition("__")
-    return _by_attribute(branch, end.concrete_peers, attribute, operator, value, partial=partial).values()
+    return _filter_by_attribute(branch, end.concrete_peers, attribute, operator, value, partial=partial).values()
 
 
-def _all_where(branch: BranchStore, kind: KindModel, condition: Callable[[Node], bool]) -> Matches:
-    return {node.id: node for node in branch.of_kind(kind.name) if condition(node)}
+def _select(branch: BranchStore, kind: KindModel, condition: Callable[[Node], bool]) -> Matches:
+    return {node.id: node for node in branch.iter_nodes(kind.name) if condition(node)}

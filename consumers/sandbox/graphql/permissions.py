@@ -1,4 +1,4 @@
-"""Whose objects a query looks into: to count objects and to name their ids needs no right, to see more of one does."""
+"""The view permissions that a query needs. Counts and ids need none."""
 
 from __future__ import annotations
 
@@ -11,34 +11,38 @@ from consumers.sandbox.graphql.selection import Selector
 from consumers.sandbox.model.model import KindModel, SchemaModel
 
 _NO_TYPES = frozenset[str]()
-_ANYBODYS = frozenset({"id", "__typename"})
-"""What is told of an object to whoever may ask at all."""
+_PUBLIC_FIELDS = frozenset({"id", "__typename"})
+"""Fields that can be read without the view permission."""
 
 
-def kinds_looked_into(plan: OperationPlan, model: SchemaModel) -> list[str]:
-    """The kinds of which more than ids is asked for, each once, in the order of the document."""
-    found: dict[str, None] = {}
+def list_viewed_kinds(plan: OperationPlan, model: SchemaModel) -> list[str]:
+    """Return the kinds of which the query selects more than ids, in document order."""
+    viewed: dict[str, None] = {}
     for root in plan.roots:
         kind = model.kinds.get(root.selected.name)
         if kind is not None:
-            _look(kind, root.selected.below, plan.selector, model, found)
-    return list(found)
+            _collect(kind, root.selected.selections, plan.selector, model, viewed)
+    return list(viewed)
 
 
-def _look(
-    kind: KindModel, below: Iterable[SelectionSetNode], selector: Selector, model: SchemaModel, found: dict[str, None]
+def _collect(
+    kind: KindModel,
+    selections: Iterable[SelectionSetNode],
+    selector: Selector,
+    model: SchemaModel,
+    viewed: dict[str, None],
 ) -> None:
-    """Through a list or a single peer: edges where there are any, then the object."""
-    for item in selector.fields(below, _NO_TYPES):
+    """Add the kinds viewed through a page or an edge to ``viewed``."""
+    for item in selector.collect(selections, _NO_TYPES):
         if item.name == "edges":
-            _look(kind, item.below, selector, model, found)
+            _collect(kind, item.selections, selector, model, viewed)
         if item.name != "node":
             continue
-        for field in selector.fields(item.below, frozenset((kind.name, *kind.interfaces))):
-            if field.name in _ANYBODYS:
+        for field in selector.collect(item.selections, frozenset((kind.name, *kind.interfaces))):
+            if field.name in _PUBLIC_FIELDS:
                 continue
-            found[kind.name] = None
+            viewed[kind.name] = None
             end = kind.ends.get(field.name)
             peer = model.kinds.get(end.peer) if end is not None else None
             if peer is not None:
-                _look(peer, field.below, selector, model, found)
+                _collect(peer, field.selections, selector, model, viewed)

@@ -1,4 +1,4 @@
-"""``RelationshipAdd`` and ``RelationshipRemove``: single peers added to, or taken from, what is there."""
+"""The ``RelationshipAdd`` and ``RelationshipRemove`` mutations."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from graphql import (
 )
 
 from consumers.sandbox.model.branch import BranchStore
-from consumers.sandbox.model.errors import node_not_found, unprocessable
+from consumers.sandbox.model.errors import build_not_found_error, build_validation_error
 from consumers.sandbox.store.writes import BranchWriter
 
 RELATIONSHIP_MUTATIONS = ("RelationshipAdd", "RelationshipRemove")
 
 
-def relationship_mutations(related: GraphQLInputObjectType) -> dict[str, GraphQLField]:
-    """The fields of both; ``related`` is the input of one peer."""
+def build_relationship_mutations(related: GraphQLInputObjectType) -> dict[str, GraphQLField]:
+    """Return the two mutation fields. ``related`` is the input type of a peer."""
     data = GraphQLInputObjectType(
         "RelationshipNodesInput",
         {
@@ -42,27 +42,27 @@ def relationship_mutations(related: GraphQLInputObjectType) -> dict[str, GraphQL
 
 
 def change_peers(branch: BranchStore, writer: BranchWriter, mutation: str, data: Mapping[str, Any]) -> None:
-    """Add or remove peers; what is there already, or is not there, is no error. A single peer is replaced.
+    """Add or remove peers idempotently. Adding to a relationship of cardinality one replaces its peer.
 
     Raises:
-        MutationRefusedError, InvalidFieldsError: nothing was written.
+        ResolverError, InvalidFieldsError: Nothing was written.
     """
     node = branch.nodes.get(data["id"])
     if node is None:
-        raise node_not_found("node", data["id"])
+        raise build_not_found_error("node", data["id"])
     end = node.kind.ends.get(data["name"])
     if end is None:
-        raise unprocessable(f"'{data['name']}' is not a valid relationship for '{node.kind.name}'")
-    named = [item["id"] for item in data.get("nodes") or ()]
-    for peer_id in named:
+        raise build_validation_error(f"'{data['name']}' is not a valid relationship for '{node.kind.name}'")
+    requested = [item["id"] for item in data.get("nodes") or ()]
+    for peer_id in requested:
         if peer_id not in branch.nodes:
-            raise unprocessable(f"'{peer_id}': Unable to find the node in the database.")
-    there = list(node.peer_ids(end.slot))
+            raise build_validation_error(f"'{peer_id}': Unable to find the node in the database.")
+    current = list(node.peer_ids(end.slot))
     if mutation == "RelationshipRemove":
-        after = [peer_id for peer_id in there if peer_id not in named]
+        after = [peer_id for peer_id in current if peer_id not in requested]
     else:
-        after = [*there, *named] if end.many else named
-    wanted: Any = [{"id": peer_id} for peer_id in after]
+        after = [*current, *requested] if end.many else requested
+    value: Any = [{"id": peer_id} for peer_id in after]
     if not end.many:
-        wanted = wanted[0] if wanted else None
-    writer.update(node, {end.name: wanted})
+        value = value[0] if value else None
+    writer.update(node, {end.name: value})

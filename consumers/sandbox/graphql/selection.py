@@ -1,7 +1,7 @@
-"""Selections of a validated document, gathered once and asked many times.
+"""Collection of the fields that a validated document selects.
 
-Executing field by field costs graphql-core some 10 µs a field; a page of 1,000 objects with 20 fields each would take
-seconds. So a document is validated by graphql-core and its selections are turned into plain functions here.
+graphql-core takes about 10 µs to execute a field, which is too slow for large pages. The sandbox uses it only for
+validation, and compiles the selected fields into plain functions.
 """
 
 from __future__ import annotations
@@ -25,35 +25,32 @@ from graphql.execution.values import get_directive_values
 
 @dataclass(frozen=True, slots=True)
 class SelectedField:
-    """One key of an answer: the field that it asks for, and all selections below it."""
+    """A selected field, with its response key and subselections."""
 
     key: str
     name: str
     node: FieldNode
-    below: tuple[SelectionSetNode, ...]
+    selections: tuple[SelectionSetNode, ...]
 
 
 @dataclass(slots=True)
 class Selector:
-    """Gathers fields by their response key, through fragments whose type condition fits.
-
-    ``variables`` decide ``@skip`` and ``@include``.
-    """
+    """Collects fields by response key, expanding fragments. ``variables`` control ``@skip`` and ``@include``."""
 
     fragments: Mapping[str, FragmentDefinitionNode]
     variables: Mapping[str, Any]
 
-    def fields(self, below: Iterable[SelectionSetNode], types: frozenset[str]) -> list[SelectedField]:
-        """The fields that apply to an object of these types, in the order of the document."""
+    def collect(self, selections: Iterable[SelectionSetNode], types: frozenset[str]) -> list[SelectedField]:
+        """Return the fields that apply to an object of the given types, in document order."""
         gathered: dict[str, list[FieldNode]] = {}
-        for selection_set in below:
+        for selection_set in selections:
             self._gather(selection_set.selections, types, gathered)
         return [
             SelectedField(
                 key=key,
                 name=nodes[0].name.value,
                 node=nodes[0],
-                below=tuple(node.selection_set for node in nodes if node.selection_set is not None),
+                selections=tuple(node.selection_set for node in nodes if node.selection_set is not None),
             )
             for key, nodes in gathered.items()
         ]
@@ -62,7 +59,7 @@ class Selector:
         self, selections: Iterable[SelectionNode], types: frozenset[str], gathered: dict[str, list[FieldNode]]
     ) -> None:
         for selection in selections:
-            if not self._included(selection):
+            if not self._is_included(selection):
                 continue
             if isinstance(selection, FieldNode):
                 key = selection.alias.value if selection.alias else selection.name.value
@@ -76,7 +73,7 @@ class Selector:
                 if fragment.type_condition.name.value in types:
                     self._gather(fragment.selection_set.selections, types, gathered)
 
-    def _included(self, selection: SelectionNode) -> bool:
+    def _is_included(self, selection: SelectionNode) -> bool:
         if not selection.directives:
             return True
         variables = dict(self.variables)

@@ -1,4 +1,4 @@
-"""The scalar types of Infrahub's GraphQL that GraphQL itself does not have."""
+"""Infrahub's custom GraphQL scalars and attribute types."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from graphql import (
 _MAX_INT = 2**31 - 1
 
 
-def _lenient_whole_number(value: Any) -> Any:
-    """Variables are coerced like ``int(...)`` does: "5", "5.7", 5.7 and true are whole numbers to the server."""
+def _coerce_int(value: Any) -> Any:
+    """Coerce a variable as Infrahub does, which accepts "5", "5.7", 5.7 and true as integers."""
     try:
         return int(value)
     except ValueError:
@@ -41,12 +41,12 @@ def _lenient_whole_number(value: Any) -> Any:
         return Undefined
 
 
-def _strict_whole_number(node: ValueNode, _variables: dict[str, Any] | None = None) -> Any:
+def _parse_int_literal(node: ValueNode, _variables: dict[str, Any] | None = None) -> Any:
     return int(node.value) if isinstance(node, IntValueNode) else Undefined
 
 
-def _literal(node: ValueNode, variables: dict[str, Any] | None = None) -> Any:
-    """Any literal; a whole number above 32 bit inside one is silently null, as on the server."""
+def _parse_literal(node: ValueNode, variables: dict[str, Any] | None = None) -> Any:
+    """Parse any literal. As in Infrahub, an integer that exceeds 32 bits silently becomes null."""
     if isinstance(node, StringValueNode | BooleanValueNode):
         return node.value
     if isinstance(node, IntValueNode):
@@ -55,28 +55,26 @@ def _literal(node: ValueNode, variables: dict[str, Any] | None = None) -> Any:
     if isinstance(node, FloatValueNode):
         return float(node.value)
     if isinstance(node, ListValueNode):
-        return [_literal(item, variables) for item in node.values]
+        return [_parse_literal(item, variables) for item in node.values]
     if isinstance(node, ObjectValueNode):
-        return {item.name.value: _literal(item.value, variables) for item in node.fields}
+        return {item.name.value: _parse_literal(item.value, variables) for item in node.fields}
     return None
 
 
-def _unchanged(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
-BIG_INT = GraphQLScalarType(
-    "BigInt", serialize=_unchanged, parse_value=_lenient_whole_number, parse_literal=_strict_whole_number
-)
+BIG_INT = GraphQLScalarType("BigInt", serialize=_identity, parse_value=_coerce_int, parse_literal=_parse_int_literal)
 GENERIC_SCALAR = GraphQLScalarType(
-    "GenericScalar", serialize=_unchanged, parse_value=_unchanged, parse_literal=_literal
+    "GenericScalar", serialize=_identity, parse_value=_identity, parse_literal=_parse_literal
 )
-DATE_TIME = GraphQLScalarType("DateTime", serialize=_unchanged, parse_value=_unchanged)
+DATE_TIME = GraphQLScalarType("DateTime", serialize=_identity, parse_value=_identity)
 
 
 @dataclass(frozen=True, slots=True)
 class AttributeFamily:
-    """The GraphQL side of one or more attribute kinds."""
+    """The GraphQL types shared by one or more attribute kinds."""
 
     scalar: GraphQLScalarType
     output: GraphQLObjectType
@@ -84,8 +82,8 @@ class AttributeFamily:
     update: GraphQLInputObjectType
 
 
-def _interface(name: str) -> GraphQLInterfaceType:
-    """An interface of the server's own model: there are no accounts here, so nothing implements it."""
+def _build_interface(name: str) -> GraphQLInterfaceType:
+    """Build one of Infrahub's built-in interfaces. Nothing implements them, because the sandbox has no accounts."""
     fields = {
         "id": GraphQLField(GraphQLString),
         "hfid": GraphQLField(GraphQLList(GraphQLNonNull(GraphQLString))),
@@ -94,9 +92,9 @@ def _interface(name: str) -> GraphQLInterfaceType:
     return GraphQLInterfaceType(name, fields)
 
 
-LINEAGE_OWNER = _interface("LineageOwner")
-LINEAGE_SOURCE = _interface("LineageSource")
-ACCOUNT = _interface("CoreGenericAccount")
+LINEAGE_OWNER = _build_interface("LineageOwner")
+LINEAGE_SOURCE = _build_interface("LineageSource")
+ACCOUNT = _build_interface("CoreGenericAccount")
 
 GENERIC_POOL_INPUT = GraphQLInputObjectType(
     "GenericPoolInput",
@@ -116,7 +114,7 @@ _EXTRA_TEXTS = {
 _EXTRA_NUMBERS = {"IPHost": ("prefixlen", "version"), "IPNetwork": ("prefixlen", "version", "num_addresses")}
 
 
-def _output(name: str, scalar: GraphQLScalarType) -> GraphQLObjectType:
+def _build_output(name: str, scalar: GraphQLScalarType) -> GraphQLObjectType:
     fields = {
         "id": GraphQLField(GraphQLString),
         "value": GraphQLField(scalar),
@@ -133,7 +131,7 @@ def _output(name: str, scalar: GraphQLScalarType) -> GraphQLObjectType:
     return GraphQLObjectType(name, fields)
 
 
-def _input(name: str, scalar: GraphQLScalarType, *, updates: bool) -> GraphQLInputObjectType:
+def _build_input(name: str, scalar: GraphQLScalarType, *, updates: bool) -> GraphQLInputObjectType:
     fields = {
         "value": GraphQLInputField(scalar),
         "is_protected": GraphQLInputField(GraphQLBoolean),
@@ -147,23 +145,23 @@ def _input(name: str, scalar: GraphQLScalarType, *, updates: bool) -> GraphQLInp
     return GraphQLInputObjectType(name, fields)
 
 
-def _family(stem: str, scalar: GraphQLScalarType, output: GraphQLObjectType | None = None) -> AttributeFamily:
+def _build_family(stem: str, scalar: GraphQLScalarType, output: GraphQLObjectType | None = None) -> AttributeFamily:
     return AttributeFamily(
         scalar=scalar,
-        output=output or _output(f"{stem}Attribute", scalar),
-        create=_input(f"{stem}AttributeCreate", scalar, updates=False),
-        update=_input(f"{stem}AttributeUpdate", scalar, updates=True),
+        output=output or _build_output(f"{stem}Attribute", scalar),
+        create=_build_input(f"{stem}AttributeCreate", scalar, updates=False),
+        update=_build_input(f"{stem}AttributeUpdate", scalar, updates=True),
     )
 
 
-_TEXT = _family("Text", GraphQLString)
-_NUMBER = _family("Number", BIG_INT)
-_CHECKBOX = _family("Checkbox", GraphQLBoolean)
+_TEXT = _build_family("Text", GraphQLString)
+_NUMBER = _build_family("Number", BIG_INT)
+_CHECKBOX = _build_family("Checkbox", GraphQLBoolean)
 
 
-def _text_family(name: str) -> AttributeFamily:
-    """Kinds with an answer type of their own that are written as plain text."""
-    return AttributeFamily(GraphQLString, _output(name, GraphQLString), _TEXT.create, _TEXT.update)
+def _build_text_family(name: str) -> AttributeFamily:
+    """Build the types of a kind that is written as text but has its own output type."""
+    return AttributeFamily(GraphQLString, _build_output(name, GraphQLString), _TEXT.create, _TEXT.update)
 
 
 _FAMILIES = {
@@ -172,16 +170,16 @@ _FAMILIES = {
     "Bandwidth": _NUMBER,
     "Boolean": _CHECKBOX,
     "Checkbox": _CHECKBOX,
-    "List": _family("List", GENERIC_SCALAR),
-    "JSON": _family("JSON", GENERIC_SCALAR),
-    "Any": _family("Any", GENERIC_SCALAR),
-    "Dropdown": _text_family("Dropdown"),
-    "IPHost": _text_family("IPHost"),
-    "IPNetwork": _text_family("IPNetwork"),
-    "MacAddress": _text_family("MacAddress"),
+    "List": _build_family("List", GENERIC_SCALAR),
+    "JSON": _build_family("JSON", GENERIC_SCALAR),
+    "Any": _build_family("Any", GENERIC_SCALAR),
+    "Dropdown": _build_text_family("Dropdown"),
+    "IPHost": _build_text_family("IPHost"),
+    "IPNetwork": _build_text_family("IPNetwork"),
+    "MacAddress": _build_text_family("MacAddress"),
 }
 
 
-def attribute_family(kind: str) -> AttributeFamily:
-    """The GraphQL types of an attribute kind; everything without types of its own is text."""
+def get_attribute_family(kind: str) -> AttributeFamily:
+    """Return the GraphQL types of an attribute kind. The default is text."""
     return _FAMILIES.get(kind, _TEXT)

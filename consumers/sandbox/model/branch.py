@@ -1,4 +1,4 @@
-"""The objects of one branch: edges kept on both sides, uniqueness and look-up indexes."""
+"""The objects of a branch, with their edges and indexes."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from consumers.sandbox.model.model import KindModel, RelationshipEnd, SchemaModel, UniqueGroup
-from consumers.sandbox.model.records import Node, index_value
+from consumers.sandbox.model.records import Node, make_hashable
 
 
 @dataclass(frozen=True, slots=True)
 class BranchInfo:
-    """What the ``Branch`` query says about a branch."""
+    """The metadata of a branch."""
 
     id: str
     name: str
@@ -26,10 +26,10 @@ class BranchInfo:
 
 
 class BranchStore:
-    """All objects of a branch. Methods here keep the indexes right; they check nothing (``writes`` does).
+    """Holds the objects of a branch and keeps its indexes consistent. ``BranchWriter`` does the validation.
 
-    ``watch`` is told of each object right before it, or an edge of it, changes: who wants to know what a write does
-    need not compare the whole branch.
+    If set, ``watch`` is called with each object just before it or one of its edges changes. A dry run uses it to see
+    the effect of a write without comparing the whole branch.
     """
 
     def __init__(self, info: BranchInfo, model: SchemaModel) -> None:
@@ -42,52 +42,46 @@ class BranchStore:
         self._by_value: dict[tuple[str, str], dict[Any, dict[str, Node]]] = {}
 
     def fork(self, info: BranchInfo) -> BranchStore:
-        """A new branch that starts with a copy of every object."""
+        """Return a new branch with a copy of every object."""
         other = BranchStore(info, self.model)
         for node in self.nodes.values():
-            twin = node.copy()
-            other.nodes[twin.id] = twin
-            other.by_kind[twin.kind.name][twin.id] = twin
+            clone = node.copy()
+            other.nodes[clone.id] = clone
+            other.by_kind[clone.kind.name][clone.id] = clone
         other._unique = {group: {key: dict(ids) for key, ids in index.items()} for group, index in self._unique.items()}
         return other
 
-    def of_kind(self, name: str) -> Iterator[Node]:
-        """The objects of a kind, or of all kinds below a generic, oldest first within a kind."""
+    def iter_nodes(self, name: str) -> Iterator[Node]:
+        """Yield the objects of a kind or generic, oldest first within each kind."""
         for concrete in self.model.concrete(name):
             yield from self.by_kind[concrete].values()
 
     def count(self, name: str) -> int:
-        """How many objects :meth:`of_kind` yields."""
+        """Return the number of objects of a kind or generic."""
         return sum(len(self.by_kind[concrete]) for concrete in self.model.concrete(name))
 
     def add(self, node: Node) -> None:
-        """Put a new object in; its values and peers are set, its peers do not know it yet."""
-        self._watched(node)
+        """Add a new object, and create the reverse edges on its peers."""
+        self._notify(node)
         self.nodes[node.id] = node
         self.by_kind[node.kind.name][node.id] = node
         for slot, peers in node.peers.items():
             reverse = node.kind.ends_by_slot[slot].reverse_slot
-            for peer_id, at in peers.items():
-                self._link(self.nodes[peer_id], reverse, node.id, at)
-            for peer_id, further in node.further.get(slot, {}).items():
-                _count_further(self.nodes[peer_id], reverse, node.id, further)
+            for peer_id, timestamp in peers.items():
+                self._link(self.nodes[peer_id], reverse, node.id, timestamp)
+            for peer_id, extra_edges in node.extra_edges.get(slot, {}).items():
+                _adjust_extra_edges(self.nodes[peer_id], reverse, node.id, extra_edges)
         self._index_values(node, node.kind.attributes)
         self.reindex(node)
 
-    def restore(self, node: Node) -> None:
-        """Put an object in that knows its peers, as all of them know it: nothing is linked."""
-        self.nodes[node.id] = node
-        self.by_kind[node.kind.name][node.id] = node
-        self.reindex(node)
-
     def remove(self, node: Node) -> None:
-        """Take an object out, and with it every edge that leads to it; of one that is there twice, one."""
-        self._watched(node)
+        """Remove an object and its edges. If the object is duplicated, remove only one copy."""
+        self._notify(node)
         if node.copies > 1:
             node.copies -= 1
             return
         for slot, peers in list(node.peers.items()):
-            reverse = _reversed(slot)
+            reverse = _reverse_slot(slot)
             for peer_id in peers:
                 if peer_id != node.id:
                     self._unlink(self.nodes[peer_id], reverse, node.id)
@@ -98,62 +92,68 @@ class BranchStore:
 
     def set_values(self, node: Node, values: dict[str, Any]) -> None:
         """Store attribute values."""
-        self._watched(node)
+        self._notify(node)
         self._unindex_values(node, values)
         node.values.update(values)
         self._index_values(node, values)
 
     def set_peers(
-        self, node: Node, end: RelationshipEnd, peer_ids: Sequence[str], at: str, *, seen: Collection[str] | None = None
+        self,
+        node: Node,
+        end: RelationshipEnd,
+        peer_ids: Sequence[str],
+        timestamp: str,
+        *,
+        seen: Collection[str] | None = None,
     ) -> None:
-        """Replace the peers of one relationship on both sides; edges that stay keep their time.
+        """Replace the peers of a relationship on both sides. Unchanged edges keep their timestamp.
 
-        One edge goes to each peer that was ``seen`` (None: that is there) and is not wanted, one comes to each that is
-        wanted and was not seen, and one to each further naming of it. Who saw what is not so any more doubles edges.
+        The change is computed against ``seen``, which defaults to the current peers. As in Infrahub, a stale ``seen``
+        or a repeated peer id creates duplicate edges.
         """
-        self._watched(node)
+        self._notify(node)
         before = dict(node.peer_ids(end.slot))
         node.peers.setdefault(end.slot, {})
         known = set(before if seen is None else seen)
-        wanted = Counter(peer_id for peer_id in peer_ids if peer_id not in known)
+        added = Counter(peer_id for peer_id in peer_ids if peer_id not in known)
         for peer_id in [peer_id for peer_id in before if peer_id in known and peer_id not in peer_ids]:
-            self._take_edge(node, end, peer_id)
-        for peer_id, edges in wanted.items():
-            self._add_edges(node, end, peer_id, edges, at)
+            self._remove_edge(node, end, peer_id)
+        for peer_id, edges in added.items():
+            self._add_edges(node, end, peer_id, edges, timestamp)
 
-    def _add_edges(self, node: Node, end: RelationshipEnd, peer_id: str, edges: int, at: str) -> None:
+    def _add_edges(self, node: Node, end: RelationshipEnd, peer_id: str, edges: int, timestamp: str) -> None:
         peer = self.nodes[peer_id]
         if peer_id not in node.peer_ids(end.slot):
-            node.peers[end.slot][peer_id] = at
-            self._link(peer, end.reverse_slot, node.id, at)
+            node.peers[end.slot][peer_id] = timestamp
+            self._link(peer, end.reverse_slot, node.id, timestamp)
             edges -= 1
         if edges:
-            self._watched(peer)
-            _count_further(node, end.slot, peer_id, edges)
-            _count_further(peer, end.reverse_slot, node.id, edges)
+            self._notify(peer)
+            _adjust_extra_edges(node, end.slot, peer_id, edges)
+            _adjust_extra_edges(peer, end.reverse_slot, node.id, edges)
 
-    def _take_edge(self, node: Node, end: RelationshipEnd, peer_id: str) -> None:
-        """Of a doubled edge one stays: the server takes away what it read, which was one."""
+    def _remove_edge(self, node: Node, end: RelationshipEnd, peer_id: str) -> None:
+        """Remove one edge to a peer. As in Infrahub, its duplicates remain."""
         peer = self.nodes[peer_id]
-        if node.edges(end.slot, peer_id) > 1:
-            self._watched(peer)
-            _count_further(node, end.slot, peer_id, -1)
-            _count_further(peer, end.reverse_slot, node.id, -1)
+        if node.count_edges(end.slot, peer_id) > 1:
+            self._notify(peer)
+            _adjust_extra_edges(node, end.slot, peer_id, -1)
+            _adjust_extra_edges(peer, end.reverse_slot, node.id, -1)
             return
         del node.peers[end.slot][peer_id]
         self._unlink(peer, end.reverse_slot, node.id)
 
-    def double(self, node: Node) -> None:
-        """A second object of an id that is there: read in place of the first, and counted beside it."""
-        there = self.nodes[node.id]
-        self._watched(there)
-        there.copies += 1
-        self.set_values(there, node.values)
+    def add_duplicate(self, node: Node) -> None:
+        """Add a second object with an existing id. Reads return its values and count both objects."""
+        existing = self.nodes[node.id]
+        self._notify(existing)
+        existing.copies += 1
+        self.set_values(existing, node.values)
 
     def reindex(self, node: Node) -> None:
-        """Compute the uniqueness keys of an object again after its values or peers changed."""
-        self._watched(node)
-        keys = tuple(unique_key(node, group) for group in node.kind.groups)
+        """Recompute the uniqueness keys of an object after its values or peers have changed."""
+        self._notify(node)
+        keys = tuple(build_unique_key(node, group) for group in node.kind.groups)
         if keys == node.unique_keys:
             return
         self._drop_keys(node)
@@ -161,53 +161,53 @@ class BranchStore:
         for group, key in zip(node.kind.groups, keys, strict=True):
             self._unique.setdefault(group, {}).setdefault(key, {})[node.id] = None
 
-    def holders(self, group: UniqueGroup, key: tuple[Any, ...]) -> list[str]:
-        """The ids of the objects that hold a uniqueness key."""
+    def find_by_key(self, group: UniqueGroup, key: tuple[Any, ...]) -> list[str]:
+        """Return the ids of the objects that have a uniqueness key."""
         return list(self._unique.get(group, {}).get(key, ()))
 
-    def with_value(self, kind: str, attribute: str, value: Any) -> dict[str, Node]:
-        """The objects of one concrete kind whose stored value is ``value``; the index is made at its first use."""
+    def find_by_value(self, kind: str, attribute: str, value: Any) -> dict[str, Node]:
+        """Return the objects of a concrete kind with this stored value. The index is built on first use."""
         index = self._by_value.get((kind, attribute))
         if index is None:
             index = self._by_value[(kind, attribute)] = {}
             for node in self.by_kind[kind].values():
-                index.setdefault(index_value(node.values.get(attribute)), {})[node.id] = node
-        return index.get(index_value(value)) or {}
+                index.setdefault(make_hashable(node.values.get(attribute)), {})[node.id] = node
+        return index.get(make_hashable(value)) or {}
 
-    def human_friendly_id(self, node: Node) -> list[str] | None:
-        """The components of the human-friendly id as texts; None where the kind has none, or a peer is missing.
+    def get_hfid(self, node: Node) -> list[str] | None:
+        """Return the components of the human-friendly id, or None if the kind has none or a peer is missing.
 
-        A value that is missing is shown by the word for it.
+        As in Infrahub, a null value becomes the string "None".
         """
         components = []
         for path in node.kind.kind.human_friendly_id:
-            holder: Node | None = node
+            owner: Node | None = node
             if path.relationship is not None:
                 peer_id = next(iter(node.peer_ids(node.kind.ends[path.relationship].slot)), None)
-                holder = self.nodes.get(peer_id) if peer_id is not None else None
-            if holder is None or path.attribute is None:
+                owner = self.nodes.get(peer_id) if peer_id is not None else None
+            if owner is None or path.attribute is None:
                 return None
-            components.append(str(holder.values.get(path.attribute)))
+            components.append(str(owner.values.get(path.attribute)))
         return components or None
 
     def find_by_hfid(self, kind: KindModel, components: list[str]) -> Node | None:
-        """The object of a kind, or of a kind below a generic, with exactly these components."""
-        return next((node for node in self.of_kind(kind.name) if self.human_friendly_id(node) == components), None)
+        """Return the object of a kind or generic with this human-friendly id, or None."""
+        return next((node for node in self.iter_nodes(kind.name) if self.get_hfid(node) == components), None)
 
-    def _watched(self, node: Node) -> None:
+    def _notify(self, node: Node) -> None:
         if self.watch is not None:
             self.watch(node)
 
-    def _link(self, peer: Node, slot: str, node_id: str, at: str) -> None:
-        self._watched(peer)
-        peer.peers.setdefault(slot, {})[node_id] = at
+    def _link(self, peer: Node, slot: str, node_id: str, timestamp: str) -> None:
+        self._notify(peer)
+        peer.peers.setdefault(slot, {})[node_id] = timestamp
         if slot in peer.kind.keyed_slots:
             self.reindex(peer)
 
     def _unlink(self, peer: Node, slot: str, node_id: str) -> None:
-        self._watched(peer)
+        self._notify(peer)
         peer.peers.get(slot, {}).pop(node_id, None)
-        _forget_further(peer, slot, node_id)
+        _clear_extra_edges(peer, slot, node_id)
         if slot in peer.kind.keyed_slots:
             self.reindex(peer)
 
@@ -224,42 +224,42 @@ class BranchStore:
         for name in names:
             index = self._by_value.get((node.kind.name, name))
             if index is not None:
-                index.setdefault(index_value(node.values.get(name)), {})[node.id] = node
+                index.setdefault(make_hashable(node.values.get(name)), {})[node.id] = node
 
     def _unindex_values(self, node: Node, names: Iterable[str]) -> None:
         for name in names:
             index = self._by_value.get((node.kind.name, name))
             if index is not None:
-                index.get(index_value(node.values.get(name)), {}).pop(node.id, None)
+                index.get(make_hashable(node.values.get(name)), {}).pop(node.id, None)
 
 
-def _count_further(node: Node, slot: str, peer_id: str, more: int) -> None:
-    counts = node.further.setdefault(slot, {})
-    counts[peer_id] = counts.get(peer_id, 0) + more
+def _adjust_extra_edges(node: Node, slot: str, peer_id: str, delta: int) -> None:
+    counts = node.extra_edges.setdefault(slot, {})
+    counts[peer_id] = counts.get(peer_id, 0) + delta
     if counts[peer_id] == 0:
-        _forget_further(node, slot, peer_id)
+        _clear_extra_edges(node, slot, peer_id)
 
 
-def _forget_further(node: Node, slot: str, peer_id: str) -> None:
-    counts = node.further.get(slot)
+def _clear_extra_edges(node: Node, slot: str, peer_id: str) -> None:
+    counts = node.extra_edges.get(slot)
     if counts is not None:
         counts.pop(peer_id, None)
         if not counts:
-            del node.further[slot]
+            del node.extra_edges[slot]
 
 
-def unique_key(node: Node, group: UniqueGroup) -> tuple[Any, ...]:
-    """What a uniqueness constraint compares: values, and ids of peers. Null is compared like any value."""
-    return tuple(_component(node, name) for name in group.fields)
+def build_unique_key(node: Node, group: UniqueGroup) -> tuple[Any, ...]:
+    """Return the values and peer ids that a uniqueness constraint compares. Null counts as a value."""
+    return tuple(_get_key_component(node, name) for name in group.fields)
 
 
-def _component(node: Node, name: str) -> Any:
+def _get_key_component(node: Node, name: str) -> Any:
     end = node.kind.ends.get(name)
     if end is not None:
         return next(iter(node.peer_ids(end.slot)), None)
-    return index_value(node.values.get(name))
+    return make_hashable(node.values.get(name))
 
 
-def _reversed(slot: str) -> str:
+def _reverse_slot(slot: str) -> str:
     identifier, _, direction = slot.rpartition(" ")
     return f"{identifier} {({'outbound': 'inbound', 'inbound': 'outbound'}).get(direction, direction)}"

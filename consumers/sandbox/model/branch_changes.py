@@ -1,7 +1,6 @@
-"""What was written to a branch since its fork, carried to another: the core of a merge and of a rebase.
+"""Copying of a branch's changes to another branch, for merges and rebases.
 
-Both sides are compared by the times that the server keeps: of each attribute's last change and of each edge. What a
-branch did not touch stays as it is at the target. Conflicts are looked for before (``merge_checks``).
+Changes are detected from the timestamps of attributes and edges. ``merge_checks`` looks for conflicts beforehand.
 """
 
 from __future__ import annotations
@@ -13,48 +12,54 @@ from consumers.sandbox.model.model import RelationshipEnd
 from consumers.sandbox.model.records import Node
 
 
-def carry_changes(source: BranchStore, target: BranchStore, at: str) -> None:
-    """Bring the changes of ``source`` to ``target``, which may have changed since the fork as well.
+def copy_changes(source: BranchStore, target: BranchStore, timestamp: str) -> None:
+    """Apply to ``target`` the changes made on ``source`` since the fork.
 
-    An object that ``target`` deleted since then stays deleted.
+    An object that was deleted on ``target`` stays deleted.
     """
-    forked, known = source.info.branched_from, source.info.fork_sequence
-    for node in [node for node in target.nodes.values() if node.sequence <= known and node.id not in source.nodes]:
+    forked_at, fork_sequence = source.info.branched_from, source.info.fork_sequence
+    for node in [
+        node for node in target.nodes.values() if node.sequence <= fork_sequence and node.id not in source.nodes
+    ]:
         target.remove(node)
-    for node in [node for node in source.nodes.values() if node.sequence > known and node.id not in target.nodes]:
-        twin = node.copy()
-        twin.peers, twin.unique_keys = {}, ()
-        target.add(twin)
+    for node in [
+        node for node in source.nodes.values() if node.sequence > fork_sequence and node.id not in target.nodes
+    ]:
+        counterpart = node.copy()
+        counterpart.peers, counterpart.unique_keys = {}, ()
+        target.add(counterpart)
     for node in list(source.nodes.values()):
-        twin_here = target.nodes.get(node.id)
-        if twin_here is not None:
-            _carry_values(node, twin_here, target, forked, at)
+        existing = target.nodes.get(node.id)
+        if existing is not None:
+            _copy_values(node, existing, target, forked_at, timestamp)
             for end in node.kind.ends.values():
-                _carry_peers(node, twin_here, end, target, forked, at)
-            target.reindex(twin_here)
+                _copy_peers(node, existing, end, target, forked_at, timestamp)
+            target.reindex(existing)
 
 
-def _carry_values(node: Node, twin: Node, target: BranchStore, forked: str, at: str) -> None:
-    changed = [name for name, when in node.changed_at.items() if when is not None and when >= forked]
-    differing = [name for name in changed if node.values.get(name) != twin.values.get(name)]
+def _copy_values(node: Node, counterpart: Node, target: BranchStore, forked_at: str, timestamp: str) -> None:
+    changed = [name for name, when in node.changed_at.items() if when is not None and when >= forked_at]
+    differing = [name for name in changed if node.values.get(name) != counterpart.values.get(name)]
     if differing:
-        target.set_values(twin, {name: node.values.get(name) for name in differing})
-        twin.updated_at = at
-        twin.changed_at.update(dict.fromkeys(differing, at))
-    twin.defaults.difference_update(changed)
-    twin.defaults.update(name for name in changed if name in node.defaults)
+        target.set_values(counterpart, {name: node.values.get(name) for name in differing})
+        counterpart.updated_at = timestamp
+        counterpart.changed_at.update(dict.fromkeys(differing, timestamp))
+    counterpart.defaults.difference_update(changed)
+    counterpart.defaults.update(name for name in changed if name in node.defaults)
 
 
-def _carry_peers(node: Node, twin: Node, end: RelationshipEnd, target: BranchStore, forked: str, at: str) -> None:
-    theirs, ours = twin.peer_ids(end.slot), node.peer_ids(end.slot)
-    made = [peer for peer, since in ours.items() if since >= forked]
-    kept = [peer for peer, since in theirs.items() if since >= forked or peer in ours]
-    wanted = made if made and not end.many else list(dict.fromkeys([*kept, *made]))
-    after = _present(wanted, target)
+def _copy_peers(
+    node: Node, counterpart: Node, end: RelationshipEnd, target: BranchStore, forked_at: str, timestamp: str
+) -> None:
+    theirs, ours = counterpart.peer_ids(end.slot), node.peer_ids(end.slot)
+    added = [peer for peer, since in ours.items() if since >= forked_at]
+    kept = [peer for peer, since in theirs.items() if since >= forked_at or peer in ours]
+    merged = added if added and not end.many else list(dict.fromkeys([*kept, *added]))
+    after = _filter_existing(merged, target)
     if list(theirs) != after:
-        target.set_peers(twin, end, after, at)
-        twin.updated_at = at
+        target.set_peers(counterpart, end, after, timestamp)
+        counterpart.updated_at = timestamp
 
 
-def _present(peers: Iterable[str], target: BranchStore) -> list[str]:
+def _filter_existing(peers: Iterable[str], target: BranchStore) -> list[str]:
     return [peer for peer in peers if peer in target.nodes]

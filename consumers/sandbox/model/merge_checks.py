@@ -1,8 +1,8 @@
-"""What a server looks at before it merges or rebases: what both sides changed, and what would then not be allowed.
+"""Conflict and constraint checks before a merge or rebase.
 
-It looks at more than the writes did: the text that stands for null, a mandatory peer that is null and a line break
-behind a pattern are taken by a write and stop a merge. It looks at all objects of a kind that the branch touched, so
-one bad object on the default branch stops every merge of that kind.
+These are stricter than the checks of a write. The text "NULL", a null mandatory peer and a trailing line break after a
+regex match can all be written, but block a merge. Every object of a changed kind is checked, so one invalid object on
+the default branch blocks all merges that touch its kind.
 """
 
 from __future__ import annotations
@@ -11,148 +11,150 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from consumers.sandbox.model.branch import BranchStore, unique_key
+from consumers.sandbox.model.branch import BranchStore, build_unique_key
 from consumers.sandbox.model.model import KindModel, RelationshipEnd, UniqueGroup
-from consumers.sandbox.model.records import Node, display_label
+from consumers.sandbox.model.records import Node, get_display_label
 from consumers.sandbox.model.values import NULL_TEXT
 from ledger.core.schema import Attribute
 
 
-def in_conflict(source: BranchStore, target: BranchStore) -> bool:
-    """Whether both sides changed one thing, and not to the same.
+def has_conflicts(source: BranchStore, target: BranchStore) -> bool:
+    """Return whether both branches changed the same field differently.
 
-    An object that one side deleted and the other changed is such a thing; a set of peers is not.
+    Deleting an object that the other branch changed is also a conflict. Relationships with many peers never conflict.
     """
-    forked, known = source.info.branched_from, source.info.fork_sequence
+    forked_at, fork_sequence = source.info.branched_from, source.info.fork_sequence
     for node in source.nodes.values():
-        twin = target.nodes.get(node.id)
-        if twin is not None and _apart(node, twin, forked):
+        counterpart = target.nodes.get(node.id)
+        if counterpart is not None and _nodes_conflict(node, counterpart, forked_at):
             return True
-        if twin is None and node.sequence <= known and is_changed(node, forked):
+        if counterpart is None and node.sequence <= fork_sequence and is_changed(node, forked_at):
             return True
-    gone = (node for node in target.nodes.values() if node.sequence <= known and node.id not in source.nodes)
-    return any(is_changed(node, forked) for node in gone)
+    removed = (node for node in target.nodes.values() if node.sequence <= fork_sequence and node.id not in source.nodes)
+    return any(is_changed(node, forked_at) for node in removed)
 
 
 def is_changed(node: Node, since: str) -> bool:
-    """Whether an object was written to since a moment."""
+    """Return whether an object was written at or after ``since``."""
     return node.updated_at is not None and node.updated_at >= since
 
 
-def _attributes_apart(node: Node, twin: Node, forked: str) -> Iterator[str]:
+def _find_conflicting_attributes(node: Node, counterpart: Node, forked_at: str) -> Iterator[str]:
     for name in node.kind.attributes:
-        both = all((side.changed_at.get(name) or "") >= forked for side in (node, twin))
-        if both and node.values.get(name) != twin.values.get(name):
+        both = all((side.changed_at.get(name) or "") >= forked_at for side in (node, counterpart))
+        if both and node.values.get(name) != counterpart.values.get(name):
             yield name
 
 
-def _apart(node: Node, twin: Node, forked: str) -> bool:
-    if any(_attributes_apart(node, twin, forked)):
+def _nodes_conflict(node: Node, counterpart: Node, forked_at: str) -> bool:
+    if any(_find_conflicting_attributes(node, counterpart, forked_at)):
         return True
-    return any(_peer_apart(node, twin, end, forked) for end in node.kind.ends.values() if not end.many)
+    return any(_peers_conflict(node, counterpart, end, forked_at) for end in node.kind.ends.values() if not end.many)
 
 
-def _peer_apart(node: Node, twin: Node, end: RelationshipEnd, forked: str) -> bool:
-    ours, theirs = node.peer_ids(end.slot), twin.peer_ids(end.slot)
+def _peers_conflict(node: Node, counterpart: Node, end: RelationshipEnd, forked_at: str) -> bool:
+    ours, theirs = node.peer_ids(end.slot), counterpart.peer_ids(end.slot)
     if set(ours) == set(theirs):
         return False
-    before = {peer for side in (ours, theirs) for peer, since in side.items() if since < forked}
+    before = {peer for side in (ours, theirs) for peer, since in side.items() if since < forked_at}
     return set(ours) != before and set(theirs) != before
 
 
-def conflicts_to_resolve(source: BranchStore, target: BranchStore) -> list[str]:
-    """The values that both sides changed apart, as a refused rebase names them."""
-    forked = source.info.branched_from
+def list_conflicts(source: BranchStore, target: BranchStore) -> list[str]:
+    """Return the paths of conflicting attribute values, as listed in a rebase error."""
+    forked_at = source.info.branched_from
     pairs = ((node, target.nodes.get(node.id)) for node in source.nodes.values())
     return sorted(
         f"data/{node.id}/{name}/value"
-        for node, twin in pairs
-        if twin is not None
-        for name in _attributes_apart(node, twin, forked)
+        for node, counterpart in pairs
+        if counterpart is not None
+        for name in _find_conflicting_attributes(node, counterpart, forked_at)
     )
 
 
-def violations(source: BranchStore, merged: BranchStore, touched: Touched) -> Iterator[str]:
-    """What is not allowed in what a merge would leave, in the server's words.
+def find_violations(source: BranchStore, merged: BranchStore, touched: FieldsByKind) -> Iterator[str]:
+    """Yield Infrahub's message for each constraint that a merge would violate.
 
     Args:
-        source: the branch.
-        merged: the default branch as it would be.
-        touched: the fields that the branch changed.
+        source: The branch to merge.
+        merged: The default branch as it would be after the merge.
+        touched: The fields that the branch changed.
     """
     for name, fields in touched.items():
         kind = merged.model.kinds[name]
         for field in sorted(fields):
-            for node in merged.of_kind(name):
-                label = _label(source, node)
+            for node in merged.iter_nodes(name):
+                label = _get_label(source, node)
                 if field in kind.attributes:
-                    yield from _of_attribute(merged, node, kind.attributes[field], label)
-                elif not _is_filled(node, kind.ends[field]):
-                    # once as a peer that is wanted, once as a number of them
-                    yield from [_said(node, label, "Relationship-level 'optional'")] * 2
+                    yield from _check_attribute(merged, node, kind.attributes[field], label)
+                elif not _is_satisfied(node, kind.ends[field]):
+                    # Reported twice: for the mandatory peer and for the minimum count.
+                    yield from [_format_violation(node, label, "Relationship-level 'optional'")] * 2
         for group in kind.groups:
             if set(group.fields) & fields:
-                yield from _of_group(source, merged, kind, group)
+                yield from _check_unique_group(source, merged, kind, group)
 
 
-def _of_attribute(merged: BranchStore, node: Node, attribute: Attribute, label: str) -> Iterator[str]:
+def _check_attribute(merged: BranchStore, node: Node, attribute: Attribute, label: str) -> Iterator[str]:
     value = node.values.get(attribute.name)
     if value is None or value == NULL_TEXT:
         if not attribute.optional:
-            yield _said(node, label, "Attribute-level 'optional'")
+            yield _format_violation(node, label, "Attribute-level 'optional'")
         return
     if attribute.regex and isinstance(value, str) and re.fullmatch(attribute.regex, value) is None:
-        # the pattern is declared in two places, and each is looked at
-        yield from [_said(node, label, "Attribute-level 'regex'", f"{attribute.name}={value!r}")] * 2
-    alike = merged.with_value(node.kind.name, attribute.name, value)
-    if attribute.unique and len(alike) > 1:
-        yield _said(node, label, "Attribute-level 'unique'", f"{attribute.name}={str(value)!r}")
+        # Reported twice, because the schema declares the regex in two places.
+        yield from [_format_violation(node, label, "Attribute-level 'regex'", f"{attribute.name}={value!r}")] * 2
+    duplicates = merged.find_by_value(node.kind.name, attribute.name, value)
+    if attribute.unique and len(duplicates) > 1:
+        yield _format_violation(node, label, "Attribute-level 'unique'", f"{attribute.name}={str(value)!r}")
 
 
-def _of_group(source: BranchStore, merged: BranchStore, kind: KindModel, group: UniqueGroup) -> Iterator[str]:
+def _check_unique_group(source: BranchStore, merged: BranchStore, kind: KindModel, group: UniqueGroup) -> Iterator[str]:
     by_key: dict[tuple[Any, ...], list[Node]] = {}
-    for node in merged.of_kind(kind.name):
-        by_key.setdefault(unique_key(node, group), []).append(node)
-    for holders in by_key.values():
-        for node in holders if len(holders) > 1 else ():
+    for node in merged.iter_nodes(kind.name):
+        by_key.setdefault(build_unique_key(node, group), []).append(node)
+    for nodes in by_key.values():
+        for node in nodes if len(nodes) > 1 else ():
             for field in group.fields:
-                told = f"{field}.value={str(node.values.get(field))!r}" if field in kind.attributes else f"{field}.id"
-                yield _said(node, _label(source, node), "Node-level 'uniqueness_constraints'", told)
+                detail = f"{field}.value={str(node.values.get(field))!r}" if field in kind.attributes else f"{field}.id"
+                yield _format_violation(node, _get_label(source, node), "Node-level 'uniqueness_constraints'", detail)
 
 
-def _is_filled(node: Node, end: RelationshipEnd) -> bool:
+def _is_satisfied(node: Node, end: RelationshipEnd) -> bool:
     return end.optional or end.read_only or bool(node.peer_ids(end.slot))
 
 
-def _said(node: Node, label: str, constraint: str, detail: str = "") -> str:
-    words = f"{constraint} constraint violation on schema '{node.kind.name}'. Node ({label}) is not compliant."
-    return words + (f" The error relates to field {detail}." if detail else "")
+def _format_violation(node: Node, label: str, constraint: str, detail: str = "") -> str:
+    message = f"{constraint} constraint violation on schema '{node.kind.name}'. Node ({label}) is not compliant."
+    return message + (f" The error relates to field {detail}." if detail else "")
 
 
-def _label(source: BranchStore, node: Node) -> str:
-    """The server reads labels on the branch; of what is not there it knows kind and id."""
-    return display_label(node) if node.id in source.nodes else f"{node.kind.name}: {node.id}"
+def _get_label(source: BranchStore, node: Node) -> str:
+    """Return the display label, or the kind and id of an object that is not on the source branch."""
+    return get_display_label(node) if node.id in source.nodes else f"{node.kind.name}: {node.id}"
 
 
-Touched = dict[str, set[str]]
-"""Fields by kind."""
+FieldsByKind = dict[str, set[str]]
+"""Field names by kind."""
 
 
-def touched_fields(source: BranchStore, target: BranchStore) -> Touched:
-    """The fields that a branch changed since its fork."""
-    forked, known = source.info.branched_from, source.info.fork_sequence
-    found: Touched = {}
+def find_changed_fields(source: BranchStore, target: BranchStore) -> FieldsByKind:
+    """Return the fields that a branch has changed since the fork."""
+    forked_at, fork_sequence = source.info.branched_from, source.info.fork_sequence
+    touched: FieldsByKind = {}
     for node in source.nodes.values():
-        fields = set(_changed_fields(node, target.nodes.get(node.id), forked, is_new=node.sequence > known))
+        fields = set(
+            _iter_changed_fields(node, target.nodes.get(node.id), forked_at, is_new=node.sequence > fork_sequence)
+        )
         if fields:
-            found.setdefault(node.kind.name, set()).update(fields)
-    return found
+            touched.setdefault(node.kind.name, set()).update(fields)
+    return touched
 
 
-def _changed_fields(node: Node, twin: Node | None, forked: str, *, is_new: bool) -> Iterator[str]:
-    yield from (name for name in node.kind.attributes if is_new or (node.changed_at.get(name) or "") >= forked)
+def _iter_changed_fields(node: Node, counterpart: Node | None, forked_at: str, *, is_new: bool) -> Iterator[str]:
+    yield from (name for name in node.kind.attributes if is_new or (node.changed_at.get(name) or "") >= forked_at)
     for end in node.kind.ends.values():
         ours = node.peer_ids(end.slot)
-        gone = twin.peer_ids(end.slot).keys() - ours if twin is not None else ()
-        if gone or any(since >= forked for since in ours.values()):
+        removed = counterpart.peer_ids(end.slot).keys() - ours if counterpart is not None else ()
+        if removed or any(since >= forked_at for since in ours.values()):
             yield end.name

@@ -1,7 +1,7 @@
-"""The schema document, read for a server: what the neutral model of ``ledger.schema`` leaves out is added here.
+"""The sandbox's schema model, which adds server-side details to ``ledger.core.schema``.
 
-A relationship is kept under a *slot*: its identifier plus the direction seen from the object. The peer holds the same
-edge under the reverse slot, so that ``rack.site`` and ``site.racks`` are two views of one edge.
+Edges are stored by *slot*: the relationship's identifier plus its direction from the object. The peer stores the same
+edge in the reverse slot, so ``rack.site`` and ``site.racks`` are two views of one edge.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_schema
 CORE_NODE = "CoreNode"
 """The interface that every object of Infrahub implements."""
 
-_OWN_TYPES = frozenset({CORE_NODE, "CoreGenericAccount", "LineageOwner", "LineageSource"})
-"""Generics of a server that the sandbox has as types of its own; a document may describe them, and need not."""
+_BUILTIN_TYPES = frozenset({CORE_NODE, "CoreGenericAccount", "LineageOwner", "LineageSource"})
+"""Generics that the sandbox defines itself, whether or not the document describes them."""
 
 _REVERSE = {"bidirectional": "bidirectional", "outbound": "inbound", "inbound": "outbound"}
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One choice of a Dropdown, as it is shown."""
+    """A choice of a Dropdown attribute."""
 
     name: str
     label: str | None
@@ -51,7 +51,7 @@ class RelationshipEnd:
 
 @dataclass(frozen=True, slots=True)
 class UniqueGroup:
-    """A uniqueness constraint; ``scope`` is the kind or generic that declares it, and it spans all its kinds."""
+    """A uniqueness constraint across all objects of ``scope``, the kind or generic that declares it."""
 
     scope: str
     fields: tuple[str, ...]
@@ -60,16 +60,16 @@ class UniqueGroup:
 
     @property
     def label(self) -> str:
-        """The constraint as error messages name it."""
+        """The name of the constraint in error messages."""
         return "-".join(self.fields)
 
 
 @dataclass(frozen=True, slots=True)
 class KindModel:
-    """A kind or generic with everything that reads and writes need.
+    """A node kind or generic.
 
-    ``mandatory`` are the fields that a create has to name, attributes first; ``keyed_slots`` the slots whose peers
-    stand in a uniqueness constraint.
+    ``mandatory`` lists the fields that a create must provide, attributes first. ``keyed_slots`` holds the slots that
+    are part of a uniqueness constraint.
     """
 
     name: str
@@ -91,41 +91,43 @@ class KindModel:
 
 @dataclass(frozen=True, slots=True)
 class SchemaModel:
-    """All kinds of a schema document. ``outside`` are peers that the document names but does not describe."""
+    """All kinds of a schema document. ``external`` lists peer kinds that it mentions but does not define."""
 
     kinds: Mapping[str, KindModel]
-    outside: tuple[str, ...]
+    external: tuple[str, ...]
     document: Mapping[str, Any]
 
     def nodes(self) -> list[KindModel]:
-        """The kinds that have objects."""
+        """Return the node kinds, without generics."""
         return [kind for kind in self.kinds.values() if kind.is_node]
 
     def concrete(self, name: str) -> tuple[str, ...]:
-        """The kinds that have objects and are, or inherit from, ``name``."""
+        """Return the node kinds that are ``name`` or inherit from it."""
         if name == CORE_NODE:
             return tuple(kind.name for kind in self.nodes())
-        found = self.kinds.get(name)
-        return found.concrete if found is not None else ()
+        model = self.kinds.get(name)
+        return model.concrete if model is not None else ()
 
 
 def read_model(document: Mapping[str, Any]) -> SchemaModel:
-    """Make the model of a document in the shape of ``GET /api/schema``.
+    """Parse a document in the format of ``GET /api/schema``.
 
     Raises:
-        ConfigurationError: the document has not that shape.
+        ConfigurationError: The document is invalid.
     """
     schema = parse_schema(document)
-    raws = {raw["kind"]: raw for raw in (*document["generics"], *document["nodes"]) if raw["kind"] not in _OWN_TYPES}
-    kinds = {name: _kind(raw, schema) for name, raw in raws.items()}
-    outside = {end.peer for kind in kinds.values() for end in kind.ends.values()} - set(kinds) - {CORE_NODE}
-    return SchemaModel(kinds=kinds, outside=tuple(sorted(outside)), document=document)
+    definitions = {
+        raw["kind"]: raw for raw in (*document["generics"], *document["nodes"]) if raw["kind"] not in _BUILTIN_TYPES
+    }
+    kinds = {name: _parse_kind(raw, schema) for name, raw in definitions.items()}
+    external = {end.peer for kind in kinds.values() for end in kind.ends.values()} - set(kinds) - {CORE_NODE}
+    return SchemaModel(kinds=kinds, external=tuple(sorted(external)), document=document)
 
 
-def _kind(raw: Mapping[str, Any], schema: DestinationSchema) -> KindModel:
+def _parse_kind(raw: Mapping[str, Any], schema: DestinationSchema) -> KindModel:
     kind = schema.kinds[raw["kind"]]
-    ends = {item["name"]: _end(item, schema) for item in raw.get("relationships") or ()}
-    groups = _groups(kind, schema)
+    ends = {item["name"]: _parse_end(item, schema) for item in raw.get("relationships") or ()}
+    groups = _collect_groups(kind, schema)
     keyed = {name for group in groups for name in group.fields}
     fields: list[Attribute | RelationshipEnd] = [*kind.attributes.values(), *ends.values()]
     mandatory = [item.name for item in fields if not item.optional and not item.read_only]
@@ -136,23 +138,23 @@ def _kind(raw: Mapping[str, Any], schema: DestinationSchema) -> KindModel:
         attributes=kind.attributes,
         ends=ends,
         groups=groups,
-        interfaces=_interfaces(kind) if kind.is_node else (),
+        interfaces=_list_interfaces(kind) if kind.is_node else (),
         concrete=schema.concrete_kinds(kind.kind),
         display_label=raw.get("display_label"),
         default_filter=raw.get("default_filter"),
         order_by=tuple(raw.get("order_by") or ()),
-        choices={item["name"]: _choices(item) for item in raw.get("attributes") or () if item.get("choices")},
+        choices={item["name"]: _parse_choices(item) for item in raw.get("attributes") or () if item.get("choices")},
         ends_by_slot={end.slot: end for end in ends.values()},
         keyed_slots=frozenset(end.slot for end in ends.values() if end.name in keyed),
         mandatory=tuple(mandatory),
     )
 
 
-def _interfaces(kind: Kind) -> tuple[str, ...]:
-    return (CORE_NODE, *(name for name in kind.inherit_from if name not in _OWN_TYPES))
+def _list_interfaces(kind: Kind) -> tuple[str, ...]:
+    return (CORE_NODE, *(name for name in kind.inherit_from if name not in _BUILTIN_TYPES))
 
 
-def _end(raw: Mapping[str, Any], schema: DestinationSchema) -> RelationshipEnd:
+def _parse_end(raw: Mapping[str, Any], schema: DestinationSchema) -> RelationshipEnd:
     direction = raw.get("direction") or "bidirectional"
     identifier = raw["identifier"]
     many = raw["cardinality"] == "many"
@@ -172,34 +174,36 @@ def _end(raw: Mapping[str, Any], schema: DestinationSchema) -> RelationshipEnd:
     )
 
 
-def _groups(kind: Kind, schema: DestinationSchema) -> tuple[UniqueGroup, ...]:
-    """What is compared: within each generic first, then within the kind, unless a generic holds all of that already."""
+def _collect_groups(kind: Kind, schema: DestinationSchema) -> tuple[UniqueGroup, ...]:
+    """Return the inherited constraints, followed by the kind's own unless a generic already covers them."""
     groups: list[UniqueGroup] = []
-    own = _own_groups(kind)
-    shown = {group.fields for group in own}
+    own = _list_declared_groups(kind)
+    own_fields = {group.fields for group in own}
     for name in kind.inherit_from:
         generic = schema.kinds.get(name)
-        inherited = _own_groups(generic) if generic is not None and generic.uniqueness_constraints else []
+        inherited = _list_declared_groups(generic) if generic is not None and generic.uniqueness_constraints else []
         groups += inherited
-        if inherited and shown <= {group.fields for group in inherited}:
+        if inherited and own_fields <= {group.fields for group in inherited}:
             own = []
     return (*groups, *own)
 
 
-def _own_groups(kind: Kind) -> list[UniqueGroup]:
+def _list_declared_groups(kind: Kind) -> list[UniqueGroup]:
     hfid = tuple(path.field for path in kind.human_friendly_id)
-    groups = [_group(kind.kind, tuple(path.field for path in paths), hfid) for paths in kind.uniqueness_constraints]
+    groups = [
+        _build_group(kind.kind, tuple(path.field for path in paths), hfid) for paths in kind.uniqueness_constraints
+    ]
     if hfid and not any(group.is_human_friendly_id for group in groups):
-        groups.append(_group(kind.kind, hfid, hfid))
+        groups.append(_build_group(kind.kind, hfid, hfid))
     return groups
 
 
-def _group(scope: str, fields: tuple[str, ...], hfid: tuple[str, ...]) -> UniqueGroup:
-    whole = bool(hfid) and set(fields) == set(hfid)
-    return UniqueGroup(scope, fields, whole, is_part_of_human_friendly_id=not whole and set(fields) < set(hfid))
+def _build_group(scope: str, fields: tuple[str, ...], hfid: tuple[str, ...]) -> UniqueGroup:
+    is_hfid = bool(hfid) and set(fields) == set(hfid)
+    return UniqueGroup(scope, fields, is_hfid, is_part_of_human_friendly_id=not is_hfid and set(fields) < set(hfid))
 
 
-def _choices(raw: Mapping[str, Any]) -> tuple[Choice, ...]:
+def _parse_choices(raw: Mapping[str, Any]) -> tuple[Choice, ...]:
     return tuple(
         Choice(item["name"], item.get("label"), item.get("color"), item.get("description")) for item in raw["choices"]
     )

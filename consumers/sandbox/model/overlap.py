@@ -1,8 +1,8 @@
-"""What a write saw before another one that ran at the same moment was through.
+"""Simulation of races between concurrent writes.
 
-The server reads an object, waits for its locks, and writes what it worked out from that reading; the locks keep unique
-values apart and nothing else. So two writes of one object's peers can both add an edge that neither of them saw, and
-two creates under one id can both find it free. A request that is held ``amid-write`` does just that.
+Infrahub reads an object, waits for its locks, and then writes based on what it read. The locks protect only unique
+values. Two concurrent updates can therefore add the same edge, and two creates can both find an id unused. A request
+held ``amid-write`` reproduces this by acting on a snapshot.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from consumers.sandbox.model.records import Node
 
 
 @dataclass(frozen=True, slots=True)
-class Glimpse:
-    """A reading that is not renewed. ``peers`` holds the peers' ids by object and slot, ``free`` ids nobody had."""
+class ReadSnapshot:
+    """What a write read earlier: peer ids by object and slot, and the requested ids that were unused."""
 
     peers: Mapping[str, Mapping[str, Collection[str]]] = field(default_factory=dict)
     free: Collection[str] = ()
 
-    def seen(self, node: Node, slot: str) -> Collection[str] | None:
-        """The peers that were read; None for an object that was not."""
-        read = self.peers.get(node.id)
-        return None if read is None else read.get(slot, ())
+    def get_peers(self, node: Node, slot: str) -> Collection[str] | None:
+        """Return the peers at the time of the snapshot, or None if it does not include the object."""
+        slots = self.peers.get(node.id)
+        return None if slots is None else slots.get(slot, ())
 
 
-def glimpse_of(
+def capture_snapshot(
     branch: BranchStore, used_ids: Collection[str], writes: Iterable[tuple[str, Mapping[str, Any]]]
-) -> Glimpse:
-    """What some writes, each the name of its kind and its input, would read now."""
+) -> ReadSnapshot:
+    """Capture what the given (kind, input) pairs would read now."""
     peers: dict[str, Mapping[str, Collection[str]]] = {}
     free: set[str] = set()
     for kind, data in writes:
-        # an upsert by key finds its object among all of the kind
-        peers |= {node.id: {slot: tuple(ids) for slot, ids in node.peers.items()} for node in branch.of_kind(kind)}
-        wanted = data.get("id")
-        if isinstance(wanted, str) and wanted not in used_ids:
-            free.add(wanted)
-    return Glimpse(peers, free)
+        # An upsert by key may target any object of the kind.
+        peers |= {node.id: {slot: tuple(ids) for slot, ids in node.peers.items()} for node in branch.iter_nodes(kind)}
+        requested_id = data.get("id")
+        if isinstance(requested_id, str) and requested_id not in used_ids:
+            free.add(requested_id)
+    return ReadSnapshot(peers, free)

@@ -1,77 +1,76 @@
-"""Who holds what has to be unique, in the order in which the server looks.
+"""Uniqueness checks, in the order in which Infrahub runs them.
 
-A node is compared first within each generic whose constraints it inherits, then within its own kind, unless a generic
-holds all of its own constraints already. Whether a constraint *is* the human-friendly id depends on the one who
-declares it: a generic without such an id turns a second upsert into a refusal.
+Inherited constraints are checked before the kind's own. A constraint counts as the human-friendly id only if the kind
+or generic that declares it has that id. If a generic declares it without one, a repeated upsert fails.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consumers.sandbox.model.branch import BranchStore, unique_key
-from consumers.sandbox.model.errors import MutationRefusedError, uniqueness_violated
+from consumers.sandbox.model.branch import BranchStore, build_unique_key
+from consumers.sandbox.model.errors import ResolverError, build_uniqueness_error
 from consumers.sandbox.model.model import UniqueGroup
 from consumers.sandbox.model.records import Node
 
 
-class KeyHeldError(Exception):
-    """Nothing but the human-friendly id is held, and by one object: an upsert goes on as an update of that one."""
+class HfidConflictError(Exception):
+    """The only conflict is with one object's human-friendly id, so an upsert updates that object."""
 
-    def __init__(self, holder: str, label: str) -> None:
-        super().__init__(holder)
-        self.holder = holder
+    def __init__(self, node_id: str, label: str) -> None:
+        super().__init__(node_id)
+        self.node_id = node_id
         self.label = label
 
 
-def check_uniqueness(branch: BranchStore, default: BranchStore, node: Node, *, named: Iterable[str] | None) -> None:
-    """Refuse a node that holds what another one holds.
+def check_uniqueness(branch: BranchStore, default: BranchStore, node: Node, *, written: Iterable[str] | None) -> None:
+    """Check a node against the uniqueness constraints of its kind.
 
     Args:
-        branch: where it is written.
-        default: the default branch, whose newer objects count too.
-        node: as it would be.
-        named: the fields that the write names; None stands for all. An optional unique attribute always counts.
+        branch: The branch being written.
+        default: The default branch. Objects created there since the fork also count.
+        node: The object as it would be after the write.
+        written: The fields in the write, or None for all. Optional unique attributes are always checked.
 
     Raises:
-        KeyHeldError: the human-friendly id alone is held.
-        MutationRefusedError: anything else is.
+        HfidConflictError: Only the human-friendly id conflicts.
+        ResolverError: Another constraint is violated.
     """
-    fields = None if named is None else {*named, *_implied(node)}
+    fields = None if written is None else {*written, *_list_optional_unique(node)}
     groups = [group for group in node.kind.groups if fields is None or fields & set(group.fields)]
-    violated = [(group, holders) for group in groups if (holders := _holders(branch, default, node, group))]
-    by_key = next(((group, holders) for group, holders in violated if group.is_human_friendly_id), None)
-    for group, holders in violated:
-        if not group.is_human_friendly_id and not _excused(group, holders, by_key):
-            raise uniqueness_violated(group.label)
-    if by_key is None:
+    violated = [(group, conflicts) for group in groups if (conflicts := _find_conflicts(branch, default, node, group))]
+    hfid_conflict = next(((group, conflicts) for group, conflicts in violated if group.is_human_friendly_id), None)
+    for group, conflicts in violated:
+        if not group.is_human_friendly_id and not _is_implied(group, conflicts, hfid_conflict):
+            raise build_uniqueness_error(group.label)
+    if hfid_conflict is None:
         return
-    group, holders = by_key
-    if len(holders) > 1:
-        raise MutationRefusedError(f"Multiple {node.kind.name} nodes have the same hfid")
-    raise KeyHeldError(holders[0], group.label)
+    group, conflicts = hfid_conflict
+    if len(conflicts) > 1:
+        raise ResolverError(f"Multiple {node.kind.name} nodes have the same hfid")
+    raise HfidConflictError(conflicts[0], group.label)
 
 
-def _excused(group: UniqueGroup, holders: list[str], by_key: tuple[UniqueGroup, list[str]] | None) -> bool:
-    """A part of the key is held wherever the key is; any other constraint only where the same object holds it."""
-    if by_key is None:
+def _is_implied(group: UniqueGroup, conflicts: list[str], hfid_conflict: tuple[UniqueGroup, list[str]] | None) -> bool:
+    """Return whether a violation follows from the hfid conflict: it is part of the hfid, or with the same object."""
+    if hfid_conflict is None:
         return False
-    return group.is_part_of_human_friendly_id or (len(holders) == 1 and holders[0] == by_key[1][0])
+    return group.is_part_of_human_friendly_id or (len(conflicts) == 1 and conflicts[0] == hfid_conflict[1][0])
 
 
-def _implied(node: Node) -> list[str]:
+def _list_optional_unique(node: Node) -> list[str]:
     return [item.name for item in node.kind.attributes.values() if item.unique and item.optional]
 
 
-def _holders(branch: BranchStore, default: BranchStore, node: Node, group: UniqueGroup) -> list[str]:
-    """Who else holds a uniqueness key: on this branch, or made on the default branch since the fork."""
-    key = unique_key(node, group)
-    holders = [holder for holder in branch.holders(group, key) if holder != node.id]
+def _find_conflicts(branch: BranchStore, default: BranchStore, node: Node, group: UniqueGroup) -> list[str]:
+    """Return the other objects with the same key, on this branch or new on the default branch."""
+    key = build_unique_key(node, group)
+    conflicts = [node_id for node_id in branch.find_by_key(group, key) if node_id != node.id]
     if default is not branch:
         since = branch.info.fork_sequence
-        holders += [
-            holder
-            for holder in default.holders(group, key)
-            if default.nodes[holder].sequence > since and holder not in branch.nodes
+        conflicts += [
+            node_id
+            for node_id in default.find_by_key(group, key)
+            if default.nodes[node_id].sequence > since and node_id not in branch.nodes
         ]
-    return holders
+    return conflicts

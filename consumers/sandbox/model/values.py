@@ -1,7 +1,7 @@
-"""Attribute values as the server stores them: its checks, its normal forms, its error texts.
+"""Validation and normalization of attribute values, with Infrahub's error messages.
 
-Written from the server's measured behaviour and on purpose apart from ``ledger.plan.validation.normal_form``: a mistake there has
-to show as a difference here.
+This follows the observed behavior of a real server. It deliberately shares no code with the planner's normalization, so
+that a mistake there shows up as a difference.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import urlsplit
 
-from consumers.sandbox.model.errors import MutationRefusedError
+from consumers.sandbox.model.errors import ResolverError
 from ledger.core.schema import Attribute
 
 NULL_TEXT = "NULL"
-"""The server's stored null; a Text of these letters therefore reads back as null."""
+"""Infrahub stores null as this string, so the same text reads back as null."""
 
 MAX_TEXT_BYTES = 4092
-"""The longest UTF-8 text that an indexed attribute takes."""
+"""The maximum UTF-8 size of an indexed text attribute."""
 
-_NUMBERS = range(-(2**63), 2**63)
+_INT64_RANGE = range(-(2**63), 2**63)
 _UNINDEXED = frozenset({"TextArea", "List", "JSON"})
-_SPAN_OF_TIME = re.compile(r"\d+[smh]")
-# "$" on purpose, which lets one line break pass at the end, as the server does
+_DURATION = re.compile(r"\d+[smh]")
+# "$" deliberately allows a trailing line break, as Infrahub does.
 _MACS = (
     (re.compile(r"^[0-9a-f]{1,2}(?:(?::[0-9a-f]{1,2}){5}|(?:-[0-9a-f]{1,2}){5})$", re.IGNORECASE), 2),
     (
@@ -38,13 +38,13 @@ _MACS = (
     (re.compile(r"^[0-9a-f]{5,6}[:-][0-9a-f]{5,6}$", re.IGNORECASE), 6),
     (re.compile(r"^[0-9a-f]{11,12}$", re.IGNORECASE), 12),
 )
-"""Each shape with the digits of a full group."""
+"""Each MAC address format, with the number of digits in a full group."""
 
 
-class ValueRefusedError(Exception):
-    """A value that its attribute does not take; the text is the server's reason.
+class InvalidValueError(Exception):
+    """An attribute value is invalid. The message is Infrahub's.
 
-    ``part`` is what of the attribute is wrong; with ``names_field`` false the server does not say where it is.
+    ``part`` is the invalid property of the attribute. If ``names_field`` is False, the error does not name the field.
     """
 
     def __init__(self, reason: str, *, names_field: bool = True, part: str | None = None) -> None:
@@ -52,29 +52,29 @@ class ValueRefusedError(Exception):
         self._names_field = names_field
         self._part = part
 
-    def field_of(self, attribute: str) -> str:
-        """The field as the server names it; empty where it names none."""
+    def format_field(self, attribute: str) -> str:
+        """Return the field path for the error message, or an empty string if it has none."""
         if not self._names_field:
             return ""
         return f"{attribute}.{self._part}" if self._part else attribute
 
 
-def stored_value(attribute: Attribute, value: Any, *, creating: bool) -> Any:
-    """The value as it is stored, None being null.
+def clean_value(attribute: Attribute, value: Any, *, creating: bool) -> Any:
+    """Validate a value and return the form in which it is stored.
 
     Raises:
-        ValueRefusedError: the reason belongs to the field.
-        MutationRefusedError: the server fails without naming the field (bad enum of an update, huge number).
+        InvalidValueError: The value is invalid for the field.
+        ResolverError: Infrahub fails without naming the field, as for a huge number or a bad enum value in an update.
     """
     if value is None:
         if not attribute.optional:
-            raise ValueRefusedError(f"A value must be provided for {attribute.name}")
+            raise InvalidValueError(f"A value must be provided for {attribute.name}")
         return None
     if not creating and attribute.enum is not None and value not in attribute.enum:
-        raise MutationRefusedError(f"{value!r} is not a valid {attribute.name.title()}Enum")
-    normalise = _NORMAL_FORMS.get(attribute.kind)
-    if normalise is not None:
-        value = _normalised(normalise, attribute, value)
+        raise ResolverError(f"{value!r} is not a valid {attribute.name.title()}Enum")
+    normalizer = _NORMALIZERS.get(attribute.kind)
+    if normalizer is not None:
+        value = _apply_normalizer(normalizer, attribute, value)
     if isinstance(value, str):
         _check_text(attribute, value)
     if attribute.kind == "Any":
@@ -84,27 +84,27 @@ def stored_value(attribute: Attribute, value: Any, *, creating: bool) -> Any:
 
 
 def _check_property(value: Any) -> None:
-    """What the server's database takes for a property; other kinds are stored as text, this one as it is."""
+    """Check that Neo4j can store the value as a property. Values of kind Any are not serialized first."""
     if isinstance(value, dict):
-        kinds = "Property values can only be of primitive types or arrays thereof."
-        raise MutationRefusedError(f"{kinds} Encountered: {_property_text(value)}.")
+        reason = "Property values can only be of primitive types or arrays thereof."
+        raise ResolverError(f"{reason} Encountered: {_format_property(value)}.")
     if not isinstance(value, list):
         return
     if None in value:
-        raise MutationRefusedError("Collections containing null values can not be stored in properties.")
+        raise ResolverError("Collections containing null values can not be stored in properties.")
     if any(isinstance(item, list) for item in value):
-        raise MutationRefusedError("Collections containing collections can not be stored in properties.")
+        raise ResolverError("Collections containing collections can not be stored in properties.")
     if len({type(item) for item in value}) > 1:
-        raise MutationRefusedError(
+        raise ResolverError(
             "Neo4j only supports a subset of Cypher types for storage as singleton or array properties. "
             "Please refer to section cypher/syntax/values of the manual for more details."
         )
 
 
-def _property_text(value: Any) -> str:
-    """A value in the words of the server's database."""
+def _format_property(value: Any) -> str:
+    """Format a value as in Neo4j's error messages."""
     if isinstance(value, dict):
-        return f"Map{{{', '.join(f'{name} -> {_property_text(item)}' for name, item in value.items())}}}"
+        return f"Map{{{', '.join(f'{name} -> {_format_property(item)}' for name, item in value.items())}}}"
     return f"Long({value})" if isinstance(value, int) else f'String("{value}")'
 
 
@@ -112,87 +112,87 @@ def _check_text(attribute: Attribute, value: str) -> None:
     try:
         size = _utf8_length(value)
     except UnicodeEncodeError as exc:
-        raise MutationRefusedError(str(exc)) from exc
+        raise ResolverError(str(exc)) from exc
     if attribute.kind not in _UNINDEXED and size > MAX_TEXT_BYTES:
-        raise ValueRefusedError("Text attribute length should be less than 4096 characters.", names_field=False)
+        raise InvalidValueError("Text attribute length should be less than 4096 characters.", names_field=False)
 
 
-def _normalised(normalise: Callable[[Any], Any], attribute: Attribute, value: Any) -> Any:
+def _apply_normalizer(normalizer: Callable[[Any], Any], attribute: Attribute, value: Any) -> Any:
     try:
-        return normalise(value)
+        return normalizer(value)
     except ValueError as exc:
-        raise ValueRefusedError(f"{value} is not a valid {attribute.kind}") from exc
+        raise InvalidValueError(f"{value} is not a valid {attribute.kind}") from exc
 
 
 def _check_content(attribute: Attribute, value: Any) -> None:
-    """Pattern, lengths, bounds, enumeration and choices, in the server's order; the first that fails is named."""
+    """Check the regex, length, range, enum and choices in Infrahub's order, stopping at the first failure."""
     for entry in value if attribute.kind == "List" and isinstance(value, list) else (value,):
         if attribute.regex and not re.match(attribute.regex, str(entry)):
-            raise ValueRefusedError(f"{entry} must conform with the regex: {attribute.regex!r}")
+            raise InvalidValueError(f"{entry} must conform with the regex: {attribute.regex!r}")
     if isinstance(value, str | list):
         if attribute.min_length and len(value) < attribute.min_length:
-            raise ValueRefusedError(f"{value} must have a minimum length of {attribute.min_length!r}")
+            raise InvalidValueError(f"{value} must have a minimum length of {attribute.min_length!r}")
         if attribute.max_length and len(value) > attribute.max_length:
-            raise ValueRefusedError(f"{value} must have a maximum length of {attribute.max_length!r}")
+            raise InvalidValueError(f"{value} must have a maximum length of {attribute.max_length!r}")
     if isinstance(value, int) and not isinstance(value, bool):
         _check_range(attribute, value)
     if attribute.enum is not None and value not in attribute.enum:
-        raise ValueRefusedError(f"{value} must be one of {list(attribute.enum)!r}")
+        raise InvalidValueError(f"{value} must be one of {list(attribute.enum)!r}")
     if attribute.choices is not None and value not in attribute.choices:
         names = ", ".join(sorted(attribute.choices))
-        raise ValueRefusedError(f"{value} must be one of {names!r}")
+        raise InvalidValueError(f"{value} must be one of {names!r}")
 
 
 def _check_range(attribute: Attribute, value: int) -> None:
     if attribute.min_value is not None and value < attribute.min_value:
-        raise ValueRefusedError(f"{value} is lower than the minimum allowed value {attribute.min_value!r}")
+        raise InvalidValueError(f"{value} is lower than the minimum allowed value {attribute.min_value!r}")
     if attribute.max_value is not None and value > attribute.max_value:
-        raise ValueRefusedError(f"{value} is higher than the maximum allowed value {attribute.max_value!r}")
+        raise InvalidValueError(f"{value} is higher than the maximum allowed value {attribute.max_value!r}")
     for first, last in attribute.excluded_ranges:
         if first == last == value:
-            raise ValueRefusedError(f"{value} is in the excluded values")
+            raise InvalidValueError(f"{value} is in the excluded values")
         if first <= value <= last:
-            raise ValueRefusedError(f"{value} is in an the excluded range {first}-{last}")
-    if value not in _NUMBERS:
-        raise MutationRefusedError("Python int too large to convert to C long")
+            raise InvalidValueError(f"{value} is in an the excluded range {first}-{last}")
+    if value not in _INT64_RANGE:
+        raise ResolverError("Python int too large to convert to C long")
 
 
 def _utf8_length(text: str) -> int:
     return len(text) if text.isascii() else len(text.encode())
 
 
-def _host(value: str) -> str:
+def _normalize_host(value: str) -> str:
     interface = ipaddress.ip_interface(value)
     if isinstance(interface, ipaddress.IPv6Interface):
-        return f"{_ipv6_text(int(interface.ip))}/{interface.network.prefixlen}"
+        return f"{_format_ipv6(int(interface.ip))}/{interface.network.prefixlen}"
     return interface.with_prefixlen
 
 
-def _network(value: str) -> str:
-    """A host loses its zone, a network keeps it."""
+def _normalize_network(value: str) -> str:
+    """Normalize a network. Unlike a host, it keeps its IPv6 zone."""
     network = ipaddress.ip_network(value)
     if isinstance(network, ipaddress.IPv6Network):
         zone = network.network_address.scope_id
-        return f"{_ipv6_text(int(network.network_address))}{f'%{zone}' if zone else ''}/{network.prefixlen}"
+        return f"{_format_ipv6(int(network.network_address))}{f'%{zone}' if zone else ''}/{network.prefixlen}"
     return network.with_prefixlen
 
 
-def _address(value: str) -> str:
-    """Without a prefix; it keeps its zone."""
+def _normalize_address(value: str) -> str:
+    """Normalize an address without a prefix length, keeping its IPv6 zone."""
     address = ipaddress.ip_address(value)
     if isinstance(address, ipaddress.IPv6Address):
-        return f"{_ipv6_text(int(address))}{f'%{address.scope_id}' if address.scope_id else ''}"
+        return f"{_format_ipv6(int(address))}{f'%{address.scope_id}' if address.scope_id else ''}"
     return str(address)
 
 
-def _ipv6_text(number: int) -> str:
-    """Without a zone, and mapped IPv4 in hexadecimal: Python 3.13 writes ``::ffff:10.0.0.1``, the server does not."""
+def _format_ipv6(number: int) -> str:
+    """Format an IPv6 address. Unlike Python 3.13, Infrahub writes mapped IPv4 addresses in hexadecimal."""
     if number >> 32 == 0xFFFF:
         return f"::ffff:{number >> 16 & 0xFFFF:x}:{number & 0xFFFF:x}"
     return str(ipaddress.IPv6Address(number))
 
 
-def _mac(value: str) -> str:
+def _normalize_mac(value: str) -> str:
     width = next((width for shape, width in _MACS if shape.match(value)), None)
     if width is None:
         raise ValueError(value)
@@ -200,51 +200,51 @@ def _mac(value: str) -> str:
     return ":".join(digits[index : index + 2] for index in range(0, 12, 2))
 
 
-def _date_time(value: str) -> str:
-    """Checked, but kept as sent: offsets and dates stay text, and so does all that has a span of time in it."""
-    if value and not _SPAN_OF_TIME.search(value):
+def _validate_datetime(value: str) -> str:
+    """Validate a timestamp and return it unchanged. Any text that contains a duration is accepted."""
+    if value and not _DURATION.search(value):
         if "W" in value or (value.isdigit() and len(value) != len("20260101")):
-            raise ValueError(value)  # weeks, and numbers that would pass for dates
+            raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub rejects.
         datetime.fromisoformat(re.sub(r"\[[^\[\]]+\]$", "", value.upper()))
     return value
 
 
-def _url(value: str) -> str:
+def _validate_url(value: str) -> str:
     parts = urlsplit(value)
     if not value.startswith("/") and not (parts.scheme and parts.netloc):
         raise ValueError(value)
     return value
 
 
-def _list(value: Any) -> Any:
-    """A text has to be a JSON list, and is stored as that text; an empty one is not looked at."""
-    found = _loaded(value, "a valid JSON list") if isinstance(value, str) and value else value
-    if not isinstance(found, list) and found != "":
-        raise ValueRefusedError(f"{found} is not a valid List")
+def _validate_list(value: Any) -> Any:
+    """Validate a list and return it unchanged. A string must be empty or contain a JSON list."""
+    parsed = _load_json(value, "a valid JSON list") if isinstance(value, str) and value else value
+    if not isinstance(parsed, list) and parsed != "":
+        raise InvalidValueError(f"{parsed} is not a valid List")
     return value
 
 
-def _json(value: Any) -> Any:
-    found = _loaded(value, "valid JSON") if isinstance(value, str) and value else value
-    if not isinstance(found, dict | list) and found != "":
-        raise ValueRefusedError(f"{found} is not a valid JSON")
+def _validate_json(value: Any) -> Any:
+    parsed = _load_json(value, "valid JSON") if isinstance(value, str) and value else value
+    if not isinstance(parsed, dict | list) and parsed != "":
+        raise InvalidValueError(f"{parsed} is not a valid JSON")
     return value
 
 
-def _loaded(text: str, wanted: str) -> Any:
+def _load_json(text: str, description: str) -> Any:
     try:
         return json.loads(text)
     except ValueError as exc:
-        raise ValueRefusedError(f"{text} is not {wanted}") from exc
+        raise InvalidValueError(f"{text} is not {description}") from exc
 
 
-_NORMAL_FORMS: dict[str, Callable[[Any], Any]] = {
-    "IPHost": _host,
-    "IPAddress": _address,
-    "IPNetwork": _network,
-    "MacAddress": _mac,
-    "DateTime": _date_time,
-    "URL": _url,
-    "List": _list,
-    "JSON": _json,
+_NORMALIZERS: dict[str, Callable[[Any], Any]] = {
+    "IPHost": _normalize_host,
+    "IPAddress": _normalize_address,
+    "IPNetwork": _normalize_network,
+    "MacAddress": _normalize_mac,
+    "DateTime": _validate_datetime,
+    "URL": _validate_url,
+    "List": _validate_list,
+    "JSON": _validate_json,
 }

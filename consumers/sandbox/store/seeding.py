@@ -1,9 +1,7 @@
-"""Objects that were observed elsewhere, put into a sandbox under their own ids: a rehearsal begins where the real
-destination stands.
+"""Seeding of a sandbox with objects read from a real destination, for dry runs.
 
-What was observed is what is put in: nothing is checked, completed or brought into another form. A field that nobody
-observed is empty; where it is part of a uniqueness constraint it gets a value that nothing else has, so that no
-conflict is made up out of not knowing.
+Objects keep their ids, and are neither validated nor normalized. An attribute that was not read gets its default. If it
+is part of a uniqueness constraint, it gets a unique placeholder instead, to avoid false conflicts.
 """
 
 from __future__ import annotations
@@ -20,13 +18,13 @@ from ledger.destination import ObservedObject
 
 @dataclass(slots=True)
 class Seeded:
-    """What was put in, and what could not be.
+    """A summary of the seeded objects.
 
     Attributes:
-        objects: how many.
-        observed: the fields that were observed, by kind.
-        unknown: kinds, and fields as ``Kind.field``, that the schema does not have (any more).
-        dangling: peers that no object stands for, by ``Kind.relationship``.
+        objects: The number of objects added.
+        observed: The fields that were read, by kind.
+        unknown: Kinds and ``Kind.field`` names that are not in the schema.
+        dangling: The number of references to missing objects, by ``Kind.relationship``.
     """
 
     objects: int = 0
@@ -36,9 +34,9 @@ class Seeded:
 
 
 def seed(store: SandboxStore, observed: Iterable[ObservedObject]) -> Seeded:
-    """Put observed objects on the default branch, then the edges between them."""
-    branch, at, seeded = store.default_branch, store.now(), Seeded()
-    held: list[tuple[Node, ObservedObject]] = []
+    """Add the observed objects to the default branch, then link them."""
+    branch, timestamp, seeded = store.default_branch, store.now(), Seeded()
+    added: list[tuple[Node, ObservedObject]] = []
     with store.lock:
         for item in observed:
             kind = store.model.kinds.get(item.kind)
@@ -46,42 +44,42 @@ def seed(store: SandboxStore, observed: Iterable[ObservedObject]) -> Seeded:
                 seeded.unknown.add(item.kind)
                 continue
             if item.kind == DEFAULT_NAMESPACE_KIND and not seeded.observed.get(item.kind):
-                _forget_own_namespace(branch)
-            node = _node(store, kind, item, seeded, at)
+                _remove_default_namespace(branch)
+            node = _build_node(store, kind, item, seeded, timestamp)
             branch.add(node)
             store.used_ids.add(node.id)
-            held.append((node, item))
-        for node, item in held:
-            _link(branch, node, item, seeded, at)
-    seeded.objects = len(held)
+            added.append((node, item))
+        for node, item in added:
+            _link(branch, node, item, seeded, timestamp)
+    seeded.objects = len(added)
     return seeded
 
 
-def _forget_own_namespace(branch: BranchStore) -> None:
-    """A sandbox is born with a default namespace, as a server is; the observed one takes its place."""
-    for node in list(branch.of_kind(DEFAULT_NAMESPACE_KIND)):
+def _remove_default_namespace(branch: BranchStore) -> None:
+    """Remove the sandbox's initial namespace, which the observed one replaces."""
+    for node in list(branch.iter_nodes(DEFAULT_NAMESPACE_KIND)):
         branch.remove(node)
 
 
-def _node(store: SandboxStore, kind: KindModel, item: ObservedObject, seeded: Seeded, at: str) -> Node:
-    node = Node(item.id, kind, store.next_sequence(), at)
-    named = frozenset((*item.attributes, *item.one, *item.many))
-    seeded.observed[kind.name] = named | seeded.observed.get(kind.name, frozenset())
-    seeded.unknown.update(f"{kind.name}.{name}" for name in named - kind.attributes.keys() - kind.ends.keys())
+def _build_node(store: SandboxStore, kind: KindModel, item: ObservedObject, seeded: Seeded, timestamp: str) -> Node:
+    node = Node(item.id, kind, store.next_sequence(), timestamp)
+    field_names = frozenset((*item.attributes, *item.one, *item.many))
+    seeded.observed[kind.name] = field_names | seeded.observed.get(kind.name, frozenset())
+    seeded.unknown.update(f"{kind.name}.{name}" for name in field_names - kind.attributes.keys() - kind.ends.keys())
     unique = {name for group in kind.groups for name in group.fields}
     for name, attribute in kind.attributes.items():
         if name in item.attributes:
             node.values[name] = item.attributes[name]
         elif name in unique and not attribute.is_secret:
-            node.values[name] = f"not observed, of {item.id}"
+            node.values[name] = f"placeholder for {item.id}"
         else:
             node.values[name] = attribute.default
             node.defaults.add(name)
-    node.changed_at = dict.fromkeys(kind.attributes, at)
+    node.changed_at = dict.fromkeys(kind.attributes, timestamp)
     return node
 
 
-def _link(branch: BranchStore, node: Node, item: ObservedObject, seeded: Seeded, at: str) -> None:
+def _link(branch: BranchStore, node: Node, item: ObservedObject, seeded: Seeded, timestamp: str) -> None:
     singles = {name: () if pointer is None else (pointer,) for name, pointer in item.one.items()}
     for name, pointers in {**singles, **item.many}.items():
         end = node.kind.ends.get(name)
@@ -89,7 +87,7 @@ def _link(branch: BranchStore, node: Node, item: ObservedObject, seeded: Seeded,
             continue
         known = [pointer.id for pointer in pointers if pointer.id in branch.nodes]
         if len(known) < len(pointers):
-            where = f"{node.kind.name}.{name}"
-            seeded.dangling[where] = seeded.dangling.get(where, 0) + len(pointers) - len(known)
-        branch.set_peers(node, end, known, at)
+            field_path = f"{node.kind.name}.{name}"
+            seeded.dangling[field_path] = seeded.dangling.get(field_path, 0) + len(pointers) - len(known)
+        branch.set_peers(node, end, known, timestamp)
     branch.reindex(node)

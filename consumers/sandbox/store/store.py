@@ -1,4 +1,4 @@
-"""The whole store of a sandbox: its branches, its ids, its clock."""
+"""The sandbox's store: branches, id generation and clock."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ from datetime import UTC, datetime
 from typing import Any
 
 from consumers.sandbox.model.branch import BranchInfo, BranchStore
-from consumers.sandbox.model.branch_changes import carry_changes
-from consumers.sandbox.model.content import branch_content
-from consumers.sandbox.model.errors import MutationRefusedError, unprocessable
-from consumers.sandbox.model.merge_checks import conflicts_to_resolve, in_conflict, touched_fields, violations
+from consumers.sandbox.model.branch_changes import copy_changes
+from consumers.sandbox.model.content import dump_branch
+from consumers.sandbox.model.errors import ResolverError, build_validation_error
+from consumers.sandbox.model.merge_checks import find_changed_fields, find_violations, has_conflicts, list_conflicts
 from consumers.sandbox.model.model import SchemaModel, read_model
-from consumers.sandbox.model.overlap import Glimpse
+from consumers.sandbox.model.overlap import ReadSnapshot
 from consumers.sandbox.model.records import Node
 from consumers.sandbox.store.writes import BranchWriter
 
 DEFAULT_BRANCH = "main"
 MERGED = "MERGED"
-"""The status of a branch that takes no writes any more."""
+"""The status of a merged, read-only branch."""
 DEFAULT_NAMESPACE_KIND = "IpamNamespace"
 _MIN_BRANCH_NAME = 3
 _FIRST_ID = 0x18000000
-"""Where ids begin; of a server they begin with the time."""
+"""The starting prefix of generated ids. Infrahub's ids start with a timestamp."""
 GLOBAL_BRANCH = "-global-"
-"""What all branches share; nobody may write to it or read from it."""
-_ODD_IN_NAMES = re.compile(r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{")
-"""What a name of Git's may not hold; the server names its branches likewise."""
+"""Infrahub's internal branch for shared data, which clients cannot access."""
+_INVALID_BRANCH_NAME = re.compile(r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{")
+"""Patterns that Git, and therefore Infrahub, forbids in branch names."""
 
 
 def utc_now() -> datetime:
-    """The wall clock."""
+    """Return the current time in UTC."""
     return datetime.now(UTC)
 
 
 class SandboxStore:
-    """Branches of objects in memory.
+    """In-memory branches and their objects.
 
-    ``seed`` makes every id of a run the same as in the last one with that seed and those writes; without it ids are
-    random. ``lock`` is held by the server for each request, and has to be held by anyone who looks in from a test.
+    With a ``seed``, the same writes always generate the same ids. Hold ``lock`` when accessing ``branches`` directly
+    while the server is running.
     """
 
     def __init__(
@@ -68,151 +68,150 @@ class SandboxStore:
             self.branches[DEFAULT_BRANCH].set_values(self.branches[DEFAULT_BRANCH].nodes[namespace], {"default": True})
 
     def now(self) -> str:
-        """The time of a write as the server writes it."""
+        """Return the current time in Infrahub's format."""
         return self._clock().astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
     def new_id(self) -> str:
-        """An id that this store has not used yet. Ids grow, as those of a server: what is new is on the last page."""
+        """Return an unused id. As in Infrahub, ids increase, so new objects appear on the last page."""
         while True:
             self._counter += 1
             digest = hashlib.sha256(f"{self._seed}:{self._counter}".encode()).digest()
-            grown = (_FIRST_ID + self._counter).to_bytes(4, "big")
-            node_id = str(uuid.UUID(bytes=grown + digest[4:16], version=4))
+            prefix = (_FIRST_ID + self._counter).to_bytes(4, "big")
+            node_id = str(uuid.UUID(bytes=prefix + digest[4:16], version=4))
             if node_id not in self.used_ids:
                 return node_id
 
     def next_sequence(self) -> int:
-        """The place of a new object in the order of all creates."""
+        """Return the next creation sequence number."""
         self.sequence += 1
         return self.sequence
 
     @property
     def default_branch(self) -> BranchStore:
-        """The branch that cannot be deleted."""
+        """The ``main`` branch."""
         return self.branches[DEFAULT_BRANCH]
 
     def create_branch(self, name: str, *, description: str = "", sync_with_git: bool = False) -> BranchStore:
         """Fork the default branch.
 
         Raises:
-            MutationRefusedError: the name is too short or taken.
+            ResolverError: The name is invalid or already in use.
         """
         if len(name) < _MIN_BRANCH_NAME:
-            raise unprocessable("invalid field name: String should have at least 3 characters")
-        if _ODD_IN_NAMES.search(name):
+            raise build_validation_error("invalid field name: String should have at least 3 characters")
+        if _INVALID_BRANCH_NAME.search(name):
             reason = "disallowed ASCII characters/patterns"
-            raise unprocessable(f"Branch name contains invalid patterns or characters: {reason}")
+            raise build_validation_error(f"Branch name contains invalid patterns or characters: {reason}")
         with self.lock:
             if name in self.branches or name == GLOBAL_BRANCH:
-                raise MutationRefusedError(f"The branch {name} already exists", http_status=422)
+                raise ResolverError(f"The branch {name} already exists", http_status=422)
             info = BranchInfo(self.new_id(), name, description, False, self.now(), sync_with_git, self.sequence)
             self.branches[name] = self.default_branch.fork(info)
             return self.branches[name]
 
     def delete_branch(self, name: str) -> None:
-        """Throw a branch away with all that was written to it.
+        """Delete a branch and its changes.
 
         Raises:
-            MutationRefusedError: there is none of that name, or it is the default branch.
+            ResolverError: The branch does not exist or is the default branch.
         """
         with self.lock:
             if name == DEFAULT_BRANCH:
-                raise unprocessable(f"Unable to delete {name} it is the default branch.")
+                raise build_validation_error(f"Unable to delete {name} it is the default branch.")
             if name not in self.branches:
-                raise MutationRefusedError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
+                raise ResolverError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
             del self.branches[name]
 
     def merge_branch(self, name: str) -> None:
-        """Bring what was written to a branch to the default branch, and close it for writes.
+        """Merge a branch into the default branch and make it read-only.
 
         Raises:
-            MutationRefusedError: there is no such branch, or it was merged, or what both sides changed does not go
-                together, or what would come of it is not allowed.
+            ResolverError: The branch is unknown or merged, has conflicts, or would violate a constraint.
         """
         with self.lock:
-            branch = self._open_branch(name, f"Branch '{name}' has already been merged")
-            if in_conflict(branch, self.default_branch):
-                raise unprocessable(
+            branch = self._require_open_branch(name, f"Branch '{name}' has already been merged")
+            if has_conflicts(branch, self.default_branch):
+                raise build_validation_error(
                     f"Branch {name} contains conflicts with the default branch. Please create a Proposed Change to"
                     " resolve the conflicts or manually update them before merging."
                 )
             trial = self.default_branch.fork(self.default_branch.info)
-            carry_changes(branch, trial, self.now())
-            if found := list(violations(branch, trial, touched_fields(branch, self.default_branch))):
-                raise unprocessable(",\n".join(found))
-            carry_changes(branch, self.default_branch, self.now())
+            copy_changes(branch, trial, self.now())
+            if messages := list(find_violations(branch, trial, find_changed_fields(branch, self.default_branch))):
+                raise build_validation_error(",\n".join(messages))
+            copy_changes(branch, self.default_branch, self.now())
             branch.info = replace(branch.info, status=MERGED)
 
     def rebase_branch(self, name: str) -> None:
-        """Fork a branch anew, and bring what was written to it over.
+        """Reapply the changes of a branch to a new fork of the default branch.
 
         Raises:
-            MutationRefusedError: there is no such branch, or it was merged, or both sides changed one value.
+            ResolverError: The branch is unknown or merged, or has conflicts.
         """
         with self.lock:
-            refusal = f"Branch '{name}' has been merged and is read-only. Rebase is not allowed."
-            branch = self._open_branch(name, refusal)
-            if named := conflicts_to_resolve(branch, self.default_branch):
-                raise unprocessable(
+            merged_message = f"Branch '{name}' has been merged and is read-only. Rebase is not allowed."
+            branch = self._require_open_branch(name, merged_message)
+            if conflicts := list_conflicts(branch, self.default_branch):
+                raise build_validation_error(
                     f"Branch {name} contains conflicts with the default branch that must be addressed before rebasing."
                     " Resolve these conflicts in favor of the branch, in a proposed change or with the"
                     " ResolveDiffConflict mutation, or update the data so that both branches agree:"
-                    f" {', '.join(named)}."
+                    f" {', '.join(conflicts)}."
                 )
             info = replace(branch.info, branched_from=self.now(), fork_sequence=self.sequence)
             self.branches[name] = self.default_branch.fork(info)
-            carry_changes(branch, self.branches[name], info.branched_from)
+            copy_changes(branch, self.branches[name], info.branched_from)
 
-    def _open_branch(self, name: str, refusal: str) -> BranchStore:
+    def _require_open_branch(self, name: str, merged_message: str) -> BranchStore:
         if name not in self.branches:
-            raise MutationRefusedError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
+            raise ResolverError(f"Branch: {name} not found.", "BRANCH_NOT_FOUND", 400, {"branch_name": name})
         if self.branches[name].info.status == MERGED:
-            raise unprocessable(refusal)
+            raise build_validation_error(merged_message)
         return self.branches[name]
 
-    def writer(self, branch: str = DEFAULT_BRANCH, glimpse: Glimpse | None = None) -> BranchWriter:
-        """The writes of one branch, with all the server's checks; ``glimpse`` is what one of them read before."""
-        return BranchWriter(self, self.branches[branch], glimpse)
+    def get_writer(self, branch: str = DEFAULT_BRANCH, snapshot: ReadSnapshot | None = None) -> BranchWriter:
+        """Return a validating writer for a branch, which optionally acts on an earlier ``snapshot``."""
+        return BranchWriter(self, self.branches[branch], snapshot)
 
     def create(self, kind: str, fields: Mapping[str, Any], *, branch: str = DEFAULT_BRANCH) -> str:
-        """Put an object in from a test or demo: plain attribute values, ids for peers. Returns its id."""
+        """Create an object from plain attribute values and peer ids, and return its id."""
         with self.lock:
-            return self.writer(branch).create(kind, self._payload(kind, fields)).id
+            return self.get_writer(branch).create(kind, self._build_input(kind, fields)).id
 
     def update(self, node_id: str, fields: Mapping[str, Any], *, branch: str = DEFAULT_BRANCH) -> None:
         """Change an object as another client would."""
         with self.lock:
             node = self.branches[branch].nodes[node_id]
-            self.writer(branch).update(node, self._payload(node.kind.name, fields))
+            self.get_writer(branch).update(node, self._build_input(node.kind.name, fields))
 
     def delete(self, node_id: str, *, branch: str = DEFAULT_BRANCH) -> None:
         """Delete an object as another client would, with the server's checks and cascades."""
         with self.lock:
             node = self.branches[branch].nodes[node_id]
-            self.writer(branch).delete(node.kind.name, {"id": node_id})
+            self.get_writer(branch).delete(node.kind.name, {"id": node_id})
 
     def get(self, node_id: str, *, branch: str = DEFAULT_BRANCH) -> Node | None:
-        """A copy of an object, None where it is not on the branch."""
+        """Return a copy of an object, or None if it is not on the branch."""
         with self.lock:
             node = self.branches[branch].nodes.get(node_id)
             return node.copy() if node is not None else None
 
     def count(self, kind: str, *, branch: str = DEFAULT_BRANCH) -> int:
-        """How many objects of a kind or generic there are."""
+        """Return the number of objects of a kind or generic."""
         with self.lock:
             return self.branches[branch].count(kind)
 
     def content(self, *, branch: str = DEFAULT_BRANCH) -> list[dict[str, Any]]:
-        """All objects without ids and times, in a canonical order: equal for two stores that hold the same."""
+        """Return all objects in a canonical form without ids and timestamps, for comparing stores."""
         with self.lock:
-            return branch_content(self.branches[branch])
+            return dump_branch(self.branches[branch])
 
-    def _payload(self, kind: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+    def _build_input(self, kind: str, fields: Mapping[str, Any]) -> dict[str, Any]:
         model = self.model.kinds[kind]
-        return {name: _wrapped(model.ends.get(name), value) for name, value in fields.items()}
+        return {name: _wrap_value(model.ends.get(name), value) for name, value in fields.items()}
 
 
-def _wrapped(end: Any, value: Any) -> Any:
+def _wrap_value(end: Any, value: Any) -> Any:
     if end is None:
         return {"value": value}
     if isinstance(value, str):

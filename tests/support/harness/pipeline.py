@@ -96,7 +96,7 @@ class WholePath:
     def _nodes(self, kind: str, identity: Mapping[str, Any]) -> list[Any]:
         store = self.sandbox.store
         with store.lock:
-            nodes = list(store.branches[self.branch].of_kind(kind))
+            nodes = list(store.branches[self.branch].iter_nodes(kind))
         return [node for node in nodes if all(node.values.get(name) == value for name, value in identity.items())]
 
     # --- planning

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 
-from consumers.sandbox import RunningSandbox, SandboxStartError
+from consumers.sandbox import RunningSandbox
 from ledger.core.errors import ConfigurationError
 from tests.support.harness.graphql_client import GraphQLClient
 from tests.support.plans.sandbox_schema import sandbox_schema
@@ -145,9 +145,9 @@ def test_a_schema_document_of_another_shape_is_refused(tmp_path: Path) -> None:
 def test_a_taken_port_is_refused_and_a_stopped_sandbox_has_no_address(sandbox: RunningSandbox) -> None:
     taken = int(sandbox.url.rpartition(":")[2])
     second = RunningSandbox(sandbox_schema(), token="t", port=taken)
-    with pytest.raises(SandboxStartError, match="Next: choose another port"):
+    with pytest.raises(ConfigurationError, match="Choose another port"):
         second.start()
-    with pytest.raises(SandboxStartError, match="not started"):
+    with pytest.raises(RuntimeError, match="not running"):
         _ = second.url
 
 
