@@ -14,7 +14,7 @@ from ledger.app.api_orders import CommandOrders
 from ledger.app.tokens import Role
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
-from tests.support.ledgers.dashboard_scenario import shown_database
+from tests.support.ledgers.dashboard_scenario import create_dashboard_database
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 from tests.support.web.api import Served, listening, served
@@ -67,7 +67,7 @@ def database_of(server: PostgresServer) -> Iterator[dict[str, str]]:
 @pytest.fixture(scope="package")
 def shown_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
     """A ledger that no test of this package changes."""
-    yield from shown_database(postgres18_server)
+    yield from create_dashboard_database(postgres18_server)
 
 
 @pytest_asyncio.fixture(scope="package", loop_scope="session")

@@ -12,7 +12,7 @@ from playwright.async_api import Browser
 
 from ledger.app.tokens import Role
 from tests.e2e.browser.conftest import Site, database_of, site_over
-from tests.support.ledgers.dashboard_scenario import shown_database
+from tests.support.ledgers.dashboard_scenario import create_dashboard_database
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.browser import NARROW, SCHEMES, WIDE, chromium
 from tests.support.web.page_examples import ALL, EMPTY, FOR_NOBODY, Example
@@ -46,7 +46,7 @@ async def main(folder: Path) -> int:
 
 @asynccontextmanager
 async def _shown(server: PostgresServer, browser: Browser) -> AsyncIterator[Site]:
-    for dsns in shown_database(server):
+    for dsns in create_dashboard_database(server):
         async with site_over(dsns, browser) as site:
             yield site
 

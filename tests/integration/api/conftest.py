@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.support.ledgers.audit_scenario import told_database
+from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import Served, served
@@ -29,7 +29,7 @@ async def api(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> As
 @pytest.fixture
 def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
     """DSNs of a new copy of a ledger that tells a story (tests/support/ledgers/audit_scenario.py)."""
-    yield from told_database(postgres18_server)
+    yield from create_audit_database(postgres18_server)
 
 
 async def several_runs(recording: Recorder) -> None:

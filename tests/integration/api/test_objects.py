@@ -14,9 +14,9 @@ from ledger.app.tokens import Role
 from ledger.audit.history.objects import ObjectHistory, load_history
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
-from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, told_database, told_plan
+from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, create_audit_database, make_covered_plan
 from tests.support.ledgers.recorded_runs import Recorder, recorder
-from tests.support.ledgers.store import connection_to, let_lease_run_out
+from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
 
@@ -27,7 +27,7 @@ RED = f"/bindings/1/objects/{object_key(TAG, {'name': 'red'}).hex()}"
 
 @pytest.fixture
 def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    yield from told_database(postgres18_server)
+    yield from create_audit_database(postgres18_server)
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ async def told(told_dsns: dict[str, str]) -> AsyncIterator[Served]:
 async def _told_on(dsns: dict[str, str]) -> AsyncIterator[Recorder]:
     """Goes on with the story: who told it so far holds the lease no more."""
     async with connection_to(dsns["admin"]) as admin:
-        await let_lease_run_out(admin, 1)
+        await expire_lease(admin, 1)
     async with recorder(dsns) as recording:
         yield recording
 
@@ -141,7 +141,7 @@ async def test_blame_names_only_so_many_earlier_values_and_says_how_many_there_a
 
 async def _repainted(recording: Recorder, number: int) -> None:
     before = f"coat {number - 1}" if number else "warm"
-    plan = told_plan(
+    plan = make_covered_plan(
         f"run-paint-{number}",
         "painter",
         [changed_tag("red", description=f"coat {number}")],
@@ -155,7 +155,9 @@ async def _repainted(recording: Recorder, number: int) -> None:
 
 async def test_what_nobody_knows_is_left_out_and_null_is_a_value(told: Served, told_dsns: dict[str, str]) -> None:
     """A create saw nothing; an update whose plan saw null says so."""
-    plan = told_plan("run-null", "netbox", [changed_tag("blue", description=None)], {"blue": {"description": None}})
+    plan = make_covered_plan(
+        "run-null", "netbox", [changed_tag("blue", description=None)], {"blue": {"description": None}}
+    )
     async with _told_on(told_dsns) as recording:
         await commit(recording, plan, actor="ada", reason="")
         await recording.started(plan)

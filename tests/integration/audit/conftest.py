@@ -1,4 +1,4 @@
-"""A ledger with two recorded runs, recorded once per version and copied for each test."""
+"""Ledger fixtures, recorded once per PostgreSQL version and copied for each test."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.support.ledgers.audit_scenario import told_database
-from tests.support.ledgers.inbox_scenario import record_orders
-from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
-from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
+from tests.support.ledgers.audit_scenario import create_audit_database
+from tests.support.ledgers.inbox_scenario import record_inbox_scenario
+from tests.support.ledgers.recorded_runs import Recorder, copy_scenario, make_plan, recorder
+from tests.support.servers.postgres import PostgresServer
 
 
 async def record_two_runs(recording: Recorder) -> None:
-    """One run applied to its end, one that was interrupted, resumed and stopped."""
+    """Record one applied run, and one that is interrupted, resumed and stopped."""
     await recording.whole_run(make_plan("run-1"))
     stopped = make_plan("run-2", creates=4, deletes=1, source="device-library")
     await recording.commit(stopped)
@@ -28,7 +28,7 @@ async def record_two_runs(recording: Recorder) -> None:
 
 @pytest.fixture
 async def recording(ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    """Two runs, with everything at hand to record more."""
+    """Yield a recorder on a ledger that has two runs."""
     async with recorder(ledger_dsns) as recorded:
         await record_two_runs(recorded)
         yield recorded
@@ -36,37 +36,17 @@ async def recording(ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
 
 @pytest.fixture
 def recorded_dsns(postgres_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of the recorded ledger, on each version."""
-
-    async def migrate_and_record(admin_dsn: str) -> None:
-        await migrate_fully(admin_dsn)
-        async with recorder(_dsns(postgres_server, postgres_server.database_of(admin_dsn))) as recording:
-            await record_two_runs(recording)
-
-    name = postgres_server.create_database(postgres_server.template("two recorded runs", migrate_and_record))
-    yield _dsns(postgres_server, name)
-    postgres_server.drop_database(name)
-
-
-def _dsns(server: PostgresServer, name: str) -> dict[str, str]:
-    return {"admin": server.dsn(name)} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
+    """Yield the DSNs of a ledger with two runs, on each PostgreSQL version."""
+    yield from copy_scenario(postgres_server, record_two_runs)
 
 
 @pytest.fixture
-def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger that tells a story (tests/support/ledgers/audit_scenario.py)."""
-    yield from told_database(postgres18_server)
+def scenario_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a ledger with the audit scenario."""
+    yield from create_audit_database(postgres18_server)
 
 
 @pytest.fixture
-def ordered_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger whose orders came to every end (tests/support/ledgers/inbox_scenario.py)."""
-
-    async def migrate_and_order(admin_dsn: str) -> None:
-        await migrate_fully(admin_dsn)
-        async with recorder(_dsns(postgres18_server, postgres18_server.database_of(admin_dsn))) as recording:
-            await record_orders(recording)
-
-    name = postgres18_server.create_database(postgres18_server.template("ordered runs", migrate_and_order))
-    yield _dsns(postgres18_server, name)
-    postgres18_server.drop_database(name)
+def inbox_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a ledger with the inbox scenario."""
+    yield from copy_scenario(postgres18_server, record_inbox_scenario)

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 import pytest
 
 from ledger.app.tokens import Role
-from tests.support.ledgers.dashboard_scenario import shown_database
+from tests.support.ledgers.dashboard_scenario import create_dashboard_database
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import Served, make_tokens, served
 
@@ -16,7 +16,7 @@ from tests.support.web.api import Served, make_tokens, served
 @pytest.fixture(scope="package")
 def shown_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
     """A ledger that no test of this package changes, but for its tokens."""
-    yield from shown_database(postgres18_server)
+    yield from create_dashboard_database(postgres18_server)
 
 
 @pytest.fixture(scope="package")

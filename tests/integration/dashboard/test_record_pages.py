@@ -24,7 +24,7 @@ from ledger.events.catalog import NewEvent, PlanSealed, new_event
 from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
-from tests.support.ledgers.audit_scenario import TAG, told_database
+from tests.support.ledgers.audit_scenario import TAG, create_audit_database
 from tests.support.ledgers.dashboard_scenario import HOSTILE, OBJECT_PAGES
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer
@@ -179,7 +179,7 @@ async def test_workers_and_leases(site: Served) -> None:
 
 @pytest.fixture
 def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    yield from told_database(postgres18_server)
+    yield from create_audit_database(postgres18_server)
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from ledger.store.queries.records import CommandState, InFlight
 from tests.support.ledgers.events import BRANCH, URL
-from tests.support.ledgers.inbox_scenario import record_orders
+from tests.support.ledgers.inbox_scenario import record_inbox_scenario
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan, recorder
 from tests.support.ledgers.store import connection_to
 from tests.support.web.api import Served, served
@@ -30,7 +30,7 @@ _TOKEN = "give a valid token of the destination, then resume the run"
 @pytest.fixture
 async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
     async with recorder(postgres18_ledger_dsns) as recorded:
-        await record_orders(recorded)
+        await record_inbox_scenario(recorded)
         yield recorded
 
 
@@ -68,7 +68,7 @@ def _table(page: str, caption: str) -> list[str]:
 async def test_g03_a_refusal_stays_told_when_its_run_went_on(operator: Visitor, recording: Recorder) -> None:
     said = _words((await operator.get("/refused")).text)
     assert "No plan was refused" not in said
-    assert re.search(r"ordered-refused refused .* Its run went on and is now applied", said)
+    assert re.search(r"inbox-refused refused .* Its run went on and is now applied", said)
     assert "StalePlanError" in said
     again = make_plan("refused-twice", creates=1, deletes=0)
     await recording.commit(again)
@@ -76,7 +76,7 @@ async def test_g03_a_refusal_stays_told_when_its_run_went_on(operator: Visitor, 
     page = (await operator.get("/refused")).text
     assert re.findall(r'<h3 id="plan-\d+"><a class="run" href="/bindings/1/runs/([^"]+)"', page) == [
         "refused-twice",
-        "ordered-refused",
+        "inbox-refused",
     ], "the newest first"
     assert _words(page).count("Nothing happened to it since") == 1
 
@@ -98,7 +98,7 @@ async def test_refusals_go_on_page_by_page_behind_the_same_place(
         found += re.findall(r'<h3 id="plan-\d+"><a class="run" href="/bindings/1/runs/([^"]+)"', page)
         more = re.search(r'rel="next" href="([^"]+)"', page)
         following = html.unescape(more[1]) if more else None
-    assert found == ["refused-3", "refused-2", "refused-1", "refused-0", "ordered-refused"]
+    assert found == ["refused-3", "refused-2", "refused-1", "refused-0", "inbox-refused"]
 
 
 async def test_a_ledger_without_a_refusal_says_so_and_no_more(postgres18_ledger_dsns: dict[str, str]) -> None:
@@ -110,13 +110,13 @@ async def test_a_ledger_without_a_refusal_says_so_and_no_more(postgres18_ledger_
 
 @pytest.mark.rules("G3")
 async def test_g03_a_run_tells_every_order_and_who_had_it_begin_after_a_refusal(operator: Visitor) -> None:
-    page = (await operator.get("/bindings/1/runs/ordered-refused")).text
+    page = (await operator.get("/bindings/1/runs/inbox-refused")).text
     resumed, committed = _table(page, "orders")
     assert re.match(r"resume closed .* eve it is safe$", resumed)
     assert re.match(r"commit refused .* somebody$", committed)
     started = next(row for row in _table(page, "steps") if row.startswith("started"))
     assert "eve it is safe" in started
-    stopped = (await operator.get("/bindings/1/runs/ordered-stopped")).text
+    stopped = (await operator.get("/bindings/1/runs/inbox-stopped")).text
     assert [row.split()[0] for row in _table(stopped, "orders")] == ["resume", "stop", "commit"]
 
 
@@ -169,7 +169,7 @@ async def test_what_was_ordered_is_told_as_long_as_it_waits_and_below_what_is_wr
     plan = await _fails(recording, "gone", _DELETED)
     path = "/bindings/1/runs/gone?ordered=resume"
     assert "The order to resume is given" not in (await operator.get(path)).text
-    await recording.ordered_to_resume(plan, by="eve", reason="again")
+    await recording.submit_resume(plan, by="eve", reason="again")
     for page in ((await operator.get(path)).text, (await operator.part(path)).text):
         assert page.index("StaleDestinationIdError") < page.index("The order to resume is given")
         assert f'data-hx-get="{path}"' in page, "what is swapped asks for the same"
@@ -210,12 +210,12 @@ async def test_a_run_whose_writer_died_says_that_nobody_writes_it_and_that_the_n
 async def test_what_stopped_an_earlier_attempt_asks_for_nothing_while_the_run_goes_on(
     operator: Visitor, recording: Recorder
 ) -> None:
-    """``ordered-stopped``: its writer died at operation 1 and its order stays open."""
-    said = _words((await operator.get("/bindings/1/runs/ordered-stopped")).text)
+    """``inbox-stopped``: its writer died at operation 1 and its order stays open."""
+    said = _words((await operator.get("/bindings/1/runs/inbox-stopped")).text)
     assert "An earlier attempt stopped at operation 1: WriterDiedError" in said
     assert "nothing about this operation: the run goes on with it and sends it again" in said
     assert "Resume…" not in said
-    dead = _words((await operator.get("/bindings/1/runs/ordered-dead")).text)
+    dead = _words((await operator.get("/bindings/1/runs/inbox-dead")).text)
     assert "Stopped at operation 0: WriterDiedError" in dead, "to be stopped where its writer dies"
     assert "Resume…" in dead
 
@@ -250,7 +250,7 @@ async def test_the_inbox_tells_an_order_from_what_became_of_its_run(operator: Vi
         rows = " / ".join(_rows((await operator.get(path)).text))
         assert "commit closed gone failed" in rows
         assert "commit being carried out going applying" in rows
-        assert "commit waiting ordered-waits waiting" in rows
+        assert "commit waiting inbox-waits waiting" in rows
         assert "done" not in rows
 
 

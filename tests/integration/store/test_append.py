@@ -30,7 +30,7 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     connection_to,
     make_commit,
     open_writer,
@@ -51,7 +51,7 @@ async def test_g08_bytes_come_back_as_they_went_in_and_times_are_utc(
     stored = [event async for event in ledger.iter_events(lease.binding_id)][-1]
     assert stored.body == body
     assert stored.recorded_at.utcoffset() == timedelta(0)
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G8")
@@ -70,7 +70,7 @@ async def test_g08_positions_have_no_gaps_when_writers_and_committers_append_at_
                     await writer.append(lease, [replace(applied(lease, 99), kind="plan.committed")])
 
     await asyncio.gather(apply(), *(commit(n) for n in range(6)))
-    assert await chain_is_whole(ledger, lease.binding_id) == 1 + 40 + 30
+    assert await assert_chain_intact(ledger, lease.binding_id) == 1 + 40 + 30
 
 
 @pytest.mark.rules("G8")
@@ -93,7 +93,7 @@ async def test_g07_the_same_events_again_get_the_answer_of_the_first_time(
     await ledger.submit_commit(lease.binding_id, make_commit("another-run"))
     assert await writer.append(lease, batch, in_flight=mark) == first
     assert (first.first_position, first.last_position) == (2, 3)
-    assert await chain_is_whole(ledger, lease.binding_id) == 4
+    assert await assert_chain_intact(ledger, lease.binding_id) == 4
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ async def test_g07_a_known_event_id_with_other_content_is_an_alarm(
     with pytest.raises(EventConflictError) as refused:
         await writer.append(lease, [replace(event, **change)])
     assert refused.value.facts["known"] == {"event_id": str(event.event_id), "position": 2}
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G7")
@@ -131,7 +131,7 @@ async def test_g07_known_events_in_other_company_are_an_alarm(
     for batch in ([0, 3], [1, 0], [0, 2]):
         with pytest.raises(EventConflictError):
             await writer.append(lease, [applied(lease, ordinal) for ordinal in batch])
-    assert await chain_is_whole(ledger, lease.binding_id) == 4
+    assert await assert_chain_intact(ledger, lease.binding_id) == 4
 
 
 @pytest.mark.rules("G4", "G7")
@@ -212,7 +212,7 @@ async def test_too_many_events_and_too_large_bodies_are_refused_at_their_limits(
     with pytest.raises(BodyTooLargeError) as refused:
         await writer.append(lease, [applied(lease, 2001), sized(256 * 1024 + 1, 2002)])
     assert refused.value.facts == {"limit": 262144, "found": 262145}
-    assert await chain_is_whole(ledger, lease.binding_id) == 502
+    assert await assert_chain_intact(ledger, lease.binding_id) == 502
 
 
 @pytest.mark.parametrize(
@@ -234,7 +234,7 @@ async def test_g08_a_body_that_no_reader_could_use_is_refused(
 ) -> None:
     with pytest.raises(error):
         await writer.append(lease, [replace(applied(lease, 0), body=body)])
-    assert await chain_is_whole(ledger, lease.binding_id) == 1
+    assert await assert_chain_intact(ledger, lease.binding_id) == 1
 
 
 @pytest.mark.parametrize("missing", ["run_id", "operation_id", "ordinal", "attempt"])
@@ -283,7 +283,7 @@ async def test_a_refusal_of_a_run_may_be_recorded_without_a_lease(
     assert (row["first_position"], row["last_position"]) == (1, 1)
     stored = [event async for event in ledger.iter_events(binding_id)]
     assert stored[0].writer_epoch is None
-    await chain_is_whole(ledger, binding_id)
+    await assert_chain_intact(ledger, binding_id)
 
 
 async def test_each_binding_has_a_chain_of_its_own(
@@ -297,8 +297,8 @@ async def test_each_binding_has_a_chain_of_its_own(
         await asyncio.gather(
             writer.append(lease, [applied(lease, 0)]), second.append(other_lease, [applied(other_lease, 0)])
         )
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
-    assert await chain_is_whole(ledger, other) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, other) == 2
 
 
 @pytest.mark.parametrize("name", ["events", "events_of_run"])

@@ -24,10 +24,10 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     claim,
-    let_it_settle,
-    let_lease_run_out,
+    end_settle_period,
+    expire_lease,
     open_writer,
 )
 
@@ -57,7 +57,7 @@ async def test_g08_outcome_after_outcome_the_chain_is_whole_and_the_mark_moves(
     second = await writer.append(marked, [applied(marked, 1)], in_flight=THIRD)
     assert (first.first_position, first.last_position) == (2, 2)
     assert (second.first_position, second.last_position) == (3, 3)
-    assert await chain_is_whole(ledger, marked.binding_id) == 3
+    assert await assert_chain_intact(ledger, marked.binding_id) == 3
     stored = [event async for event in ledger.iter_events(marked.binding_id, run_id=RUN)]
     assert [event.hash for event in stored] == [first.head_hash, second.head_hash]
     assert [event.writer_epoch for event in stored] == [marked.epoch] * 2
@@ -71,17 +71,17 @@ async def test_g07_the_same_success_again_gets_the_answer_of_the_first_time(
 ) -> None:
     first = await writer.append(marked, [applied(marked, 0)], in_flight=SECOND)
     assert await writer.append(marked, [applied(marked, 0)], in_flight=SECOND) == first
-    assert await chain_is_whole(ledger, marked.binding_id) == 2
+    assert await assert_chain_intact(ledger, marked.binding_id) == 2
 
 
 @pytest.mark.rules("G2")
 async def test_g02_a_success_of_an_earlier_epoch_is_refused_even_under_the_same_name(
     writer: WriterStore, marked: Lease, admin: Any, ledger_dsns: dict[str, str], ledger: Ledger
 ) -> None:
-    await let_lease_run_out(admin, marked.binding_id)
+    await expire_lease(admin, marked.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         await claim(other, marked.binding_id, marked.owner)
-    await let_it_settle(admin, marked.binding_id)  # or the mark would be refused for that reason
+    await end_settle_period(admin, marked.binding_id)  # or the mark would be refused for that reason
     with pytest.raises(FencedWriterError):
         await writer.append(marked, [applied(marked, 0)], in_flight=SECOND)
     assert await _mark(ledger) == FIRST
@@ -119,7 +119,7 @@ async def test_g04_the_success_of_what_is_not_in_flight_is_refused_as_ever(
     with pytest.raises(error):
         await writer.append(marked, [applied(marked, ordinal, attempt=attempt, run_id=run_id)], in_flight=mark)
     assert await _mark(ledger) == FIRST
-    assert await chain_is_whole(ledger, marked.binding_id) == 1
+    assert await assert_chain_intact(ledger, marked.binding_id) == 1
 
 
 async def test_g04_too_large_a_success_is_refused(writer: WriterStore, marked: Lease, ledger: Ledger) -> None:
@@ -153,6 +153,6 @@ async def test_nothing_is_marked_before_the_destination_is_quiet(
     with pytest.raises(SettlePeriodError):
         await writer.append(marked, [applied(marked, 0)], in_flight=SECOND)
     assert await _mark(ledger) == FIRST
-    await let_it_settle(admin, marked.binding_id)
+    await end_settle_period(admin, marked.binding_id)
     await writer.append(marked, [applied(marked, 0)], in_flight=SECOND)
     assert await _mark(ledger) == SECOND

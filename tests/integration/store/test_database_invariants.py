@@ -20,10 +20,10 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     claim,
     connection_to,
-    let_lease_run_out,
+    expire_lease,
     make_commit,
     run_started,
     run_stopped,
@@ -69,7 +69,7 @@ async def test_g04_an_outcome_takes_its_operation_out_of_flight(
     with pytest.raises(DoubtDroppedError):
         await writer.append(lease, [applied(lease, 0)], in_flight=to)
     await writer.append(lease, [applied(lease, 1)], in_flight=to)
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G4")
@@ -111,7 +111,7 @@ async def test_g02_nobody_is_no_holder_of_a_binding_that_was_given_back(
                 f"close_command_v1({binding}, null, {epoch}, 1, 'done')",
             ):
                 assert await _refused(ledger_dsns["writer"], f"select ledger.{call}") == "LG001", call
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G7")
@@ -123,7 +123,7 @@ async def test_g07_an_order_is_as_long_as_an_event_at_most_whatever_its_blanks(
     submit = "select * from ledger.submit_commit_v1($1, $2, $3, $4, 1, $5)"
     long = body + " " * (256 * 1024)
     assert await _refused(ledger_dsns["writer"], submit, binding_id, uuid.uuid4(), long, uuid.uuid4(), event) == "LG007"
-    assert await chain_is_whole(ledger, binding_id) == 0
+    assert await assert_chain_intact(ledger, binding_id) == 0
 
 
 @pytest.mark.rules("G4")
@@ -146,7 +146,7 @@ async def test_g02_an_epoch_is_opened_once_under_whatever_id(
         OPENED,
     )
     assert state == "23505"
-    assert await chain_is_whole(ledger, lease.binding_id) == 1
+    assert await assert_chain_intact(ledger, lease.binding_id) == 1
 
 
 @pytest.mark.rules("G7")
@@ -160,7 +160,7 @@ async def test_g07_a_commit_is_in_the_log_only_with_its_order_and_once(
     assert await _refused(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
     await ledger.submit_commit(binding_id, make_commit())
     assert await _refused(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G7")
@@ -199,7 +199,7 @@ async def test_g02_without_the_lease_nobody_ends_a_run_that_was_committed(
 async def test_g02_no_lease_and_no_quiet_period_lasts_for_years(
     writer: WriterStore, lease: Lease, admin: Any, ledger: Ledger
 ) -> None:
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     for seconds in (86_401.0, 1e11, float("inf"), float("nan")):
         for ttl, settle in ((seconds, 1.0), (1.0, seconds)):
             with pytest.raises(InvalidCallError):
@@ -241,4 +241,4 @@ async def test_g08_arrays_of_any_shape_leave_a_whole_chain(
             except asyncpg.PostgresError as error:
                 refused = error.sqlstate
                 assert refused in ("LG009", "23502", "23514")
-            assert await chain_is_whole(ledger, lease.binding_id) == 1 + appended
+            assert await assert_chain_intact(ledger, lease.binding_id) == 1 + appended

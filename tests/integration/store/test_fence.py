@@ -23,10 +23,10 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     claim,
-    let_it_settle,
-    let_lease_run_out,
+    end_settle_period,
+    expire_lease,
     open_writer,
     unknown,
 )
@@ -39,7 +39,7 @@ async def test_g02_a_writer_that_lost_its_lease_appends_nothing(
     ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
         with pytest.raises(FencedWriterError) as refused:
@@ -56,7 +56,7 @@ async def test_g02_a_writer_that_lost_its_lease_appends_nothing(
 async def test_g02_the_epoch_decides_even_where_the_owner_has_the_same_name(
     writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         await claim(other, lease.binding_id, lease.owner)
         with pytest.raises(FencedWriterError):
@@ -72,7 +72,7 @@ async def test_g02_even_a_repeat_of_what_it_once_recorded_is_refused_to_a_fenced
     writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         await claim(other, lease.binding_id, "writer-2")
     with pytest.raises(FencedWriterError):
@@ -124,7 +124,7 @@ async def test_g02_of_many_claims_at_once_one_wins(
 
     answers = await asyncio.gather(*(try_to(f"writer-{n}") for n in range(8)))
     assert sum(isinstance(answer, Lease) for answer in answers) == 1
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G2", "G8")
@@ -141,7 +141,7 @@ async def test_g02_each_claim_raises_the_epoch_and_stands_in_the_log(
         "process_id": "process of writer-2",
         "role": "ledger_writer",
     }
-    await chain_is_whole(ledger, lease.binding_id)
+    await assert_chain_intact(ledger, lease.binding_id)
 
 
 @pytest.mark.rules("G2")
@@ -169,7 +169,7 @@ async def test_g02_a_claim_from_an_epoch_that_has_moved_on_is_refused(
 async def test_g02_only_the_owner_renews_and_the_database_counts_the_time(
     writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any
 ) -> None:
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     await writer.renew(lease)
     row = await ledger.get_binding(BINDING)
     assert row is not None
@@ -184,7 +184,7 @@ async def test_g02_a_take_over_finds_the_operation_in_flight_and_waits_until_it_
 ) -> None:
     mark = InFlight(RUN, 0, 1)
     await writer.append(lease, [], in_flight=mark)
-    await let_lease_run_out(admin, lease.binding_id)
+    await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
         assert successor.in_flight == mark
@@ -193,7 +193,7 @@ async def test_g02_a_take_over_finds_the_operation_in_flight_and_waits_until_it_
         with pytest.raises(SettlePeriodError) as refused:
             await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
         assert 20 < refused.value.facts["seconds"] <= 30
-        await let_it_settle(admin, lease.binding_id)
+        await end_settle_period(admin, lease.binding_id)
         await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
     row = await ledger.get_binding(BINDING)
     assert row is not None

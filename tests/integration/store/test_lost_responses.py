@@ -15,10 +15,10 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     claim,
     connection_to,
-    let_lease_run_out,
+    expire_lease,
     make_commit,
     open_writer,
     until,
@@ -52,7 +52,7 @@ async def test_g07_the_answer_to_a_commit_is_lost_and_asking_again_leaves_one_ro
         assert relay.accepted == 2
         assert (appended.first_position, appended.last_position) == (3, 3)
         await writer.append(lease, [applied(lease, 2)], in_flight=None)
-    assert await chain_is_whole(ledger, binding_id) == 4
+    assert await assert_chain_intact(ledger, binding_id) == 4
     assert [event.ordinal async for event in ledger.iter_events(binding_id, run_id=RUN)] == [0, 1, 2]
 
 
@@ -65,7 +65,7 @@ async def test_g07_a_request_that_never_arrived_is_asked_again(
         await writer.append(lease, [applied(lease, 0)])
         relay.arm("lose request")
         await writer.append(lease, [applied(lease, 1)])
-    assert await chain_is_whole(ledger, binding_id) == 3
+    assert await assert_chain_intact(ledger, binding_id) == 3
 
 
 @pytest.mark.parametrize("fault", ["lose answer", "lose request"])
@@ -85,7 +85,7 @@ async def test_g07_a_claim_whose_answer_is_lost_is_one_claim(
         await writer.release(second)
         assert relay.met.is_set()
     assert second.epoch == 2
-    assert await chain_is_whole(ledger, binding_id) == 2
+    assert await assert_chain_intact(ledger, binding_id) == 2
     row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.lease_owner is None
@@ -106,7 +106,7 @@ async def test_g07_a_submitted_order_whose_answer_is_lost_is_one_order(
         await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")
         assert relay.met.is_set()
         assert [order.kind for order in await ledger.list_open_commands(binding_id)] == ["commit", "stop"]
-        assert await chain_is_whole(ledger, binding_id) == 1
+        assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G4", "G7")
@@ -126,7 +126,7 @@ async def test_g07_the_backend_is_ended_inside_the_append_and_one_row_stands(
         await lock.rollback()
         appended = await append
     assert (appended.first_position, appended.last_position) == (2, 2)
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G4", "G7")
@@ -148,7 +148,7 @@ async def test_g04_a_cancelled_append_ends_first_and_is_recorded(
             await append
     assert [event.ordinal async for event in ledger.iter_events(lease.binding_id, run_id=RUN)] == [0]
     await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G4")
@@ -165,7 +165,7 @@ async def test_g04_an_append_under_a_time_limit_of_the_caller_is_recorded_too(
         await lock.rollback()
         with pytest.raises(TimeoutError):
             await append
-    assert await chain_is_whole(ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G2")
@@ -174,7 +174,7 @@ async def test_g02_fencing_is_told_at_once_and_never_asked_again(
 ) -> None:
     async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
-        await let_lease_run_out(admin, binding_id)
+        await expire_lease(admin, binding_id)
         async with open_writer(ledger_dsns["writer"]) as other:
             await claim(other, binding_id, "writer-2")
         before = await admin.fetchval("select xact_rollback from pg_stat_database where datname = current_database()")
@@ -199,7 +199,7 @@ async def test_g04_a_server_that_does_not_answer_costs_the_connection_within_its
         relay.arm("hold")
         await writer.append(lease, [applied(lease, 0)])
         assert relay.accepted == 2, "a third connection means that the driver's way to cancel was used"
-    assert await chain_is_whole(ledger, binding_id) == 2
+    assert await assert_chain_intact(ledger, binding_id) == 2
 
 
 async def always(relay: PostgresRelay, fault: Any) -> None:
@@ -244,7 +244,7 @@ async def test_calls_of_two_tasks_on_one_writer_wait_for_each_other(
     await asyncio.gather(
         *(writer.append(lease, [applied(lease, ordinal)]) for ordinal in range(5)), writer.renew(lease)
     )
-    assert await chain_is_whole(ledger, lease.binding_id) == 6
+    assert await assert_chain_intact(ledger, lease.binding_id) == 6
 
 
 async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str, str], binding_id: int) -> None:

@@ -14,7 +14,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.store.db.errors import AlarmError, DuplicateFactError, EventConflictError, LedgerUnavailableError
 from ledger.store.writer import WriterStore
 from tests.support.harness.real_writer import RealWriter
-from tests.support.ledgers.store import applied, chain_is_whole, claim, connection_to, open_writer
+from tests.support.ledgers.store import applied, assert_chain_intact, claim, connection_to, open_writer
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.proxies.postgres import PostgresRelay, relay_to
 from tests.support.servers.database_faults import held_commits, lease_has_run_out, refusing
@@ -55,7 +55,7 @@ async def test_ff26_wherever_an_answer_of_the_ledger_is_lost_in_a_run(real: Real
     assert met >= 3
     requests = Counter(entry.data["name"]["value"] for entry in real.sent())
     assert set(requests.values()) == {1}
-    await chain_is_whole(real.ledger, await real.binding_id())
+    await assert_chain_intact(real.ledger, await real.binding_id())
 
 
 @pytest.mark.rules("G4", "G7", "G8")
@@ -72,7 +72,7 @@ async def test_ff26_the_backend_is_ended_inside_the_commit_of_an_outcome(
         assert (await draining).ending == "run.applied"
     await require_once(real, "run-1")
     assert len(real.sent()) == 2
-    await chain_is_whole(real.ledger, await real.binding_id())
+    await assert_chain_intact(real.ledger, await real.binding_id())
 
 
 @pytest.mark.rules("G7", "G8")
@@ -93,7 +93,7 @@ async def test_ff26_one_event_twice_in_one_transaction_is_refused_by_its_first_e
                 await writer.append(lease, batch)
             assert isinstance(conflict.value, AlarmError)
         assert await real.head() == first.last_position
-    await chain_is_whole(real.ledger, await real.binding_id())
+    await assert_chain_intact(real.ledger, await real.binding_id())
 
 
 @pytest.mark.rules("G7", "G11")
@@ -147,7 +147,7 @@ async def test_ff26_the_ledger_stays_away_for_longer_than_the_lease(
     outcomes = await real.outcomes("run-1")
     assert [outcome for outcome in outcomes if outcome[1] != "unknown"] in (ONCE, [(0, "applied", 2), *ONCE[1:]])
     assert len(outcomes) - len(ONCE) == len(real.sent()) - 2 <= 1
-    await chain_is_whole(real.ledger, await real.binding_id())
+    await assert_chain_intact(real.ledger, await real.binding_id())
 
 
 async def _applied(real: RealWriter) -> bool:

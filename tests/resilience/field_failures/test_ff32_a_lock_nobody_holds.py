@@ -27,7 +27,7 @@ from tests.resilience.faults.writer_process import Task, run
 from tests.support.harness.memory_writer import Pauses
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
-from tests.support.ledgers.store import connection_to, let_lease_run_out, until
+from tests.support.ledgers.store import connection_to, expire_lease, until
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.proxies.transaction_pooler import pooler_to
 
@@ -162,7 +162,7 @@ async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
             return
         slept[0] = 1000.0
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
-            await let_lease_run_out(admin, await real.binding_id())
+            await expire_lease(admin, await real.binding_id())
         assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
 
     pauses.actions[Failpoint.BEFORE_DISPATCH] = sleep_and_lose
@@ -243,7 +243,7 @@ async def test_ff32_a_check_at_the_start_is_not_what_protects(
     async def lose() -> None:
         if pauses.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 1:
             async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
-                await let_lease_run_out(admin, await real.binding_id())
+                await expire_lease(admin, await real.binding_id())
             assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
             seen.update(position=await real.head(), requests=len(real.sent()))
 

@@ -25,7 +25,15 @@ from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter
-from tests.support.ledgers.store import RUN, applied, chain_is_whole, claim, connection_to, make_commit, open_writer
+from tests.support.ledgers.store import (
+    RUN,
+    applied,
+    assert_chain_intact,
+    claim,
+    connection_to,
+    make_commit,
+    open_writer,
+)
 from tests.support.plans.artifacts import manifest_document, raw_run
 from tests.support.plans.inventory_operations import manufacturer
 
@@ -89,7 +97,7 @@ async def test_ff40_a_body_that_is_no_object_is_refused_by_the_database(
             await writer.append(lease, [event(body)])
         assert await real.head() == position, body
     await writer.append(lease, [event('{"node_id":"n"}')])
-    assert await chain_is_whole(real.ledger, await real.binding_id()) == 2
+    assert await assert_chain_intact(real.ledger, await real.binding_id()) == 2
 
 
 @pytest.mark.rules("G8")
@@ -181,7 +189,7 @@ async def test_ff40_positions_beyond_32_bits(
     assert row is not None
     assert row.in_flight == InFlight(RUN, HUGE, 1)
     assert (await real.events(RUN))[0].ordinal == BEYOND
-    assert await chain_is_whole(real.ledger, binding_id) == 2
+    assert await assert_chain_intact(real.ledger, binding_id) == 2
     for position in (BEYOND, HUGE):
         with pytest.raises(UnknownPositionError, match=str(position)):
             await real.ledger.submit_commit(binding_id, make_commit(binding=real.binding, ledger_position=position))
@@ -234,7 +242,7 @@ async def test_ff40_two_events_of_one_transaction_have_the_time_of_their_own(
         assert await connection.fetchval("select now()") == began
     first, second = (await real.events("run-1"))[-2:]
     assert began < first.recorded_at < second.recorded_at
-    assert await chain_is_whole(real.ledger, lease.binding_id) == 3
+    assert await assert_chain_intact(real.ledger, lease.binding_id) == 3
 
 
 @pytest.mark.rules("A59")
@@ -286,4 +294,4 @@ async def test_ff40_what_is_refused_leaves_the_writer_usable(
     with pytest.raises((StoreError, asyncpg.DataError)):
         await writer.append(lease, [applied(lease, 2**63)])
     await writer.append(lease, [applied(lease, 0)])
-    assert await chain_is_whole(real.ledger, lease.binding_id) == 2
+    assert await assert_chain_intact(real.ledger, lease.binding_id) == 2

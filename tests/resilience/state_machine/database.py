@@ -22,7 +22,7 @@ from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
 from tests.resilience.state_machine.facts import HOST, opened
 from tests.resilience.state_machine.tables import Tables
-from tests.support.ledgers.store import let_it_settle
+from tests.support.ledgers.store import end_settle_period
 
 T = TypeVar("T")
 OWNERS = ("writer-a", "writer-b", "writer-c")
@@ -89,7 +89,7 @@ class Database:
 
     def let_it_settle(self, binding_id: int) -> None:
         """Time passes: the quiet period of this binding is over, by the database's clock."""
-        self.run(let_it_settle(self.admin, binding_id))
+        self.run(end_settle_period(self.admin, binding_id))
 
     async def _claim(self, owner: str, binding_id: int, binding: DestinationBinding, expected: int) -> Lease:
         event = opened(binding, owner, expected + 1)

@@ -16,7 +16,15 @@ from ledger.store.writer import WriterStore
 from scripts.paths import ROOT
 from tests.security.roles.conftest import OWNER
 from tests.security.roles.privileges import EXPECTED, granted, table
-from tests.support.ledgers.store import BINDING, applied, chain_is_whole, claim, connection_to, open_writer, unknown
+from tests.support.ledgers.store import (
+    BINDING,
+    applied,
+    assert_chain_intact,
+    claim,
+    connection_to,
+    open_writer,
+    unknown,
+)
 
 pytestmark = pytest.mark.integration
 
@@ -131,7 +139,7 @@ async def test_g08_look_alikes_of_tables_functions_operators_and_types_change_no
             uuid.uuid4(),
             opened,
         )
-        assert await chain_is_whole(ledger, row.id) == row.head_position + 3
+        assert await assert_chain_intact(ledger, row.id) == row.head_position + 3
     await connection.close()
 
 
@@ -179,7 +187,7 @@ async def test_g08_no_setting_of_a_session_changes_what_is_recorded(
         first = await writer.append(lease, [applied(lease, 0)], in_flight=None)
         assert await plain.append(lease, [applied(lease, 0)], in_flight=None) == first
         assert await writer.append(lease, [applied(lease, 0)], in_flight=None) == first
-        assert await chain_is_whole(ledger, binding_id) == 2
+        assert await assert_chain_intact(ledger, binding_id) == 2
     await connection.close()
 
 

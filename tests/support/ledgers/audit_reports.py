@@ -1,4 +1,4 @@
-"""Audits of a ledger that somebody with all rights edited before."""
+"""Helpers to edit a ledger as a superuser and verify it."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from tests.support.ledgers.store import connection_to
 from tests.support.ledgers.tampering import unguarded
 
 
-async def audited(dsns: dict[str, str]) -> VerifyReport:
-    """An audit with the reader's rights alone: an auditor needs no more."""
+async def run_verify(dsns: dict[str, str]) -> VerifyReport:
+    """Verify the test binding with the reader role."""
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
         return await verify_binding(ledger, BINDING)
 
 
 async def edit(dsns: dict[str, str], *statements: str) -> None:
-    """Do it with all rights and cover the tracks: everything but the edit is as it was."""
+    """Run statements with the triggers temporarily disabled."""
     async with connection_to(dsns["admin"]) as admin, unguarded(admin):
         for statement in statements:
-            done = await admin.execute(statement)
-            assert not done.endswith(" 0"), f"nothing was edited: {statement}"
+            status = await admin.execute(statement)
+            assert not status.endswith(" 0"), f"nothing was edited: {statement}"
 
 
-def failed(report: VerifyReport) -> set[Level]:
-    """The levels with a finding."""
+def get_failed_levels(report: VerifyReport) -> set[Level]:
+    """Return the levels that have findings."""
     return {level.level for level in report.levels if level.status is Status.FAILED}

@@ -1,11 +1,10 @@
-"""A ledger that tells a story an auditor could be asked about: several sources, people, outcomes, before-images.
+"""A ledger with several sources, actors and outcomes, for audit tests.
 
-Runs, in order (each plan with the coverage that the planner would have written):
+Runs, in order:
 
-    run-create   netbox    ada   creates tags red, blue and green; all applied
-    run-update   library   bob   updates red, whose answer is lost; resumed by eve, applied at the second attempt;
-                                 then updates blue and is refused: failed
-    run-doubt    netbox    ada   updates red and blue; the answer about red is lost, nothing goes on
+    run-create   netbox    ada   creates the tags red, blue and green
+    run-update   library   bob   updates red (unknown, resumed by eve, applied), then fails on blue
+    run-doubt    netbox    ada   updates red (unknown) and never attempts blue
     run-delete   netbox    ada   records the delete of green
 """
 
@@ -22,24 +21,24 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageLine
 from ledger.plan.format.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
-from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, make_commit, recorder
+from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit
 from tests.support.plans.operations import create, delete, update
-from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
+from tests.support.servers.postgres import PostgresServer
 
 TAG = "BuiltinTag"
 
 
 def tag(name: str, **fields: Any) -> PlannedOperation:
-    """A create of a tag."""
+    """Build a create of a tag."""
     return create(TAG, {"name": name}, {"name": name, **fields})
 
 
 def changed_tag(name: str, **fields: Any) -> PlannedOperation:
-    """An update of a tag by the id that the story's destination gave it."""
+    """Build an update of a tag."""
     return update(TAG, {"name": name}, {"name": name, **fields}, destination_id=f"node-{name}")
 
 
-def told_plan(
+def make_covered_plan(
     run_id: str,
     source: str,
     operations: Sequence[PlannedOperation],
@@ -47,19 +46,16 @@ def told_plan(
     *,
     unchanged: Sequence[str] = (),
 ) -> RecordedPlan:
-    """A plan with its account.
+    """Build a plan with the coverage that the planner would write.
 
-    Args:
-        run_id: of the run.
-        source: the sync's name.
-        operations: in any order.
-        observed: for each tag that is updated, the values that differed.
-        unchanged: tags that were considered and are as they should be.
+    ``observed`` maps each updated tag to its previous values. ``unchanged`` names tags that have no operation.
     """
     ordered = sorted(operations, key=lambda operation: (operation.tier, operation.operation_id))
     lines = b"".join(operation.line() for operation in ordered)
-    covered = [_covered(operation, (observed or {}).get(operation.identity["name"], {})) for operation in ordered]
-    covered += [_line("none", name, destination_id=f"node-{name}") for name in unchanged]
+    covered = [
+        _build_coverage(operation, (observed or {}).get(operation.identity["name"], {})) for operation in ordered
+    ]
+    covered += [_build_line("none", name, destination_id=f"node-{name}") for name in unchanged]
     covered.sort(key=lambda line: line.order)
     coverage = tuple(line.line() for line in covered)
     counts = {action: sum(line.action == action for line in covered) for action in COVERAGE_ACTIONS}
@@ -80,24 +76,24 @@ def told_plan(
     return RecordedPlan(run_id, source, tuple(ordered), manifest, encode_checksum_body(document), checksum, coverage)
 
 
-def _covered(operation: PlannedOperation, observed: Mapping[str, Any]) -> CoverageLine:
+def _build_coverage(operation: PlannedOperation, observed: Mapping[str, Any]) -> CoverageLine:
     action = {"create": "create", "update": "update", "delete": "remove"}[operation.action]
     payload = operation.payload or {}
     differences = {name: {"observed": value, "desired": payload.get(name)} for name, value in observed.items()}
-    known = None if action == "create" else f"node-{operation.identity['name']}"
-    return _line(
+    node_id = None if action == "create" else f"node-{operation.identity['name']}"
+    return _build_line(
         action,
         operation.identity["name"],
         kind=operation.kind,
         identity=operation.identity,
         operation_id=operation.operation_id,
         differences=differences,
-        destination_id=known,
+        destination_id=node_id,
         tier=operation.tier,
     )
 
 
-def _line(action: str, name: str, **fields: Any) -> CoverageLine:
+def _build_line(action: str, name: str, **fields: Any) -> CoverageLine:
     return CoverageLine.model_validate(
         {
             "kind": TAG,
@@ -111,40 +107,40 @@ def _line(action: str, name: str, **fields: Any) -> CoverageLine:
 
 
 async def commit(recording: Recorder, plan: RecordedPlan, *, actor: str, reason: str) -> None:
-    """Commit and store a plan on somebody's word."""
-    commit_of_plan = make_commit(plan).model_copy(update={"actor": actor, "reason": reason})
-    await recording.ledger.submit_commit(recording.binding_id, commit_of_plan)
+    """Commit and store a plan with the given actor and reason."""
+    plan_commit = make_commit(plan).model_copy(update={"actor": actor, "reason": reason})
+    await recording.ledger.submit_commit(recording.binding_id, plan_commit)
     await recording.store(plan)
 
 
-CREATED = told_plan(
+CREATED = make_covered_plan(
     "run-create", "netbox", [tag("red", description="a", tags=["x"]), tag("blue", description="b"), tag("green")]
 )
-UPDATED = told_plan(
+UPDATED = make_covered_plan(
     "run-update",
     "library",
     [changed_tag("red", description="warm", tags=["x"]), changed_tag("blue", description="cold")],
     {"red": {"description": "a"}, "blue": {"description": "b"}},
     unchanged=[f"other-{number}" for number in range(20)],
 )
-DOUBTED = told_plan(
+DOUBTED = make_covered_plan(
     "run-doubt",
     "netbox",
     [changed_tag("red", description="a"), changed_tag("blue", description="blue again")],
     {"red": {"description": "warm"}, "blue": {"description": "b"}},
 )
-DELETED = told_plan("run-delete", "netbox", [delete(TAG, {"name": "green"})])
-TOLD_PLANS = (CREATED, UPDATED, DOUBTED, DELETED)
+DELETED = make_covered_plan("run-delete", "netbox", [delete(TAG, {"name": "green"})])
+SCENARIO_PLANS = (CREATED, UPDATED, DOUBTED, DELETED)
 
 
-async def tell(recording: Recorder) -> None:
-    """Record the story."""
+async def record_audit_scenario(recording: Recorder) -> None:
+    """Record the four runs."""
     await commit(recording, CREATED, actor="ada", reason="first import")
     await recording.started(CREATED)
     for ordinal in range(len(CREATED.operations)):
         await recording.outcome(CREATED, ordinal, "applied")
     await recording.ended(CREATED, "run.applied")
-    await _update(recording)
+    await _record_update(recording)
     await commit(recording, DOUBTED, actor="ada", reason="ticket 7")
     await recording.started(DOUBTED)
     await recording.outcome(DOUBTED, 0, "unknown")
@@ -155,12 +151,12 @@ async def tell(recording: Recorder) -> None:
     await recording.ended(DELETED, "run.applied")
 
 
-async def _update(recording: Recorder) -> None:
+async def _record_update(recording: Recorder) -> None:
     await commit(recording, UPDATED, actor="bob", reason="colours of the year")
     await recording.started(UPDATED)
     await recording.outcome(UPDATED, 0, "unknown")
     await recording.ended(UPDATED, "run.interrupted")
-    await recording.ordered_to_resume(UPDATED, by="eve", reason="looked, it is safe")
+    await recording.submit_resume(UPDATED, by="eve", reason="looked, it is safe")
     body = RunResumed(by="eve", reason="looked, it is safe", from_ordinal=0, policy=Policy())
     await recording.event("run.resumed", body, UPDATED.run_id, n="resume")
     await recording.outcome(UPDATED, 0, "applied", attempt=2)
@@ -168,18 +164,6 @@ async def _update(recording: Recorder) -> None:
     await recording.ended(UPDATED, "run.failed", n=1)
 
 
-def told_database(server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger with the story; for fixtures."""
-
-    async def migrate_and_tell(admin_dsn: str) -> None:
-        await migrate_fully(admin_dsn)
-        async with recorder(_dsns(server, server.database_of(admin_dsn))) as recording:
-            await tell(recording)
-
-    name = server.create_database(server.template("a told story", migrate_and_tell))
-    yield _dsns(server, name)
-    server.drop_database(name)
-
-
-def _dsns(server: PostgresServer, name: str) -> dict[str, str]:
-    return {"admin": server.dsn(name)} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
+def create_audit_database(server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a fresh copy of this scenario."""
+    yield from copy_scenario(server, record_audit_scenario)

@@ -1,23 +1,23 @@
-"""What else somebody with all rights puts right after an edit of the log, so that nothing in the database tells."""
+"""Follow-up edits that make the rest of the database consistent with a tampered log."""
 
 from __future__ import annotations
 
 from typing import Any
 
 
-async def fit_inbox(admin: Any) -> None:
-    """Orders and the epoch of the writers, as a log would have left them that had always been like this."""
-    for statement in _FITTED_INBOX:
+async def rewrite_inbox(admin: Any) -> None:
+    """Rewrite the inbox and the writer epoch to match the log."""
+    for statement in _INBOX_STATEMENTS:
         await admin.execute(statement)
 
 
 _ENDS = "('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted')"
-_FITTED_INBOX = (
+_INBOX_STATEMENTS = (
     "delete from ledger.inbox i where i.kind <> 'commit' or not exists (select from ledger.event e"
     " where e.binding_id = i.binding_id and e.run_id = i.run_id and e.kind = 'plan.committed')",
     "update ledger.inbox i set position = e.position from ledger.event e"
     " where e.binding_id = i.binding_id and e.run_id = i.run_id and e.kind = 'plan.committed'",
-    # each resumption that the log still has was ordered when its run had ended, in the words that the log has
+    # Recreate the command of each resumption that is still in the log.
     f"""
     insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position, state, closed_at)
     select e.binding_id, 2000000 + e.position, gen_random_uuid(), 'resume', e.run_id,
@@ -58,7 +58,7 @@ _FITTED_INBOX = (
 )
 
 
-async def forget_read_side(admin: Any) -> None:
-    """It would tell; whoever thinks of it has it computed anew."""
+async def delete_projections(admin: Any) -> None:
+    """Delete the projections, which would reveal the edit."""
     await admin.execute("delete from ledger.projection_document")
     await admin.execute("delete from ledger.projection_cursor")

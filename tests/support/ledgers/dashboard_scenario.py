@@ -1,10 +1,10 @@
-"""A ledger with something on every page: the told story, refusals, a worker, a checkpoint; and hostile text everywhere.
+"""A ledger with content for every dashboard page, including malicious text.
 
-Beside the runs of :mod:`tests.support.ledgers.audit_scenario`:
+It adds rejected messages, a worker, a checkpoint and these runs to the audit scenario:
 
-    run-hostile   everything in it that anybody may choose is chosen by an enemy; stops in doubt at its second operation
-    run-refused   refused with many findings, before anything was written
-    run-waits     committed, and nobody takes it up
+    run-hostile   has malicious text in every free-form field, and ends with an unknown outcome
+    run-refused   is refused with many findings
+    run-waits     is committed but never started
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from ledger.core.errors import Finding
 from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_event
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
 from ledger.store.queries.records import MessageLocation
-from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, tag, tell, told_plan
+from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag
 from tests.support.ledgers.events import BRANCH, URL
-from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, make_commit, make_plan, recorder
+from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit, make_plan
 from tests.support.plans.operations import create, one
-from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
+from tests.support.servers.postgres import PostgresServer
 
 SCRIPT = "<script>window.ran = 1</script>"
 PICTURE = "\"'><img src=x onerror='window.ran = 1'>"
@@ -34,7 +34,7 @@ HOSTILE = (SCRIPT, PICTURE, REVERSED, ENDLESS)
 ALL_HOSTILE = " ".join((SCRIPT, PICTURE, REVERSED, ENDLESS))
 HOSTILE_ACTOR = f"{SCRIPT} {PICTURE} {REVERSED}"
 
-HOSTILE_RUN = told_plan(
+HOSTILE_RUN = make_covered_plan(
     "run-hostile",
     "netbox",
     [
@@ -46,46 +46,48 @@ HOSTILE_RUN = told_plan(
     ],
     {"red": {"description": f"was {ALL_HOSTILE}"}},
 )
-REFUSED_RUN = told_plan("run-refused", "library", [tag("violet")])
+REFUSED_RUN = make_covered_plan("run-refused", "library", [tag("violet")])
 OBJECT_PAGES = {name: object_key(TAG, {"name": name}).hex() for name in ("red", "blue", "green", *HOSTILE)}
 SITE_PAGE = object_key("LocationSite", {"name": SCRIPT}).hex()
 
 
-async def show(recording: Recorder) -> None:
-    """Record all of it."""
-    await tell(recording)
-    await _hostile_run(recording)
-    await _refused_run(recording)
+async def record_dashboard_scenario(recording: Recorder) -> None:
+    """Record the scenario."""
+    await record_audit_scenario(recording)
+    await _record_hostile_run(recording)
+    await _record_refused_run(recording)
     await commit(recording, make_plan("run-waits", creates=1), actor="ada", reason="when somebody comes")
     ledger = recording.ledger
-    stranger = DestinationBinding(url="http://other.example/instance", branch=f"{SCRIPT} {PICTURE} {REVERSED}"[:200])
-    other = await ledger.register_binding(stranger)
+    other_binding = DestinationBinding(
+        url="http://other.example/instance", branch=f"{SCRIPT} {PICTURE} {REVERSED}"[:200]
+    )
+    other = await ledger.register_binding(other_binding)
     lost = make_commit(make_plan("run-lost", creates=1)).model_copy(
-        update={"binding": stranger.normalised(), "actor": HOSTILE_ACTOR, "reason": ALL_HOSTILE}
+        update={"binding": other_binding.normalised(), "actor": HOSTILE_ACTOR, "reason": ALL_HOSTILE}
     )
     await ledger.submit_commit(other, lost)
     for offset, text in enumerate(HOSTILE):
-        place = MessageLocation("plan-commits", 0, offset)
-        await ledger.refuse_message(place, digest=bytes(32), findings=[_finding(text)], binding=None)
-    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[stranger], held=1, ttl=86_400.0)
+        location = MessageLocation("plan-commits", 0, offset)
+        await ledger.refuse_message(location, digest=bytes(32), findings=[_make_finding(text)], binding=None)
+    await ledger.send_heartbeat("worker-1", host=PICTURE, serves=[other_binding], held=1, ttl=86_400.0)
     row = next(row for row in await ledger.list_bindings() if row.id == recording.binding_id)
     key = SigningKey("shown", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
     await publish_checkpoint(ledger, row, [key])
 
 
-async def _hostile_run(recording: Recorder) -> None:
+async def _record_hostile_run(recording: Recorder) -> None:
     await commit(recording, HOSTILE_RUN, actor=HOSTILE_ACTOR, reason=ALL_HOSTILE)
     await recording.started(HOSTILE_RUN)
     for ordinal in range(len(HOSTILE_RUN.operations) - 2):
         await recording.outcome(HOSTILE_RUN, ordinal, "applied")
     failed = OperationFailed(error="RefusedError", message=ALL_HOSTILE, next_action=ALL_HOSTILE)
-    await _outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 2, "failed", failed)
+    await _record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 2, "failed", failed)
     unknown = OperationUnknown(error="ReadTimeout", message=ALL_HOSTILE, sent=True, next_action=ALL_HOSTILE)
-    await _outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 1, "unknown", unknown)
+    await _record_outcome(recording, HOSTILE_RUN, len(HOSTILE_RUN.operations) - 1, "unknown", unknown)
     await recording.ended(HOSTILE_RUN, "run.interrupted")
 
 
-async def _outcome(
+async def _record_outcome(
     recording: Recorder, plan: RecordedPlan, ordinal: int, outcome: str, body: OperationFailed | OperationUnknown
 ) -> None:
     event = new_event(
@@ -102,30 +104,20 @@ async def _outcome(
     await recording.writer.append(recording.lease, [event])
 
 
-async def _refused_run(recording: Recorder) -> None:
+async def _record_refused_run(recording: Recorder) -> None:
     await commit(recording, REFUSED_RUN, actor=HOSTILE_ACTOR, reason="ticket 9")
-    findings = [_finding(text) for text in HOSTILE] * 3
-    whole = [finding.model_dump(mode="json") for finding in findings] * 5
-    cut = Truncation(total=len(whole), sha256=await recording.ledger.store_detail(canonical_json_bytes(whole)))
+    findings = [_make_finding(text) for text in HOSTILE] * 3
+    all_findings = [finding.model_dump(mode="json") for finding in findings] * 5
+    cut = Truncation(
+        total=len(all_findings), sha256=await recording.ledger.store_detail(canonical_json_bytes(all_findings))
+    )
     await recording.event("plan.refused", PlanRefused(findings=findings, cut=cut), REFUSED_RUN.run_id, n=0)
 
 
-def _finding(text: str) -> Finding:
+def _make_finding(text: str) -> Finding:
     return Finding(name="PeerNotFoundError", checked=text, expected=text, found=text, next_action=text)
 
 
-def shown_database(server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of this ledger; for fixtures."""
-
-    async def migrate_and_show(admin_dsn: str) -> None:
-        await migrate_fully(admin_dsn)
-        async with recorder(_dsns(server, server.database_of(admin_dsn))) as recording:
-            await show(recording)
-
-    name = server.create_database(server.template("a shown ledger", migrate_and_show))
-    yield _dsns(server, name)
-    server.drop_database(name)
-
-
-def _dsns(server: PostgresServer, name: str) -> dict[str, str]:
-    return {"admin": server.dsn(name)} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}
+def create_dashboard_database(server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a fresh copy of this scenario."""
+    yield from copy_scenario(server, record_dashboard_scenario)

@@ -1,4 +1,4 @@
-"""Chained events made without a database, for tests of the chain and of the folds."""
+"""An in-memory event log, for tests of the chain and the folds."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ START = datetime(2026, 11, 29, 12, 0, tzinfo=UTC)
 
 
 def operation_id(ordinal: int) -> str:
-    """An id in the shape of the plan's."""
+    """Return a well-formed operation id."""
     return f"op_{ordinal:016x}"
 
 
 @dataclass
 class EventLog:
-    """Appends events as the store would: next position, chained to the one before."""
+    """Appends events with consecutive positions and a valid hash chain."""
 
     url: str = URL
     branch: str = BRANCH
@@ -80,7 +80,7 @@ class EventLog:
         return event
 
     def commit(self, planned: int, *, run_id: str = RUN, source: str = "netbox") -> StoredEvent:
-        """``plan.committed`` of a plan with so many operations."""
+        """Append ``plan.committed`` for a plan with ``planned`` operations."""
         checksum = "c" * 64
         commit = PlanCommit(
             commit_id=commit_id(run_id, checksum),
@@ -99,27 +99,27 @@ class EventLog:
         return self.append("plan.committed", PlanCommitted(commit=commit), run_id=run_id)
 
     def applied(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
-        """``operation.applied``."""
+        """Append ``operation.applied``."""
         body = OperationApplied(node_id=f"node-{ordinal}", sent_ms=1, duration_ms=2)
         return self.append("operation.applied", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def skipped(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
-        """``operation.skipped``."""
+        """Append ``operation.skipped``."""
         body = OperationSkipped(why="recorded delete")
         return self.append("operation.skipped", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def failed(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
-        """``operation.failed``: proven unwritten."""
+        """Append ``operation.failed``: proven unwritten."""
         body = OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="make a fresh plan")
         return self.append("operation.failed", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def unknown(self, ordinal: int, *, attempt: int = 1, run_id: str = RUN) -> StoredEvent:
-        """``operation.unknown``: may have written."""
+        """Append ``operation.unknown``: may have written."""
         body = OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume")
         return self.append("operation.unknown", body, ordinal=ordinal, attempt=attempt, run_id=run_id)
 
     def started(self, planned: int, *, run_id: str = RUN, overlaps: Sequence[Overlap] = ()) -> StoredEvent:
-        """``run.started``."""
+        """Append ``run.started``."""
         body = RunStarted(
             plan_checksum="c" * 64,
             operations_count=planned,
@@ -130,12 +130,12 @@ class EventLog:
         return self.append("run.started", body, run_id=run_id)
 
     def resumed(self, ordinal: int, *, run_id: str = RUN) -> StoredEvent:
-        """``run.resumed``."""
+        """Append ``run.resumed``."""
         body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return self.append("run.resumed", body, run_id=run_id)
 
     def ended(self, kind: str, *, run_id: str = RUN) -> StoredEvent:
-        """``run.applied``, ``run.failed`` or ``run.interrupted``, with a body that no fold may believe."""
+        """Append a terminal event with deliberately wrong counts, which folds must ignore."""
         body = RunEnded(
             applied=999,
             skipped=999,
@@ -147,12 +147,12 @@ class EventLog:
         return self.append(kind, body, run_id=run_id)
 
     def stopped(self, *, run_id: str = RUN) -> StoredEvent:
-        """``run.stopped``."""
+        """Append ``run.stopped``."""
         return self.append("run.stopped", RunStopped(by="somebody", reason="lunch", last_ordinal=0), run_id=run_id)
 
 
 def rechained(events: Sequence[StoredEvent], *, start: int) -> list[StoredEvent]:
-    """What somebody does who edits an event and recomputes every hash from ``start`` on."""
+    """Return the events with all hashes recomputed from index ``start``."""
     result: list[StoredEvent] = []
     for index, event in enumerate(events):
         changed = event

@@ -1,4 +1,4 @@
-"""What whoever holds the files of an export can do to them, and write every digest of the manifest anew."""
+"""Forgeries of an export by an attacker who also updates its manifest."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ Row = dict[str, Any]
 Forgery = Callable[[Path, Random], None]
 
 
-def cover_up(root: Path, **changes: Any) -> None:
-    """Write the manifest for the files as they are now."""
+def rewrite_manifest(root: Path, **changes: Any) -> None:
+    """Rewrite the manifest to match the current files."""
     manifest = read_manifest(root)
     files = [describe_file(root, path) for path in list_files(root)]
     write_manifest(root, manifest.model_copy(update={"files": files, **changes}))
 
 
 def edit_rows(path: Path, change: Callable[[list[Row]], Sequence[Mapping[str, Any]]], *, group: int = 10) -> None:
-    """Write a table anew with other rows, in the columns that it has."""
+    """Rewrite a Parquet file with changed rows and the same schema."""
     schema = pq.read_schema(path)
     rows = change(pq.read_table(path).to_pylist())
     pq.write_table(pa.Table.from_pylist(list(rows), schema=schema), path, row_group_size=group)
@@ -36,15 +36,15 @@ def edit_rows(path: Path, change: Callable[[list[Row]], Sequence[Mapping[str, An
 
 @dataclass(frozen=True, slots=True)
 class ForgedExport:
-    """One kind of forgery, and the level that has to find it once the manifest was written anew."""
+    """A forgery and the level that must detect it."""
 
-    what: str
+    description: str
     forge: Forgery
     level: Level
 
 
-def _made_up(row: Row, position: int) -> Row:
-    """An event that says what somebody would like to have happened."""
+def _forge_event(row: Row, position: int) -> Row:
+    """Return a forged ``operation.applied`` row."""
     return {
         **row,
         "position": position,
@@ -53,8 +53,8 @@ def _made_up(row: Row, position: int) -> Row:
     }
 
 
-def _events(change: Callable[[list[Row], Random], Sequence[Row]]) -> Forgery:
-    """Other events, and no lines beside them, as of an export that was written without."""
+def _edit_events(change: Callable[[list[Row], Random], Sequence[Row]]) -> Forgery:
+    """Return a forgery that edits the events table and removes the optional NDJSON copy."""
 
     def forge(root: Path, random: Random) -> None:
         (root / "events.ndjson").unlink(missing_ok=True)
@@ -63,98 +63,102 @@ def _events(change: Callable[[list[Row], Random], Sequence[Row]]) -> Forgery:
     return forge
 
 
-def _runs(change: Callable[[list[Row], Random], Sequence[Row]]) -> Forgery:
+def _edit_runs(change: Callable[[list[Row], Random], Sequence[Row]]) -> Forgery:
     return lambda root, random: edit_rows(root / "runs.parquet", lambda rows: change(rows, random))
 
 
-def _invented_run(row: Row, **said: str) -> Row:
-    """A row of a run, or of one that never was, whose columns agree with the commit beside them."""
-    commit = {**json.loads(row["commit"]), **said}
+def _forge_run(row: Row, **changes: str) -> Row:
+    """Return a run's row with the same changes in its columns and its commit."""
+    commit = {**json.loads(row["commit"]), **changes}
     text = json.dumps(commit, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
-    return {**row, **{name: value for name, value in said.items() if name in row}, "commit": text}
+    return {**row, **{name: value for name, value in changes.items() if name in row}, "commit": text}
 
 
-def _invented_plan(root: Path, random: Random) -> None:
-    """A plan that no run was committed with, in its own folder and in the manifest."""
+def _add_plan(root: Path, random: Random) -> None:
+    """Add a plan that belongs to no run."""
     manifest = read_manifest(root)
     checksum = f"{random.getrandbits(256):064x}"
     shutil.copytree(root / "plans" / random.choice(manifest.plans), root / "plans" / checksum)
-    cover_up(root, plans=sorted([*manifest.plans, checksum]))
+    rewrite_manifest(root, plans=sorted([*manifest.plans, checksum]))
 
 
-def _file_too_many(root: Path, random: Random) -> None:
+def _add_file(root: Path, random: Random) -> None:
     name = random.choice(("notes.txt", "details/0", "plans/readme.md", "events.parquet.bak"))
     path = root / name
     path.parent.mkdir(exist_ok=True)
     path.write_bytes(b"x")
 
 
-def _in_front(rows: list[Row], random: Random) -> list[Row]:
-    return [_made_up(random.choice(rows), -random.randint(0, 10**6)), *rows]
+def _prepend_event(rows: list[Row], random: Random) -> list[Row]:
+    return [_forge_event(random.choice(rows), -random.randint(0, 10**6)), *rows]
 
 
-def _somewhere_in_front(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randint(1, len(rows) - 1)
-    return [*rows[:at], _made_up(rows[at], -random.randint(0, 10**6)), *rows[at:]]
+def _insert_negative_position(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randint(1, len(rows) - 1)
+    return [*rows[:index], _forge_event(rows[index], -random.randint(0, 10**6)), *rows[index:]]
 
 
-def _second_of_a_place(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows))
-    return [*rows[: at + 1], _made_up(rows[at], rows[at]["position"]), *rows[at + 1 :]]
+def _duplicate_position(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows))
+    return [*rows[: index + 1], _forge_event(rows[index], rows[index]["position"]), *rows[index + 1 :]]
 
 
-def _behind(rows: list[Row], random: Random) -> list[Row]:
-    return [*rows, _made_up(rows[-1], rows[-1]["position"] + random.randint(1, 10))]
+def _append_event(rows: list[Row], random: Random) -> list[Row]:
+    return [*rows, _forge_event(rows[-1], rows[-1]["position"] + random.randint(1, 10))]
 
 
-def _taken_out(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows) - 1)  # the last one is the head's
-    return rows[:at] + rows[at + 1 :]
+def _remove_event(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows) - 1)  # Keep the head event.
+    return rows[:index] + rows[index + 1 :]
 
 
-def _other_body(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows))
-    return [*rows[:at], {**rows[at], "body": rows[at]["body"] + " "}, *rows[at + 1 :]]
+def _change_body(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows))
+    return [*rows[:index], {**rows[index], "body": rows[index]["body"] + " "}, *rows[index + 1 :]]
 
 
-def _run_twice(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows))
-    return [_invented_run(rows[at], actor="mallory", reason="made up"), *rows]
+def _duplicate_run(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows))
+    return [_forge_run(rows[index], actor="mallory", reason="made up"), *rows]
 
 
-def _run_too_many(rows: list[Row], random: Random) -> list[Row]:
-    return [*rows, _invented_run(random.choice(rows), run_id="run-made-up")]
+def _add_run(rows: list[Row], random: Random) -> list[Row]:
+    return [*rows, _forge_run(random.choice(rows), run_id="run-made-up")]
 
 
-def _runs_swapped(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows) - 1)
-    return [*rows[:at], rows[at + 1], rows[at], *rows[at + 2 :]]
+def _swap_runs(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows) - 1)
+    return [*rows[:index], rows[index + 1], rows[index], *rows[index + 2 :]]
 
 
-def _run_elsewhere(rows: list[Row], random: Random) -> list[Row]:
-    at = random.randrange(len(rows))
-    return [*rows[:at], {**rows[at], "committed_position": rows[at]["committed_position"] + 1}, *rows[at + 1 :]]
+def _move_run(rows: list[Row], random: Random) -> list[Row]:
+    index = random.randrange(len(rows))
+    return [
+        *rows[:index],
+        {**rows[index], "committed_position": rows[index]["committed_position"] + 1},
+        *rows[index + 1 :],
+    ]
 
 
 FORGERIES = (
-    ForgedExport("an event in front of the first", _events(_in_front), Level.POSITIONS),
-    ForgedExport("an event of a place in front of the first", _events(_somewhere_in_front), Level.POSITIONS),
-    ForgedExport("a second event of a position", _events(_second_of_a_place), Level.POSITIONS),
-    ForgedExport("an event behind the head", _events(_behind), Level.HEAD),
-    ForgedExport("an event taken out", _events(_taken_out), Level.CHAIN),
-    ForgedExport("another body of an event", _events(_other_body), Level.CHAIN),
-    ForgedExport("a second row of a run", _runs(_run_twice), Level.TABLES),
-    ForgedExport("a row of a run that never was", _runs(_run_too_many), Level.TABLES),
-    ForgedExport("two runs that changed places", _runs(_runs_swapped), Level.TABLES),
-    ForgedExport("a run that was committed elsewhere", _runs(_run_elsewhere), Level.TABLES),
-    ForgedExport("a plan too many", _invented_plan, Level.FILES),
-    ForgedExport("a file too many", _file_too_many, Level.FILES),
+    ForgedExport("an event before the first", _edit_events(_prepend_event), Level.POSITIONS),
+    ForgedExport("an event with a negative position", _edit_events(_insert_negative_position), Level.POSITIONS),
+    ForgedExport("a duplicate position", _edit_events(_duplicate_position), Level.POSITIONS),
+    ForgedExport("an event after the head", _edit_events(_append_event), Level.HEAD),
+    ForgedExport("a removed event", _edit_events(_remove_event), Level.CHAIN),
+    ForgedExport("a changed body", _edit_events(_change_body), Level.CHAIN),
+    ForgedExport("a second row of a run", _edit_runs(_duplicate_run), Level.TABLES),
+    ForgedExport("an extra run", _edit_runs(_add_run), Level.TABLES),
+    ForgedExport("swapped runs", _edit_runs(_swap_runs), Level.TABLES),
+    ForgedExport("a changed commit position", _edit_runs(_move_run), Level.TABLES),
+    ForgedExport("an extra plan", _add_plan, Level.FILES),
+    ForgedExport("an extra file", _add_file, Level.FILES),
 )
 
 
 def forge(root: Path, random: Random) -> ForgedExport:
-    """Forge an export at random, and write its manifest anew."""
+    """Apply a random forgery and update the manifest."""
     forgery = random.choice(FORGERIES)
     forgery.forge(root, random)
-    cover_up(root)
+    rewrite_manifest(root)
     return forgery

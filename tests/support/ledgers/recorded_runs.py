@@ -1,9 +1,9 @@
-"""Whole runs recorded in a real database through the store's own functions, without a destination."""
+"""Record runs in a real database through the store, without a destination."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -35,6 +35,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.queries.records import AppendResult, CommandState, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
+from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 
 BINDING = DestinationBinding(url=URL, branch=BRANCH)
 
@@ -58,12 +59,12 @@ class RecordedPlan:
 
     @property
     def digest(self) -> str:
-        """Of the raw artifact."""
+        """The artifact digest."""
         return artifact_digest(self.manifest, b"".join(self.lines))
 
 
 def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: str = "netbox") -> RecordedPlan:
-    """A plan of tags; the same numbers give the same checksum for every run."""
+    """Build a plan of tags. Its checksum does not depend on the run id."""
     operations = []
     for tier, action, count in ((0, "create", creates), (1, "delete", deletes)):
         for number in range(count):
@@ -100,7 +101,7 @@ def make_plan(run_id: str = RUN, *, creates: int = 3, deletes: int = 1, source: 
 
 
 def make_commit(plan: RecordedPlan) -> PlanCommit:
-    """The commit of a plan."""
+    """Build the commit of a plan."""
     return PlanCommit(
         commit_id=commit_id(plan.run_id, plan.checksum),
         run_id=plan.run_id,
@@ -161,7 +162,7 @@ class Recorder:
         reason: str | None = None,
         overlaps: Sequence[Overlap] = (),
     ) -> AppendResult:
-        """``run.started``; ``by`` and ``reason`` are those of the order to resume a refused run."""
+        """Append ``run.started``. Pass ``by`` and ``reason`` for a refused run that was resumed."""
         body = RunStarted(
             plan_checksum=plan.checksum,
             operations_count=len(plan.operations),
@@ -173,44 +174,44 @@ class Recorder:
         )
         return await self.event("run.started", body, plan.run_id, n=0)
 
-    async def ordered_to_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
-        """As an operator orders it, under the usual policy."""
+    async def submit_resume(self, plan: RecordedPlan, *, by: str, reason: str) -> None:
+        """Submit a resume command with the default policy."""
         await self.ledger.submit_resume(self.binding_id, run_id=plan.run_id, by=by, reason=reason, policy=Policy())
 
     async def refused(self, plan: RecordedPlan) -> AppendResult:
-        """``plan.refused``, as stale."""
+        """Append ``plan.refused`` for a stale plan."""
         finding = Finding(name="StalePlanError", checked="c", expected="e", found="f", next_action="n")
         return await self.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
 
     async def resumed(self, plan: RecordedPlan, ordinal: int) -> AppendResult:
-        """Ordered, and ``run.resumed``."""
-        await self.ordered_to_resume(plan, by="somebody", reason="again")
+        """Submit a resume command and append ``run.resumed``."""
+        await self.submit_resume(plan, by="somebody", reason="again")
         body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
     async def outcome(self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1) -> AppendResult:
-        """One outcome."""
+        """Append the outcome of one attempt."""
         bodies: Mapping[str, Body] = {
             "applied": OperationApplied(node_id=f"node-{ordinal}", sent_ms=1, duration_ms=2),
             "skipped": OperationSkipped(why="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),
         }
-        event = _outcome(plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
+        event = _build_outcome(plan, ordinal, f"operation.{outcome}", bodies[outcome], attempt)
         return await self.writer.append(self.lease, [event])
 
-    async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keeps_order: bool) -> AppendResult:
-        """What a successor records of the operation in flight and its run; the order stays open to be carried on."""
+    async def crashed(self, plan: RecordedPlan, ordinal: int, *, n: str | int, keep_command_open: bool) -> AppendResult:
+        """Record a writer crash during an operation, as the next writer would."""
         unknown = OperationUnknown(error=WRITER_DIED, message="gone", sent=True, next_action="resume")
         events = [
-            _outcome(plan, ordinal, "operation.unknown", unknown, 1),
+            _build_outcome(plan, ordinal, "operation.unknown", unknown, 1),
             new_event("run.interrupted", _ENDED, url=URL, branch=BRANCH, n=n, run_id=plan.run_id),
         ]
-        closed = [] if keeps_order else await self._ended_orders("run.interrupted", plan.run_id)
+        closed = [] if keep_command_open else await self._list_commands_to_close("run.interrupted", plan.run_id)
         return await self.writer.append(self.lease, events, close_commands=closed)
 
     async def ended(self, plan: RecordedPlan, kind: str, *, n: str | int = 0) -> AppendResult:
-        """A terminal event."""
+        """Append a terminal event."""
         if kind == "run.stopped":
             return await self.event(
                 kind, RunStopped(by="somebody", reason="lunch", last_ordinal=None), plan.run_id, n=n
@@ -218,16 +219,20 @@ class Recorder:
         return await self.event(kind, _ENDED, plan.run_id, n=n)
 
     async def event(self, kind: str, body: Body, run_id: str, *, n: str | int) -> AppendResult:
-        """Any event of a run; one that ends it closes what was ordered for it."""
+        """Append an event of a run. A terminal event closes the run's commands."""
         event = new_event(kind, body, url=URL, branch=BRANCH, n=n, run_id=run_id)
-        return await self.writer.append(self.lease, [event], close_commands=await self._ended_orders(kind, run_id))
+        return await self.writer.append(
+            self.lease, [event], close_commands=await self._list_commands_to_close(kind, run_id)
+        )
 
-    async def _ended_orders(self, kind: str, run_id: str) -> list[tuple[int, CommandState]]:
+    async def _list_commands_to_close(self, kind: str, run_id: str) -> list[tuple[int, CommandState]]:
         if kind not in TERMINAL_KINDS:
             return []
-        orders = [order for order in await self.ledger.list_open_commands(self.binding_id) if order.run_id == run_id]
+        commands = [
+            command for command in await self.ledger.list_open_commands(self.binding_id) if command.run_id == run_id
+        ]
         refused = kind == "plan.refused"
-        return [(order.inbox_id, "refused" if refused and order.kind != "stop" else "done") for order in orders]
+        return [(command.inbox_id, "refused" if refused and command.kind != "stop" else "done") for command in commands]
 
     async def whole_run(self, plan: RecordedPlan) -> None:
         """Commit, store, start, apply creates, skip deletes, end."""
@@ -243,7 +248,7 @@ _ENDED = RunEnded(
 )
 
 
-def _outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int) -> NewEvent:
+def _build_outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: int) -> NewEvent:
     return new_event(
         kind,
         body,
@@ -259,7 +264,7 @@ def _outcome(plan: RecordedPlan, ordinal: int, kind: str, body: Body, attempt: i
 
 @asynccontextmanager
 async def recorder(dsns: Mapping[str, str]) -> AsyncIterator[Recorder]:
-    """A claimed binding to record on."""
+    """Claim the test binding and yield a recorder for it."""
     async with (
         await Ledger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger,
         await WriterStore.open(dsns["writer"], allow_unsafe_fsync=True) as writer,
@@ -269,3 +274,21 @@ async def recorder(dsns: Mapping[str, str]) -> AsyncIterator[Recorder]:
             binding_id, owner="tests", ttl=86_400, settle=0, body_host="host", body_process_id="process"
         )
         yield Recorder(ledger, writer, binding_id, lease)
+
+
+def build_dsns(server: PostgresServer, database: str) -> dict[str, str]:
+    """Return the DSN of a database for the administrator and for each role."""
+    return {"admin": server.dsn(database)} | {key: server.dsn(database, user=role) for key, role in ROLES.items()}
+
+
+def copy_scenario(server: PostgresServer, record: Callable[[Recorder], Awaitable[None]]) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a fresh copy of a scenario, which is recorded once per server."""
+
+    async def prepare(admin_dsn: str) -> None:
+        await migrate_fully(admin_dsn)
+        async with recorder(build_dsns(server, server.database_of(admin_dsn))) as recording:
+            await record(recording)
+
+    database = server.create_database(server.template(record.__name__, prepare))
+    yield build_dsns(server, database)
+    server.drop_database(database)

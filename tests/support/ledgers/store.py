@@ -1,4 +1,4 @@
-"""Bindings, commits, events and plans for tests of the store; and ways to look behind its back."""
+"""Builders and direct database access for tests of the store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ RUN = "20261129T1900-0a1b2c3d"
 
 
 def make_commit(run_id: str = RUN, checksum: str = "c" * 64, *, source: str = "netbox", **changes: Any) -> PlanCommit:
-    """A commit of a plan with any checksum."""
+    """Build a commit with an arbitrary checksum."""
     values: dict[str, Any] = {
         "commit_id": commit_id(run_id, checksum),
         "run_id": run_id,
@@ -53,14 +53,14 @@ def make_commit(run_id: str = RUN, checksum: str = "c" * 64, *, source: str = "n
 
 
 def applied(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1, node_id: str = "node") -> NewEvent:
-    """The success of one operation; its id follows from the ordinal."""
+    """Build ``operation.applied`` with an operation id derived from the ordinal."""
     return applied_operation(lease, op_id(ordinal), ordinal, run_id=run_id, attempt=attempt, node_id=node_id)
 
 
 def applied_operation(
     lease: Lease, operation: str, ordinal: int, *, run_id: str = RUN, attempt: int = 1, node_id: str = "node"
 ) -> NewEvent:
-    """The success of a named operation."""
+    """Build ``operation.applied`` for the given operation id."""
     body = OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2)
     return new_event(
         "operation.applied",
@@ -76,7 +76,7 @@ def applied_operation(
 
 
 def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) -> NewEvent:
-    """An outcome that may have written."""
+    """Build ``operation.unknown``."""
     body = OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="look")
     return new_event(
         "operation.unknown",
@@ -92,25 +92,25 @@ def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) 
 
 
 def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
-    """A run whose gate was passed."""
+    """Build ``run.started``."""
     body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox", overlaps=[])
     return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 
 def run_resumed(lease: Lease, *, run_id: str = RUN, n: int) -> NewEvent:
-    """A run that goes on."""
+    """Build ``run.resumed``."""
     body = RunResumed(by="somebody", reason="test", from_ordinal=1, policy=Policy())
     return new_event("run.resumed", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 
 def run_stopped(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
-    """A run stopped between two operations."""
+    """Build ``run.stopped``."""
     body = RunStopped(by="somebody", reason="test", last_ordinal=None)
     return new_event("run.stopped", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 
 def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
-    """A run that ended in doubt about its first operation."""
+    """Build ``run.interrupted`` at the first operation."""
     body = RunEnded(
         applied=0, skipped=0, not_attempted=2, failed_operation=op_id(0), failed_operation_wrote=None, last_ordinal=0
     )
@@ -118,7 +118,7 @@ def run_interrupted(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
 
 
 def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
-    """A run applied to its end."""
+    """Build ``run.applied``."""
     body = RunEnded(
         applied=1, skipped=0, not_attempted=0, failed_operation=None, failed_operation_wrote=None, last_ordinal=0
     )
@@ -126,13 +126,13 @@ def run_applied(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
 
 
 def op_id(ordinal: int) -> str:
-    """An operation id."""
+    """Return a well-formed operation id."""
     return f"op_{ordinal:016x}"
 
 
 @dataclass(frozen=True)
 class TinyPlan:
-    """A plan as the store takes it: any number of creates of one kind."""
+    """A minimal plan of tag creates, in the form that the store accepts."""
 
     checksum: str
     body: bytes
@@ -142,7 +142,7 @@ class TinyPlan:
 
     @classmethod
     def of(cls, names: list[str], *, note: str = "") -> TinyPlan:
-        """Creates for these names; another ``note`` makes another plan of the same objects."""
+        """Build a plan that creates these tags. ``note`` changes only the checksum."""
         identities = [{"name": name} for name in names]
         ids = [operation_id("create", "BuiltinTag", identity) for identity in identities]
         lines = tuple(
@@ -160,7 +160,7 @@ class TinyPlan:
         )
 
     async def store(self, ledger: Ledger, coverage: list[bytes] | None = None) -> None:
-        """Store it."""
+        """Store the plan."""
         await ledger.store_plan(
             checksum=self.checksum,
             body=self.body,
@@ -172,14 +172,14 @@ class TinyPlan:
 
 @asynccontextmanager
 async def open_writer(dsn: str, **options: Any) -> AsyncIterator[WriterStore]:
-    """A writer's store on a test cluster."""
+    """Open a writer store on a test cluster."""
     async with await WriterStore.open(dsn, allow_unsafe_fsync=True, **options) as store:
         yield store
 
 
 @asynccontextmanager
 async def connection_to(dsn: str) -> AsyncIterator[Any]:
-    """A bare connection, to do what the store would not."""
+    """Open a raw connection that bypasses the store."""
     connection = await asyncpg.connect(dsn)
     try:
         yield connection
@@ -188,21 +188,21 @@ async def connection_to(dsn: str) -> AsyncIterator[Any]:
 
 
 async def claim(store: WriterStore, binding_id: int, owner: str = "writer-1", *, ttl: float = 86400.0) -> Lease:
-    """Claim with times that do not run out by themselves."""
+    """Claim a lease that does not expire during a test."""
     return await store.claim(
         binding_id, owner=owner, ttl=ttl, settle=30.0, body_host="host", body_process_id=f"process of {owner}"
     )
 
 
-async def let_lease_run_out(admin: Any, binding_id: int) -> None:
+async def expire_lease(admin: Any, binding_id: int) -> None:
     """Move the end of the lease into the past, instead of waiting for it."""
     await admin.execute(
         "update ledger.binding set lease_expires_at = clock_timestamp() - interval '1 ms' where id = $1", binding_id
     )
 
 
-async def let_it_settle(admin: Any, binding_id: int) -> None:
-    """Move the end of the quiet period into the past."""
+async def end_settle_period(admin: Any, binding_id: int) -> None:
+    """Move the end of the settle period into the past."""
     await admin.execute(
         "update ledger.binding set settle_until = clock_timestamp() - interval '1 ms' where id = $1", binding_id
     )
@@ -211,12 +211,12 @@ async def let_it_settle(admin: Any, binding_id: int) -> None:
 async def until(condition: Callable[[], Any], *, within: float = 20.0) -> None:
     """Wait until an awaited condition is true; fails after ``within`` seconds."""
     async with asyncio.timeout(within):
-        while not await condition():  # noqa: ASYNC110 - the other side is a database, which sets no event of ours
+        while not await condition():  # noqa: ASYNC110  # A database can only be polled.
             await asyncio.sleep(0.01)
 
 
-async def chain_is_whole(ledger: Ledger, binding_id: int) -> int:
-    """Recompute a binding's chain without its SQL; returns the number of events."""
+async def assert_chain_intact(ledger: Ledger, binding_id: int) -> int:
+    """Verify a binding's chain in Python and return the number of events."""
     position, previous = 0, bytes(32)
     async for event in ledger.iter_events(binding_id):
         position += 1

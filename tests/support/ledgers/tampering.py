@@ -1,4 +1,4 @@
-"""What somebody with all rights can do to a ledger: edit, cover the tracks, compute every hash anew."""
+"""Ways in which a superuser can tamper with a ledger."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 import asyncpg
 
-from tests.support.ledgers.cover_up import fit_inbox, forget_read_side
+from tests.support.ledgers.cover_up import delete_projections, rewrite_inbox
 
 TABLES = (
     "event",
@@ -27,7 +27,7 @@ TABLES = (
 
 @asynccontextmanager
 async def unguarded(admin: Any) -> AsyncIterator[None]:
-    """Switch the triggers off, and on again as they were: whoever edits a record covers the tracks."""
+    """Disable the protective triggers, and restore them afterwards."""
     for table in TABLES:
         await admin.execute(f"alter table ledger.{table} disable trigger all")
     try:
@@ -39,14 +39,14 @@ async def unguarded(admin: Any) -> AsyncIterator[None]:
                 await admin.execute(f"alter table ledger.{table} enable always trigger {trigger}")
 
 
-async def cut_off(admin: Any, position: int) -> None:
-    """Remove the end of every log behind a position, and set the heads back to it."""
+async def truncate_log(admin: Any, position: int) -> None:
+    """Delete all events after a position and reset the heads."""
     await admin.execute("delete from ledger.event where position > $1", position)
     await admin.execute(_HEADS)
 
 
 async def rechain(admin: Any) -> None:
-    """Compute every hash of every log anew, and set the heads."""
+    """Recompute all positions and hashes and reset the heads."""
     await admin.execute(_RECHAIN)
     await admin.execute(_HEADS)
 
@@ -85,49 +85,38 @@ end $$
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """One thing that was done to a ledger.
+    """One edit of a ledger. If ``covered``, the database is self-consistent and only a checkpoint can detect it."""
 
-    Attributes:
-        what: in words, for whoever has to look at a failure.
-        covered: whether every trace inside the database was covered, so that only a checkpoint can tell.
-    """
-
-    what: str
+    description: str
     covered: bool
 
 
 async def tamper(admin: Any, random: Random, *, signed: int) -> Edit:
-    """Do one random thing to the ledger, with all rights, and cover the tracks as far as that kind of edit allows.
-
-    Args:
-        admin: a superuser's connection.
-        random: what is done follows from its seed.
-        signed: the position of the checkpoint that is kept elsewhere; what is cut off or rewritten lies before it.
-    """
+    """Make one random edit through a superuser connection, at or before the checkpoint position ``signed``."""
     async with unguarded(admin):
         while True:
             kind = random.choice(_KINDS)
             try:
                 async with admin.transaction():
-                    what = await kind(admin, random, signed)
+                    description = await kind(admin, random, signed)
             except (asyncpg.IntegrityConstraintViolationError, asyncpg.DataError):
-                continue  # the tables' own rules refuse it: that is no edit that could be found
-            if what is not None:
-                return Edit(what, kind in (_cut_with_head, _rechained))
+                continue  # A constraint prevented the edit, so try another.
+            if description is not None:
+                return Edit(description, kind in (_truncate_with_head, _edit_and_rechain))
 
 
-async def _changed(admin: Any, random: Random, signed: int) -> str | None:
-    """One column of one event."""
+async def _change_column(admin: Any, random: Random, signed: int) -> str | None:
+    """Change one column of one event."""
     position = random.randint(1, signed)
     column, value = random.choice(_COLUMN_CHANGES)
     number = random.randint(1, 10**6)
     expression = value.format(number=number, byte=random.randrange(32))
-    done = await admin.execute(
+    status = await admin.execute(
         f"update ledger.event set {column} = {expression}"
         f" where position = $1 and {column} is distinct from {expression}",
         position,
     )
-    return f"{column} of event {position}: {expression}" if done == "UPDATE 1" else None
+    return f"{column} of event {position}: {expression}" if status == "UPDATE 1" else None
 
 
 _COLUMN_CHANGES = (
@@ -148,21 +137,21 @@ _COLUMN_CHANGES = (
 )
 
 
-async def _deleted(admin: Any, random: Random, signed: int) -> str | None:
+async def _delete_event(admin: Any, random: Random, signed: int) -> str | None:
     position = random.randint(1, signed)
     await admin.execute("delete from ledger.event where position = $1", position)
     return f"event {position} deleted"
 
 
-async def _swapped(admin: Any, random: Random, signed: int) -> str | None:
-    one, other = random.sample(range(1, signed + 1), 2)
-    for old, new in ((one, 10**6), (other, one), (10**6, other)):
+async def _swap_events(admin: Any, random: Random, signed: int) -> str | None:
+    first, other = random.sample(range(1, signed + 1), 2)
+    for old, new in ((first, 10**6), (other, first), (10**6, other)):
         await admin.execute("update ledger.event set position = $2 where position = $1", old, new)
-    return f"events {one} and {other} swapped"
+    return f"events {first} and {other} swapped"
 
 
-async def _inserted(admin: Any, random: Random, signed: int) -> str | None:
-    """An event that was never appended, chained to the one before it as it should be."""
+async def _insert_event(admin: Any, random: Random, signed: int) -> str | None:
+    """Insert a forged event that links to its predecessor."""
     position = random.randint(2, signed)
     await admin.execute("update ledger.event set position = position + 1000000 where position >= $1::bigint", position)
     await admin.execute("update ledger.event set position = position - 999999 where position > 1000000")
@@ -172,26 +161,26 @@ async def _inserted(admin: Any, random: Random, signed: int) -> str | None:
         " where position = $1::bigint - 1",
         position,
     )
-    return f"an event put in at {position}"
+    return f"an event inserted at {position}"
 
 
-async def _cut_without_head(admin: Any, random: Random, signed: int) -> str | None:
+async def _truncate_keeping_head(admin: Any, random: Random, signed: int) -> str | None:
     position = random.randint(1, signed)
     await admin.execute("delete from ledger.event where position > $1", position)
-    return f"everything behind {position} cut off, the head left"
+    return f"truncated after {position}, head unchanged"
 
 
-async def _cut_with_head(admin: Any, random: Random, signed: int) -> str | None:
+async def _truncate_with_head(admin: Any, random: Random, signed: int) -> str | None:
     position = random.randint(1, signed - 1)
-    await cut_off(admin, position)
-    await fit_inbox(admin)
-    await forget_read_side(admin)
-    return f"everything behind {position} cut off, the head with it"
+    await truncate_log(admin, position)
+    await rewrite_inbox(admin)
+    await delete_projections(admin)
+    return f"truncated after {position}, head reset"
 
 
-async def _rechained(admin: Any, random: Random, signed: int) -> str | None:
-    """A value, a person or an event that somebody would like to have been otherwise, and every hash computed anew."""
-    how = random.choice(
+async def _edit_and_rechain(admin: Any, random: Random, signed: int) -> str | None:
+    """Change or remove events, then recompute the chain."""
+    statement = random.choice(
         (
             "update ledger.event set body = replace(body, 'node-', 'edon-') where kind = 'operation.applied'",
             "update ledger.event set recorded_at = recorded_at - interval '1 day'",
@@ -200,14 +189,14 @@ async def _rechained(admin: Any, random: Random, signed: int) -> str | None:
         )
     )
     await admin.execute("delete from ledger.event where kind in ('plan.sealed', 'checkpoint.published')")
-    await admin.execute(how)
+    await admin.execute(statement)
     await rechain(admin)
-    await fit_inbox(admin)
-    await forget_read_side(admin)
-    return f"re-chained after: {how}"
+    await rewrite_inbox(admin)
+    await delete_projections(admin)
+    return f"re-chained after: {statement}"
 
 
-async def _plan_edited(admin: Any, random: Random, signed: int) -> str | None:
+async def _edit_plan(admin: Any, random: Random, signed: int) -> str | None:
     statement = random.choice(
         (
             "update ledger.plan_operation set line = replace(line, 'BuiltinTag', 'BuiltinTug') where ordinal = $1",
@@ -216,7 +205,7 @@ async def _plan_edited(admin: Any, random: Random, signed: int) -> str | None:
             "update ledger.plan_operation set operation_id = operation_id || '0' where ordinal = $1",
             "update ledger.plan_coverage set line = replace(line, 'node-', 'edon-') where ordinal >= $1",
             "delete from ledger.plan_coverage where ordinal = $1",
-            # further than any plan reaches, so that the key takes it; the order in which lines are read stays the same
+            # The offset avoids key conflicts and preserves the order of the lines.
             "update ledger.plan_operation set ordinal = ordinal + 1000 where ordinal >= $1",
             "update ledger.plan_coverage set ordinal = ordinal + 1000 where ordinal >= $1",
             "update ledger.plan set body = replace(body, 'v1', 'v2') where $1::bigint >= 0",
@@ -230,12 +219,12 @@ async def _plan_edited(admin: Any, random: Random, signed: int) -> str | None:
         )
     )
     ordinal = random.randint(0, 2)
-    done = await admin.execute(statement, ordinal)
-    return None if done.endswith(" 0") else f"{statement} ({ordinal})"
+    status = await admin.execute(statement, ordinal)
+    return None if status.endswith(" 0") else f"{statement} ({ordinal})"
 
 
-async def _order_edited(admin: Any, random: Random, signed: int) -> str | None:
-    """What was ordered, by whom, whether it was done; and the epoch under which the next order is carried out."""
+async def _edit_command(admin: Any, random: Random, signed: int) -> str | None:
+    """Change a command or the writer epoch."""
     statement = random.choice(
         (
             "update ledger.inbox set state = case state when 'done' then 'refused' else 'done' end,"
@@ -250,15 +239,15 @@ async def _order_edited(admin: Any, random: Random, signed: int) -> str | None:
             "update ledger.binding set writer_epoch = writer_epoch + $1::bigint",
         )
     )
-    # The last order may be one of which nothing came yet: taken out, it was never there.
+    # Skip the last command: if it had no effect yet, its removal cannot be detected.
     last = await admin.fetchval("select max(inbox_id) from ledger.inbox")
     number = random.randint(1, last - 1)
-    done = await admin.execute(statement, number)
-    return None if done.endswith(" 0") else f"{statement} ({number})"
+    status = await admin.execute(statement, number)
+    return None if status.endswith(" 0") else f"{statement} ({number})"
 
 
-async def _guard_edited(admin: Any, random: Random, signed: int) -> str | None:
-    """What refuses the next edit lets it pass, under the name that it had."""
+async def _weaken_guard(admin: Any, random: Random, signed: int) -> str | None:
+    """Replace a trigger or function with a weaker one of the same name."""
     statements = random.choice(
         (
             (
@@ -283,29 +272,29 @@ async def _guard_edited(admin: Any, random: Random, signed: int) -> str | None:
     return statements[-1]
 
 
-async def _seal_left(admin: Any, random: Random, signed: int) -> str | None:
-    """A run that was verified and never begun is taken for one that never was verified; its plan stays sealed.
+async def _delete_manifest(admin: Any, random: Random, signed: int) -> str | None:
+    """Delete the manifest of a run that never started, leaving its plan sealed.
 
-    Where another run has the same plan, nothing tells the two apart (docs/how-to/audit.md).
+    This cannot be detected if another run has the same plan (see docs/how-to/audit.md).
     """
-    done = await admin.execute(
+    status = await admin.execute(
         "delete from ledger.artifact a where not exists (select from ledger.event e where e.binding_id = a.binding_id"
         " and e.run_id = a.run_id and (e.kind = 'run.started' or e.kind like 'operation.%'))"
         " and (select count(*) from ledger.artifact o where o.plan_checksum = a.plan_checksum) = 1"
     )
-    return None if done.endswith(" 0") else "the manifest of a run that did not begin"
+    return None if status.endswith(" 0") else "the manifest of a run that did not begin"
 
 
-async def _hidden_row(admin: Any, random: Random, signed: int) -> str | None:
-    """A row where there is one, or in front of all: what refuses it is taken away, and its index put back without."""
-    table, constraint, places, columns, second = random.choice(_SECOND_ROWS)
+async def _insert_hidden_row(admin: Any, random: Random, signed: int) -> str | None:
+    """Drop a constraint and insert a duplicate or out-of-range row."""
+    table, constraint, key_columns, columns, second = random.choice(_SECOND_ROWS)
     await admin.execute(f"alter table ledger.{table} drop constraint {constraint}")
     if constraint.endswith("_pkey"):
-        await admin.execute(f"create index {constraint} on ledger.{table} ({places})")
-    done = await admin.execute(
+        await admin.execute(f"create index {constraint} on ledger.{table} ({key_columns})")
+    status = await admin.execute(
         f"insert into ledger.{table} select {columns} from ledger.{table} offset {random.randint(0, 5)} limit 1"
     )
-    return None if done.endswith(" 0") else f"{second} of {table}"
+    return None if status.endswith(" 0") else f"{second} of {table}"
 
 
 _EVENT_AT = (
@@ -314,7 +303,7 @@ _EVENT_AT = (
 )
 _SECOND_ROWS = (
     ("event", "event_pkey", "binding_id, position", _EVENT_AT.format("position"), "a second row"),
-    ("event", "event_position_check", "", _EVENT_AT.format("-position"), "a row in front of all"),
+    ("event", "event_position_check", "", _EVENT_AT.format("-position"), "a negative position"),
     ("plan_operation", "plan_operation_pkey", "plan_checksum, ordinal", "*", "a second row"),
     ("plan_coverage", "plan_coverage_pkey", "plan_checksum, ordinal", "*", "a second row"),
     (
@@ -327,44 +316,44 @@ _SECOND_ROWS = (
 )
 
 
-async def _read_side_edited(admin: Any, random: Random, signed: int) -> str | None:
+async def _edit_projection(admin: Any, random: Random, signed: int) -> str | None:
     number = random.randint(0, 30)
-    place = (
+    condition = (
         "(projection, subject, item) in (select projection, subject, item from ledger.projection_document"
         f" order by projection, subject, item offset {number} limit 1)"
     )
     statement = random.choice(
         (
-            f"delete from ledger.projection_document where {place}",
-            f"update ledger.projection_document set document = replace(document, '1', '2') where {place}"
+            f"delete from ledger.projection_document where {condition}",
+            f"update ledger.projection_document set document = replace(document, '1', '2') where {condition}"
             " and document <> replace(document, '1', '2')",
-            f"update ledger.projection_document set subject = subject || 'x' where {place}",
+            f"update ledger.projection_document set subject = subject || 'x' where {condition}",
             f"update ledger.projection_cursor set position = position - {1 + number % 3}",
             "update ledger.projection_cursor set position = 0",
             "delete from ledger.projection_cursor where projection ="
             f" (select projection from ledger.projection_document order by 1 offset {number} limit 1)",
         )
     )
-    done = await admin.execute(statement)
-    return None if done.endswith(" 0") else statement
+    status = await admin.execute(statement)
+    return None if status.endswith(" 0") else statement
 
 
 _KINDS = (
-    _changed,
-    _changed,
-    _changed,
-    _deleted,
-    _swapped,
-    _inserted,
-    _cut_without_head,
-    _cut_with_head,
-    _rechained,
-    _plan_edited,
-    _plan_edited,
-    _order_edited,
-    _order_edited,
-    _hidden_row,
-    _guard_edited,
-    _seal_left,
-    _read_side_edited,
+    _change_column,
+    _change_column,
+    _change_column,
+    _delete_event,
+    _swap_events,
+    _insert_event,
+    _truncate_keeping_head,
+    _truncate_with_head,
+    _edit_and_rechain,
+    _edit_plan,
+    _edit_plan,
+    _edit_command,
+    _edit_command,
+    _insert_hidden_row,
+    _weaken_guard,
+    _delete_manifest,
+    _edit_projection,
 )

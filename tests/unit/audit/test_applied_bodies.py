@@ -1,4 +1,4 @@
-"""The short way past bodies of applied operations lets nothing through that the long way would name."""
+"""The fast check of ``operation.applied`` bodies accepts only what the full check accepts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NODES = st.one_of(st.uuids().map(str), st.text(max_size=12))
 
 @settings(deadline=None)
 @given(_NODES, _NUMBERS, _NUMBERS)
-def test_what_takes_the_short_way_is_a_canonical_body(node_id: str, sent: int, duration: int) -> None:
+def test_accepted_body_is_valid_and_canonical(node_id: str, sent: int, duration: int) -> None:
     body = b'{"duration_ms":%d,"node_id":"%b","note":null,"sent_ms":%d}' % (
         duration,
         node_id.encode("utf-8", errors="backslashreplace"),
@@ -27,14 +27,15 @@ def test_what_takes_the_short_way_is_a_canonical_body(node_id: str, sent: int, d
 
 
 @given(st.uuids().map(str), st.integers(0, 10**9), st.integers(0, 10**9))
-def test_ordinary_bodies_take_it(node_id: str, sent: int, duration: int) -> None:
+def test_typical_body_is_accepted(node_id: str, sent: int, duration: int) -> None:
     body = OperationApplied(node_id=node_id, sent_ms=sent, duration_ms=duration).canonical_bytes()
     assert is_plain_body(body)
 
 
-def test_what_is_nearly_one_does_not() -> None:
+def test_nearly_canonical_body_is_rejected() -> None:
     good = OperationApplied(node_id="n", sent_ms=1, duration_ms=2).canonical_bytes()
     assert is_plain_body(good)
+    assert is_plain_body(good.replace(b"null", b'"a note"'))
     for old, new in (
         (b'"n"', b'"\\u006e"'),
         (b'"n"', b'"n\\""'),
@@ -44,6 +45,7 @@ def test_what_is_nearly_one_does_not() -> None:
         (b"}", b"} "),
         (b"}", b',"x":1}'),
         (b":null", b": null"),
-        (b"null", b'"a"'),
+        (b"null", b'"\\u0061"'),
+        (b"null", b"1"),
     ):
         assert not is_plain_body(good.replace(old, new)), new

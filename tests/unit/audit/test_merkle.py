@@ -1,4 +1,4 @@
-"""The tree is RFC 6962's, whatever its size; proofs lead to its root and to no other."""
+"""Merkle trees and inclusion proofs follow RFC 6962."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ledger.audit.checkpoints.merkle import EMPTY_ROOT, Frontier, InclusionProof
 
 
 def _root(leaves: list[bytes]) -> bytes:
-    """The definition, word for word (RFC 6962, 2.1)."""
+    """Compute the root by the recursive definition in RFC 6962, section 2.1."""
     if not leaves:
         return hashlib.sha256(b"").digest()
     if len(leaves) == 1:
@@ -28,7 +28,7 @@ _LEAVES = st.lists(st.binary(max_size=8), max_size=70)
 
 @settings(deadline=None)
 @given(_LEAVES, st.integers(0, 70))
-def test_a_tree_that_grows_has_the_root_of_the_definition_also_after_a_pause(leaves: list[bytes], pause: int) -> None:
+def test_restored_frontier_gives_reference_root(leaves: list[bytes], pause: int) -> None:
     tree = Frontier()
     for number, leaf in enumerate(leaves):
         if number == pause:
@@ -40,7 +40,7 @@ def test_a_tree_that_grows_has_the_root_of_the_definition_also_after_a_pause(lea
 
 @settings(deadline=None)
 @given(st.lists(_LEAVES, max_size=6))
-def test_leaves_that_come_together_make_the_tree_that_they_make_one_by_one(pages: list[list[bytes]]) -> None:
+def test_extend_equals_repeated_append(pages: list[list[bytes]]) -> None:
     together, apart = Frontier(), Frontier()
     for leaves in pages:
         together.extend(leaves)
@@ -51,7 +51,7 @@ def test_leaves_that_come_together_make_the_tree_that_they_make_one_by_one(pages
 
 @settings(deadline=None)
 @given(_LEAVES.filter(bool), st.data())
-def test_a_path_leads_from_its_leaf_to_the_root_and_from_no_other(leaves: list[bytes], data: st.DataObject) -> None:
+def test_path_proves_only_its_own_leaf(leaves: list[bytes], data: st.DataObject) -> None:
     index = data.draw(st.integers(0, len(leaves) - 1))
     proof = InclusionProof(index, len(leaves))
     for leaf in leaves:
@@ -67,7 +67,7 @@ def test_a_path_leads_from_its_leaf_to_the_root_and_from_no_other(leaves: list[b
             assert compute_root(leaves[index], other, len(leaves), path) != root
 
 
-def test_what_is_no_tree_is_refused() -> None:
+def test_invalid_tree_is_rejected() -> None:
     assert Frontier().root() == EMPTY_ROOT
     for size, roots in ((3, [bytes(32)]), (1, [bytes(31)]), (-1, [])):
         with pytest.raises(ValueError):
@@ -88,8 +88,8 @@ def test_what_is_no_tree_is_refused() -> None:
         (8, "5dc9da79a70659a9ad559cb701ded9a2ab9d823aad2f4960cfe370eff4604328"),
     ],
 )
-def test_the_roots_of_other_programs_come_out(count: int, root: str) -> None:
-    """Known answers of Certificate Transparency's own implementation."""
+def test_roots_match_test_vectors(count: int, root: str) -> None:
+    """The vectors come from the Certificate Transparency reference implementation."""
     leaves = ["", "00", "10", "2021", "3031", "40414243", "5051525354555657", "606162636465666768696a6b6c6d6e6f"]
     tree = Frontier()
     for leaf in leaves[:count]:

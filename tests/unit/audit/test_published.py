@@ -1,4 +1,4 @@
-"""How many events a signed head does not cover."""
+"""Counting the events that a checkpoint does not cover."""
 
 from __future__ import annotations
 
@@ -14,28 +14,28 @@ from ledger.store.queries.checkpoints import CheckpointEvent
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(
-    ("head", "signed", "event", "behind"),
+    ("head", "signed", "event", "uncovered"),
     [
         (11, 10, 11, 0),
-        (12, 10, 12, 2),  # what came while it was signed, and its own event
+        (12, 10, 12, 2),  # A concurrent event and the checkpoint's own event.
         (15, 10, 11, 4),
         (15, 10, None, 5),
         (10, 10, None, 0),
         (5, 10, 11, 0),
     ],
 )
-def test_g08_an_event_is_covered_by_what_was_signed_behind_it_alone(
-    head: int, signed: int, event: int | None, behind: int
+def test_g08_uncovered_count_excludes_only_adjacent_checkpoint_event(
+    head: int, signed: int, event: int | None, uncovered: int
 ) -> None:
-    assert count_events_after_checkpoint(head, signed, event) == behind
+    assert count_events_after_checkpoint(head, signed, event) == uncovered
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_checkpoint_that_is_none_covers_nothing() -> None:
+def test_g08_malformed_checkpoint_covers_nothing() -> None:
     body = CheckpointPublished(
         position=10, head_hash="", tree_root="", frontier=[], signed_at="", keys=[], note=""
     ).canonical_bytes()
-    mark = CheckpointEvent(11, uuid.UUID(int=0), "checkpoint.published", datetime.now(UTC), body)
+    entry = CheckpointEvent(11, uuid.UUID(int=0), "checkpoint.published", datetime.now(UTC), body)
     assert count_uncovered_events(12, None) == 12
-    assert count_uncovered_events(12, mark) == 1
-    assert count_uncovered_events(12, CheckpointEvent(11, mark.event_id, mark.kind, mark.recorded_at, b"{}")) == 12
+    assert count_uncovered_events(12, entry) == 1
+    assert count_uncovered_events(12, CheckpointEvent(11, entry.event_id, entry.kind, entry.recorded_at, b"{}")) == 12

@@ -1,4 +1,4 @@
-"""Replay records lose nothing; a report's levels say held, failed or not checked."""
+"""Replay records and verification reports."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_record_holds_every_field_that_is_hashed() -> None:
+def test_g08_record_contains_every_hashed_field() -> None:
     log = EventLog()
     event = log.applied(0)
     record = event_to_dict(event)
@@ -54,7 +54,7 @@ def test_g08_a_record_holds_every_field_that_is_hashed() -> None:
     ],
     ids=["blank", "order", "twice", "nan", "text", "bytes", "deep"],
 )
-def test_g08_bytes_that_parsing_would_lose_are_kept_beside(body: bytes, parsed: object) -> None:
+def test_g08_record_preserves_noncanonical_body(body: bytes, parsed: object) -> None:
     record = event_to_dict(EventLog().applied(0)._replace(body=body))
 
     assert record["body_text"] == body.decode("utf-8", errors="backslashreplace")
@@ -64,7 +64,7 @@ def test_g08_bytes_that_parsing_would_lose_are_kept_beside(body: bytes, parsed: 
 
 
 @pytest.mark.rules("G8", "G11")
-def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
+def test_g11_failed_report_raises_with_findings_and_exit_code() -> None:
     levels = {level: LevelReport(level) for level in Level}
     assert set(LEVEL_DESCRIPTIONS) == set(Level)
     assert set(LEVEL_UNITS) == set(Level)
@@ -81,10 +81,10 @@ def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
     )
     levels[Level.GUARDS].add("GuardOffError", "A check failed.", checked="triggers", expected="a", found="b")
     assert levels[Level.CHAIN].total == MAX_FINDINGS + 5
-    with pytest.raises(LedgerTamperedError) as refused:
+    with pytest.raises(LedgerTamperedError) as raised:
         report.require_intact()
-    assert refused.value.exit_code is ExitCode.TAMPERED
-    assert len(refused.value.findings) == MAX_FINDINGS + 2
+    assert raised.value.exit_code is ExitCode.TAMPERED
+    assert len(raised.value.findings) == MAX_FINDINGS + 2
     assert report.findings_total == MAX_FINDINGS + 7
     assert report.first_break == Break(900 - MAX_FINDINGS - 4, "ChainHash", Level.CHAIN)
     document = json.loads(json.dumps(report.to_dict()))
@@ -93,7 +93,7 @@ def test_g11_a_report_names_every_finding_and_leaves_with_nine() -> None:
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_level_holds_only_where_it_came_to_its_end_and_looked_at_something() -> None:
+def test_g08_level_passes_only_if_finished_and_nonempty() -> None:
     level = LevelReport(Level.PLANS)
     seen = [level.status]
     level.checked = 1
@@ -105,14 +105,14 @@ def test_g08_a_level_holds_only_where_it_came_to_its_end_and_looked_at_something
     level.checked = 0
     seen.append(level.status)
     assert seen == [Status.NOT_CHECKED, Status.NOT_CHECKED, Status.PASSED, Status.PASSED, Status.NOT_CHECKED]
-    nothing = LevelReport(Level.PLANS)
-    nothing.finish()
-    seen = [nothing.status]
-    nothing.add("PlanMismatch", "A check failed.", checked="a", expected="b", found="c")
-    assert [*seen, nothing.status] == [Status.EMPTY, Status.FAILED]
+    empty = LevelReport(Level.PLANS)
+    empty.finish()
+    seen = [empty.status]
+    empty.add("PlanMismatch", "A check failed.", checked="a", expected="b", found="c")
+    assert [*seen, empty.status] == [Status.EMPTY, Status.FAILED]
 
 
-def test_what_is_skipped_very_often_is_counted() -> None:
+def test_excess_skips_are_counted() -> None:
     level = LevelReport(Level.PLANS)
     for number in range(MAX_FINDINGS + 3):
         level.skip(f"run {number}")
@@ -121,7 +121,7 @@ def test_what_is_skipped_very_often_is_counted() -> None:
     assert level.unchecked[-1] == "and 3 more"
 
 
-def test_the_report_for_people_names_the_first_break_the_units_and_what_is_only_counted(
+def test_printed_report_shows_first_break_and_counts(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     level = LevelReport(Level.CHAIN, checked=1_234)

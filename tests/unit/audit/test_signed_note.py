@@ -1,4 +1,4 @@
-"""Signed notes are those of C2SP, and keys are what they say they are."""
+"""C2SP signed notes, checkpoints and the key folder."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from ledger.audit.checkpoints.signed_note import SigningKey, VerifyingKey, parse
 from ledger.audit.model.errors import AlreadyExistsError, CannotSignError, InvalidAuditFileError, KeyUnreadableError
 
 # The example of the format's first implementation (Go, golang.org/x/mod/sumdb/note).
-_NEUMANN = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"
-_SAYING = (
+_REFERENCE_KEY = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW"
+_REFERENCE_NOTE = (
     "If you think cryptography is the answer to your problem,\nthen you don't know what your problem is.\n\n"
     "— PeterNeumann x08go/ZJkuBS9UG/SffcvIAQxVBtiFupLLr8pAcElZInNIuGUgYN1FFYC2pZSNXgKvqfqdngotpRZb6KE6RyyBwJnAM=\n"
 )
@@ -25,26 +25,26 @@ CHECKPOINT = Checkpoint(
 )
 
 
-def test_a_note_of_another_program_is_read_and_its_signature_holds() -> None:
-    note, key = parse_note(_SAYING.encode()), parse_verifying_key(_NEUMANN)
-    assert key.to_text() == _NEUMANN
+def test_reference_note_verifies() -> None:
+    note, key = parse_note(_REFERENCE_NOTE.encode()), parse_verifying_key(_REFERENCE_KEY)
+    assert key.to_text() == _REFERENCE_KEY
     assert note.find_signers([key]) == [key]
-    assert parse_note(_SAYING.replace("answer", "Answer").encode()).find_signers([key]) == []
+    assert parse_note(_REFERENCE_NOTE.replace("answer", "Answer").encode()).find_signers([key]) == []
 
 
-def test_a_note_that_came_by_mail_says_what_mail_did_to_it() -> None:
+def test_damaged_line_endings_are_explained() -> None:
     with pytest.raises(InvalidAuditFileError, match="CR LF"):
-        parse_note(_SAYING.replace("\n", "\r\n").encode())
-    with pytest.raises(InvalidAuditFileError, match="the last line has no end"):
-        parse_note(_SAYING.rstrip("\n").encode())
+        parse_note(_REFERENCE_NOTE.replace("\n", "\r\n").encode())
+    with pytest.raises(InvalidAuditFileError, match="no final newline"):
+        parse_note(_REFERENCE_NOTE.rstrip("\n").encode())
 
 
-def test_a_note_may_have_signatures_of_keys_that_nobody_knows() -> None:
+def test_unknown_signatures_are_ignored() -> None:
     other = SigningKey("other", Ed25519PrivateKey.generate())
     note = parse_note((sign_note("text\n", [KEY, other]) + "— witness AAAA\n").encode())
     assert note.list_key_names() == ["tests", "other", "witness"]
     assert note.find_signers([other.public]) == [other.public]
-    # the same key under another name, and the same name under another key, is another key
+    # A key is identified by both its name and its bytes.
     assert note.find_signers([VerifyingKey("renamed", other.public.public)]) == []
     assert note.find_signers([SigningKey("tests", Ed25519PrivateKey.generate()).public]) == []
 
@@ -57,33 +57,40 @@ def test_a_note_may_have_signatures_of_keys_that_nobody_knows() -> None:
         b"text\n\n",
         b"text\n\nno dash AAAA\n",
         "text\n\n— \n".encode(),
-        _SAYING[:-1].encode(),
-        _SAYING.replace("If", "I\x07f").encode(),
+        _REFERENCE_NOTE[:-1].encode(),
+        _REFERENCE_NOTE.replace("If", "I\x07f").encode(),
         b"\xff\n\n",
         b"x" * 70_000,
         ("text\n\n" + "— a AAAA\n" * 101).encode(),
     ],
 )
-def test_what_is_no_note_is_a_named_refusal(data: bytes) -> None:
-    with pytest.raises(InvalidAuditFileError):
+def test_malformed_note_is_rejected(data: bytes) -> None:
+    with pytest.raises(InvalidAuditFileError, match="not a valid signed note"):
         parse_note(data)
 
 
 @pytest.mark.parametrize(
     "text",
-    ["", "a+b", _NEUMANN.replace("c74f20a3", "c74f20a4"), _NEUMANN + "AAAA", "x y+00000000+AAAA", "a+00+" + "A" * 44],
+    [
+        "",
+        "a+b",
+        _REFERENCE_KEY.replace("c74f20a3", "c74f20a4"),
+        _REFERENCE_KEY + "AAAA",
+        "x y+00000000+AAAA",
+        "a+00+" + "A" * 44,
+    ],
 )
-def test_what_is_no_public_key_is_a_named_refusal(text: str) -> None:
+def test_malformed_public_key_is_rejected(text: str) -> None:
     with pytest.raises(KeyUnreadableError):
         parse_verifying_key(text)
 
 
-def test_a_checkpoint_reads_as_it_was_written() -> None:
+def test_checkpoint_round_trips() -> None:
     note = CHECKPOINT.sign([KEY])
     assert note.split("\n")[:2] == ['apply-ledger/chain/v1 ["http://infrahub.example:8000","main"]', "17"]
-    read = parse_checkpoint(note.encode())
-    assert read.checkpoint == CHECKPOINT
-    assert read.find_signers([KEY.public]) == ["tests"]
+    signed = parse_checkpoint(note.encode())
+    assert signed.checkpoint == CHECKPOINT
+    assert signed.find_signers([KEY.public]) == ["tests"]
 
 
 @pytest.mark.parametrize(
@@ -97,32 +104,32 @@ def test_a_checkpoint_reads_as_it_was_written() -> None:
         ('"main"', '"main" '),
     ],
 )
-def test_another_spelling_is_no_checkpoint(old: str, new: str) -> None:
+def test_noncanonical_checkpoint_is_rejected(old: str, new: str) -> None:
     assert old in CHECKPOINT.to_text()
-    with pytest.raises(InvalidAuditFileError):
+    with pytest.raises(InvalidAuditFileError, match="does not contain an apply-ledger checkpoint"):
         parse_checkpoint(sign_note(CHECKPOINT.to_text().replace(old, new, 1), [KEY]).encode())
 
 
-def test_keys_are_made_listed_and_retired(tmp_path: Path) -> None:
+def test_keys_are_created_listed_and_retired(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path / "keys")
     assert folder.list_keys() == []
-    with pytest.raises(CannotSignError):
+    with pytest.raises(CannotSignError, match="no signing key"):
         folder.load_signing_keys()
     first, second = folder.create("2026"), folder.create("2027")
     assert (tmp_path / "keys" / "2026.key").stat().st_mode & 0o777 == 0o600
     assert [key.public for key in folder.load_signing_keys()] == [first, second]
-    with pytest.raises(AlreadyExistsError):
+    with pytest.raises(AlreadyExistsError, match="key named"):
         folder.create("2026")
     assert folder.retire("2026") == first
     assert [key.public for key in folder.load_signing_keys()] == [second]
     assert [(known.key, known.signs) for known in folder.list_keys()] == [(first, False), (second, True)]
-    with pytest.raises(AlreadyExistsError):
-        folder.create("2026")  # a name stands for one key for good
+    with pytest.raises(AlreadyExistsError, match="key named"):
+        folder.create("2026")  # Names are never reused.
     with pytest.raises(KeyUnreadableError):
         folder.retire("2026")
 
 
-def test_a_key_file_that_others_may_read_or_that_was_exchanged_signs_nothing(tmp_path: Path) -> None:
+def test_exposed_or_swapped_private_key_is_rejected(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path)
     folder.create("one")
     private = tmp_path / "one.key"
@@ -132,7 +139,7 @@ def test_a_key_file_that_others_may_read_or_that_was_exchanged_signs_nothing(tmp
     folder.create("two")
     private.chmod(0o600)
     private.write_bytes((tmp_path / "two.key").read_bytes())
-    with pytest.raises(KeyUnreadableError, match="another key"):
+    with pytest.raises(KeyUnreadableError, match="does not match its public key"):
         folder.load_signing_keys()
     private.write_text("no key")
     with pytest.raises(KeyUnreadableError, match="PEM"):
@@ -140,17 +147,20 @@ def test_a_key_file_that_others_may_read_or_that_was_exchanged_signs_nothing(tmp
 
 
 @pytest.mark.parametrize("name", ["", "../up", "a/b", "a b", "a+b", ".hidden", "x" * 65])
-def test_a_name_that_no_key_can_have(tmp_path: Path, name: str) -> None:
+def test_invalid_key_name_is_rejected(tmp_path: Path, name: str) -> None:
     with pytest.raises(KeyUnreadableError):
         KeyFolder(tmp_path).create(name)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_trusted_keys_are_those_that_were_given_else_those_of_the_folder(tmp_path: Path) -> None:
+def test_explicit_keys_replace_key_folder(tmp_path: Path) -> None:
     folder = KeyFolder(tmp_path)
     known = folder.create("known")
     (tmp_path / "given").write_text(f"{KEY.public.to_text()}\n")
     assert load_trusted_keys([], folder) == [known]
-    assert load_trusted_keys([str(tmp_path / "given"), _NEUMANN], folder) == [KEY.public, parse_verifying_key(_NEUMANN)]
+    assert load_trusted_keys([str(tmp_path / "given"), _REFERENCE_KEY], folder) == [
+        KEY.public,
+        parse_verifying_key(_REFERENCE_KEY),
+    ]
     with pytest.raises(KeyUnreadableError):
         load_trusted_keys([str(tmp_path / "nowhere")], folder)

@@ -1,4 +1,4 @@
-"""What is told of the events of a run as a whole, whatever their bodies hold."""
+"""Timeline entries for a run's lifecycle events."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from ledger.store.queries.pages import LifecycleEvent
 AT = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
 
-def _mark(kind: str, body: Any) -> LifecycleEvent:
+def _make_event(kind: str, body: Any) -> LifecycleEvent:
     return LifecycleEvent(position=7, kind=kind, recorded_at=AT, body=json.dumps(body).encode())
 
 
 @pytest.mark.parametrize(
-    ("kind", "body", "word", "by", "reason", "detail"),
+    ("kind", "body", "label", "by", "reason", "detail"),
     [
         ("plan.committed", {"commit": {"actor": "jo", "reason": "CHG-1"}}, "committed", "jo", "CHG-1", ""),
         ("run.started", {"by": None, "reason": None}, "started", "", "", ""),
@@ -34,13 +34,13 @@ def _mark(kind: str, body: Any) -> LifecycleEvent:
         ("run.paused", ["of", "a", "newer", "program"], "run.paused", "", "", ""),
     ],
 )
-def test_a_step_says_what_its_event_says(kind: str, body: Any, word: str, by: str, reason: str, detail: str) -> None:
-    (step,) = build_timeline([_mark(kind, body)])
-    assert (step.position, step.at) == (7, AT)
-    assert (step.label, step.by, step.reason, step.detail) == (word, by, reason, detail)
+def test_entry_reflects_event_body(kind: str, body: Any, label: str, by: str, reason: str, detail: str) -> None:
+    (entry,) = build_timeline([_make_event(kind, body)])
+    assert (entry.position, entry.at) == (7, AT)
+    assert (entry.label, entry.by, entry.reason, entry.detail) == (label, by, reason, detail)
 
 
-def test_a_policy_is_told_in_a_line() -> None:
+def test_policy_is_formatted_on_one_line() -> None:
     assert format_policy({"on_unknown": "stop", "allow_stale": True, "allow_other": False}) == (
         "on unknown stop, allow stale"
     )

@@ -1,4 +1,4 @@
-"""Places in a log as people name them."""
+"""Parsing of range bounds."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ SECOND = datetime(2026, 11, 30, 15, 16, 33, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("text", ["2026-11-30T15:16:33", "2026-11-30T15:16:33Z", "2026-11-30T16:16:33+01:00"])
-def test_a_time_to_the_second_ends_behind_that_second_and_begins_with_it(text: str) -> None:
+def test_upper_bound_includes_whole_second(text: str) -> None:
     assert parse_bound(text, option="--from") == SECOND
     assert parse_bound(text, option="--to", upper=True) == SECOND + timedelta(microseconds=999_999)
 
 
 @pytest.mark.parametrize(
-    ("text", "moment"),
+    ("text", "expected"),
     [
         ("2026-11-30T15:16:33.25", SECOND + timedelta(milliseconds=250)),
         ("2026-11-30T15:16", SECOND.replace(second=0)),
@@ -26,5 +26,5 @@ def test_a_time_to_the_second_ends_behind_that_second_and_begins_with_it(text: s
         ("1200", 1200),
     ],
 )
-def test_what_is_finer_or_coarser_than_a_second_is_that_moment(text: str, moment: datetime | int) -> None:
-    assert parse_bound(text, option="--to", upper=True) == moment
+def test_other_precisions_are_not_rounded(text: str, expected: datetime | int) -> None:
+    assert parse_bound(text, option="--to", upper=True) == expected

@@ -1,4 +1,4 @@
-"""Checkpoints that the service publishes by itself: when, of what, and what becomes of trouble."""
+"""Automatic checkpoints of the service."""
 
 from __future__ import annotations
 
@@ -25,95 +25,95 @@ KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32)))
 
 
 @pytest.fixture
-async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as opened:
+async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
-def _keeper(
+def _make_publisher(
     folder: Path, *, events: int | None = None, seconds: float | None = None, keys: Sequence[SigningKey] = (KEY,)
 ) -> CheckpointScheduler:
     policy = CheckpointPolicy(events, seconds, lambda: keys, folder, poll_interval=0.01)
     return CheckpointScheduler(policy, lambda: {BINDING.normalised()})
 
 
-async def _row(ledger: Ledger) -> BindingRow:
+async def _get_row(ledger: Ledger) -> BindingRow:
     row = await ledger.get_binding(BINDING)
     assert row is not None
     return row
 
 
-async def _kept(keeper: CheckpointScheduler, ledger: Ledger, folder: Path, count: int) -> list[Path]:
-    """Look until there are so many notes."""
+async def _wait_for_notes(keeper: CheckpointScheduler, ledger: Ledger, folder: Path, count: int) -> list[Path]:
+    """Run the publisher until ``folder`` has ``count`` notes."""
     stop = asyncio.Event()
-    looking = asyncio.create_task(keeper.run_until(ledger, stop))
-    await until(lambda: len(list(folder.glob("*/*.note"))) >= count or looking.done())
+    task = asyncio.create_task(keeper.run_until(ledger, stop))
+    await until(lambda: len(list(folder.glob("*/*.note"))) >= count or task.done())
     stop.set()
-    await looking
+    await task
     return sorted(folder.glob("*/*.note"))
 
 
 @pytest.mark.rules("G8")
-async def test_g08_the_service_signs_the_head_of_what_it_writes(
-    told_dsns: dict[str, str], ledger: Ledger, tmp_path: Path
-) -> None:
-    (note,) = await _kept(_keeper(tmp_path, events=1), ledger, tmp_path, 1)
-    kept = load_trusted_checkpoint(note.read_bytes(), note.name, [KEY.public])
-    async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as reader:
-        report = await verify_binding(reader, BINDING, checkpoints=[kept])
+async def test_g08_service_signs_its_bindings(scenario_dsns: dict[str, str], ledger: Ledger, tmp_path: Path) -> None:
+    (note,) = await _wait_for_notes(_make_publisher(tmp_path, events=1), ledger, tmp_path, 1)
+    external = load_trusted_checkpoint(note.read_bytes(), note.name, [KEY.public])
+    async with await Ledger.open(scenario_dsns["reader"], allow_unsafe_fsync=True) as reader:
+        report = await verify_binding(reader, BINDING, checkpoints=[external])
     report.require_intact()
-    last = await ledger.get_last_checkpoint((await _row(ledger)).id)
+    last = await ledger.get_last_checkpoint((await _get_row(ledger)).id)
     assert last is not None
-    assert kept.position < last.position == report.head_position
+    assert external.position < last.position == report.head_position
 
 
-async def test_a_checkpoint_is_due_by_events_or_by_age_and_never_of_nothing_new(ledger: Ledger, tmp_path: Path) -> None:
-    row = await _row(ledger)
-    assert await _keeper(tmp_path, events=row.head_position).is_due(ledger, row)
-    assert not await _keeper(tmp_path, events=row.head_position + 1).is_due(ledger, row)
-    assert await _keeper(tmp_path, seconds=1e-6).is_due(ledger, row)
-    assert not await _keeper(tmp_path, seconds=1e6).is_due(ledger, row)
-    await _kept(_keeper(tmp_path, events=1), ledger, tmp_path, 1)
-    signed = await _row(ledger)
-    assert not await _keeper(tmp_path, events=1).is_due(ledger, signed)
-    assert not await _keeper(tmp_path, seconds=1e-6).is_due(ledger, signed)
+async def test_checkpoint_is_due_by_count_or_age_of_new_events(ledger: Ledger, tmp_path: Path) -> None:
+    row = await _get_row(ledger)
+    assert await _make_publisher(tmp_path, events=row.head_position).is_due(ledger, row)
+    assert not await _make_publisher(tmp_path, events=row.head_position + 1).is_due(ledger, row)
+    assert await _make_publisher(tmp_path, seconds=1e-6).is_due(ledger, row)
+    assert not await _make_publisher(tmp_path, seconds=1e6).is_due(ledger, row)
+    await _wait_for_notes(_make_publisher(tmp_path, events=1), ledger, tmp_path, 1)
+    signed = await _get_row(ledger)
+    assert not await _make_publisher(tmp_path, events=1).is_due(ledger, signed)
+    assert not await _make_publisher(tmp_path, seconds=1e-6).is_due(ledger, signed)
     await ledger.submit_commit(signed.id, make_commit(make_plan("run-of-later")))
-    later = await _row(ledger)
+    later = await _get_row(ledger)
     since = later.head_position - signed.head_position
-    assert await _keeper(tmp_path, events=since).is_due(ledger, later)
-    assert not await _keeper(tmp_path, events=since + 1).is_due(ledger, later)
+    assert await _make_publisher(tmp_path, events=since).is_due(ledger, later)
+    assert not await _make_publisher(tmp_path, events=since + 1).is_due(ledger, later)
 
 
-async def test_nothing_is_signed_of_a_binding_that_another_process_writes(ledger: Ledger, tmp_path: Path) -> None:
-    asked = 0
+async def test_service_skips_bindings_of_other_writers(ledger: Ledger, tmp_path: Path) -> None:
+    calls = 0
 
-    def nobody() -> set[object]:
-        nonlocal asked
-        asked += 1
+    def no_bindings() -> set[object]:
+        nonlocal calls
+        calls += 1
         return set()
 
-    keeper = _keeper(tmp_path, events=1)
-    keeper.held = nobody  # type: ignore[assignment] # an empty set of anything
+    keeper = _make_publisher(tmp_path, events=1)
+    keeper.held = no_bindings  # type: ignore[assignment] # an empty set of anything
     stop = asyncio.Event()
-    looking = asyncio.create_task(keeper.run_until(ledger, stop))
-    await until(lambda: asked > 2)
+    task = asyncio.create_task(keeper.run_until(ledger, stop))
+    await until(lambda: calls > 2)
     stop.set()
-    await looking
-    assert await ledger.get_last_checkpoint((await _row(ledger)).id) is None
+    await task
+    assert await ledger.get_last_checkpoint((await _get_row(ledger)).id) is None
 
 
-async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_path: Path) -> None:
+async def test_signing_error_is_reported_until_resolved(ledger: Ledger, tmp_path: Path) -> None:
     keys: list[SigningKey] = []
 
     def signing() -> list[SigningKey]:
         if not keys:
-            raise CannotSignError(checked="the keys", expected="one", found="none", next_action="make one")
+            raise CannotSignError(
+                "There is no key.", checked="the keys", expected="one", found="none", next_action="make one"
+            )
         return keys
 
     policy = CheckpointPolicy(1, None, signing, tmp_path, poll_interval=0.01)
     keeper = CheckpointScheduler(policy, lambda: {BINDING.normalised()})
     stop = asyncio.Event()
-    looking = asyncio.create_task(keeper.run_until(ledger, stop))
+    task = asyncio.create_task(keeper.run_until(ledger, stop))
     await until(lambda: keeper.problem != "")
     assert keeper.problem.startswith("CannotSignError")
     keys.append(KEY)
@@ -123,4 +123,4 @@ async def test_trouble_is_shown_and_ends_when_it_is_over(ledger: Ledger, tmp_pat
 
     await until_true(published)
     stop.set()
-    await looking
+    await task

@@ -1,4 +1,4 @@
-"""Proofs of one operation's outcome: they hold offline, disclose no other operation, and cannot be bent."""
+"""Creation and offline verification of proofs."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ RED = UPDATED.operations[0].operation_id
 
 
 @pytest.fixture
-async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as opened:
+async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
-async def _proof(ledger: Ledger, run_id: str = "run-update", operation_id: str = RED) -> dict[str, Any]:
+async def _make_proof(ledger: Ledger, run_id: str = "run-update", operation_id: str = RED) -> dict[str, Any]:
     row = (await ledger.list_bindings())[0]
     await publish_checkpoint(ledger, row, [KEY])
     return await prove_operation(ledger, (await ledger.list_bindings())[0], run_id, operation_id)
@@ -51,10 +51,10 @@ def _check(proof: dict[str, Any], *keys: SigningKey) -> ProofReport:
 
 
 @pytest.mark.rules("G8", "G3")
-async def test_g08_a_proof_shows_one_operation_and_who_stands_behind_it(ledger: Ledger) -> None:
-    checked = _check(await _proof(ledger))
-    assert checked.findings == []
-    facts = checked.facts
+async def test_g08_proof_shows_operation_and_actor(ledger: Ledger) -> None:
+    report = _check(await _make_proof(ledger))
+    assert report.findings == []
+    facts = report.facts
     assert (facts["run_id"], facts["source"], facts["actor"], facts["reason"]) == (
         "run-update",
         "library",
@@ -71,24 +71,22 @@ async def test_g08_a_proof_shows_one_operation_and_who_stands_behind_it(ledger: 
 
 
 @pytest.mark.rules("G8", "G3")
-async def test_g08_a_proof_names_who_had_a_run_go_on_that_was_refused_or_interrupted(
-    ledger: Ledger, recording: Recorder
-) -> None:
-    assert [word["by"] for word in _check(await _proof(ledger)).facts["resumptions"]] == ["eve"]
+async def test_g08_proof_names_who_resumed_run(ledger: Ledger, recording: Recorder) -> None:
+    assert [resumption["by"] for resumption in _check(await _make_proof(ledger)).facts["resumptions"]] == ["eve"]
     plan = make_plan("run-renewed", creates=1, deletes=0)
     await recording.commit(plan)
     await recording.started(plan, by="on-call", reason="token renewed")
     await recording.outcome(plan, 0, "applied")
     await recording.ended(plan, "run.applied")
-    proof = await _proof(recording.ledger, "run-renewed", plan.operations[0].operation_id)
-    checked = _check(proof)
-    assert checked.findings == []
-    (word,) = checked.facts["resumptions"]
-    assert (word["by"], word["reason"]) == ("on-call", "token renewed")
+    proof = await _make_proof(recording.ledger, "run-renewed", plan.operations[0].operation_id)
+    report = _check(proof)
+    assert report.findings == []
+    (resumption,) = report.facts["resumptions"]
+    assert (resumption["by"], resumption["reason"]) == ("on-call", "token renewed")
 
 
-async def test_a_proof_discloses_no_other_operation(ledger: Ledger) -> None:
-    text = json.dumps(await _proof(ledger))
+async def test_proof_discloses_no_other_operation(ledger: Ledger) -> None:
+    text = json.dumps(await _make_proof(ledger))
     assert "warm" in text
     for operation in (*CREATED.operations, *DOUBTED.operations, UPDATED.operations[1]):
         assert operation.operation_id not in text or operation.operation_id == RED
@@ -96,7 +94,7 @@ async def test_a_proof_discloses_no_other_operation(ledger: Ledger) -> None:
     assert "blue" not in text
 
 
-async def test_a_proof_leaves_out_a_start_that_names_another_object(recording: Recorder) -> None:
+async def test_proof_omits_start_event_with_overlaps(recording: Recorder) -> None:
     plan = make_plan("run-renewed", creates=1, deletes=0)
     other = Overlap(
         kind="BuiltinTag",
@@ -111,39 +109,39 @@ async def test_a_proof_leaves_out_a_start_that_names_another_object(recording: R
     await recording.started(plan, by="on-call", reason="token renewed", overlaps=[other])
     await recording.outcome(plan, 0, "applied")
     await recording.ended(plan, "run.applied")
-    proof = await _proof(recording.ledger, "run-renewed", plan.operations[0].operation_id)
+    proof = await _make_proof(recording.ledger, "run-renewed", plan.operations[0].operation_id)
     assert "undisclosed" not in json.dumps(proof)
-    checked = _check(proof)
-    assert (checked.findings, checked.facts["resumptions"]) == ([], [])
-    assert any("names other objects" in text for text in checked.facts["not_proven"])
+    report = _check(proof)
+    assert (report.findings, report.facts["resumptions"]) == ([], [])
+    assert any("lists other objects" in text for text in report.facts["not_proven"])
 
 
 def _set(*path: Any, to: Any) -> Callable[[dict[str, Any]], None]:
     def edit(proof: dict[str, Any]) -> None:
         *parents, last = path
-        at: Any = proof
+        node: Any = proof
         for step in parents:
-            at = at[step]
-        assert at[last] != to
-        at[last] = to
+            node = node[step]
+        assert node[last] != to
+        node[last] = to
 
     return edit
 
 
-def _replaced(*path: Any, old: str, new: str) -> Callable[[dict[str, Any]], None]:
+def _replace(*path: Any, old: str, new: str) -> Callable[[dict[str, Any]], None]:
     def edit(proof: dict[str, Any]) -> None:
         *parents, last = path
-        at: Any = proof
+        node: Any = proof
         for step in parents:
-            at = at[step]
-        assert old in at[last]
-        at[last] = at[last].replace(old, new)
+            node = node[step]
+        assert old in node[last]
+        node[last] = node[last].replace(old, new)
 
     return edit
 
 
-def _forged_body(body: Any) -> Callable[[dict[str, Any]], None]:
-    """Another body of the commit, with the hash that it has."""
+def _forge_body(body: Any) -> Callable[[dict[str, Any]], None]:
+    """Replace the commit's body and recompute its hash."""
 
     def edit(proof: dict[str, Any]) -> None:
         event = proof["events"][0]
@@ -153,97 +151,97 @@ def _forged_body(body: Any) -> Callable[[dict[str, Any]], None]:
     return edit
 
 
-_BENT: dict[str, tuple[Callable[[dict[str, Any]], None], str]] = {
-    "another value in the line": (_replaced("operation", "line", old="warm", new="wart"), "ProofLineNotSealed"),
-    "another place of the line": (_set("operation", "ordinal", to=1), "ProofLineNotSealed"),
-    "another size of the plan": (_set("operation", "plan_size", to=3), "ProofLineNotSealed"),
-    "a path of nothing": (_set("operation", "path", to=[]), "ProofLineNotSealed"),
-    "a path that is none": (_set("operation", "path", to=["!"]), "ProofLineNotSealed"),
-    "another actor": (_replaced("events", 0, "body", old="bob", new="eve"), "ProofEventChanged"),
-    "another outcome": (_set("events", 2, "kind", to="operation.failed"), "ProofEventChanged"),
-    "another time": (_set("events", 1, "recorded_at", to="2020-01-01T00:00:00+00:00"), "ProofEventChanged"),
-    "another position": (_set("events", 1, "position", to=2), "ProofEventNotCovered"),
-    "another hash": (_set("events", 1, "hash", to="00" * 32), "ProofEventNotCovered"),
+_EDITS: dict[str, tuple[Callable[[dict[str, Any]], None], str]] = {
+    "wrong value in the line": (_replace("operation", "line", old="warm", new="wart"), "ProofLineNotSealed"),
+    "wrong ordinal": (_set("operation", "ordinal", to=1), "ProofLineNotSealed"),
+    "wrong size of the plan": (_set("operation", "plan_size", to=3), "ProofLineNotSealed"),
+    "empty path": (_set("operation", "path", to=[]), "ProofLineNotSealed"),
+    "malformed path": (_set("operation", "path", to=["!"]), "ProofLineNotSealed"),
+    "wrong actor": (_replace("events", 0, "body", old="bob", new="eve"), "ProofEventChanged"),
+    "wrong outcome": (_set("events", 2, "kind", to="operation.failed"), "ProofEventChanged"),
+    "wrong time": (_set("events", 1, "recorded_at", to="2020-01-01T00:00:00+00:00"), "ProofEventChanged"),
+    "wrong position": (_set("events", 1, "position", to=2), "ProofEventNotCovered"),
+    "wrong hash": (_set("events", 1, "hash", to="00" * 32), "ProofEventNotCovered"),
     "no hash": (_set("events", 1, "hash", to="zz"), "ProofEventInvalid"),
-    "a path elsewhere": (
+    "wrong path": (
         _set("events", 1, "path", to=[base64.b64encode(bytes(32)).decode()]),
         "ProofEventNotCovered",
     ),
     "no seal": (lambda proof: proof["events"].pop(), "ProofIncomplete"),
     "no commit": (lambda proof: proof["events"].pop(0), "ProofIncomplete"),
     "an outcome twice": (lambda proof: proof["events"].insert(2, proof["events"][2]), "ProofEventOutOfOrder"),
-    "another order": (lambda proof: proof["events"].reverse(), "ProofEventOutOfOrder"),
+    "wrong order": (lambda proof: proof["events"].reverse(), "ProofEventOutOfOrder"),
     "about another operation": (_set("about", "operation_id", to="op_0000000000000000"), "ProofHeaderMismatch"),
     "about another run": (_set("about", "run_id", to="run-create"), "ProofHeaderMismatch"),
     "about another plan": (_set("about", "plan_checksum", to="0" * 64), "ProofHeaderMismatch"),
     "about more events": (_set("about", "events", to=99), "ProofHeaderMismatch"),
-    "a commit that is a number": (_forged_body({"commit": 5}), "ProofEventInvalid"),
-    "a commit without its words": (_forged_body({"commit": {"run_id": "run-update"}}), "ProofEventInvalid"),
+    "a commit that is a number": (_forge_body({"commit": 5}), "ProofEventInvalid"),
+    "incomplete commit": (_forge_body({"commit": {"run_id": "run-update"}}), "ProofEventInvalid"),
     "an event of another kind": (_set("events", 1, "kind", to="run.started"), "ProofEventInvalid"),
-    "another head": (lambda proof: _bend_note(proof), "CheckpointNotSigned"),
+    "wrong head": (lambda proof: _change_note_size(proof), "CheckpointNotSigned"),
 }
 
 
-def _bend_note(proof: dict[str, Any]) -> None:
+def _change_note_size(proof: dict[str, Any]) -> None:
     lines = proof["checkpoint"].split("\n")
     lines[1] = str(int(lines[1]) + 1)
     proof["checkpoint"] = "\n".join(lines)
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_proof_that_is_bent_anywhere_does_not_hold(ledger: Ledger) -> None:
-    proof = await _proof(ledger)
-    for name, (bend, expected) in _BENT.items():
-        bent = json.loads(json.dumps(proof))
-        bend(bent)
-        checked = _check(bent)
-        assert expected in {finding.name for finding in checked.findings}, name
-        assert checked.facts == {}, name
-    stranger = SigningKey("tests", Ed25519PrivateKey.generate())
-    assert [finding.name for finding in _check(proof, stranger).findings] == ["CheckpointNotSigned"]
+async def test_g08_tampered_proof_is_rejected(ledger: Ledger) -> None:
+    proof = await _make_proof(ledger)
+    for name, (tamper, expected) in _EDITS.items():
+        tampered = json.loads(json.dumps(proof))
+        tamper(tampered)
+        report = _check(tampered)
+        assert expected in {finding.name for finding in report.findings}, name
+        assert report.facts == {}, name
+    other_key = SigningKey("tests", Ed25519PrivateKey.generate())
+    assert [finding.name for finding in _check(proof, other_key).findings] == ["CheckpointNotSigned"]
 
 
 _OTHER_TYPES: tuple[Any, ...] = (None, True, 0, -1, 2**70, 0.5, "", "\x00", "x" * 70, [], [[]], {}, {"a": {}})
 
 
-def _leaves(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
-    """Where every value of a document stands, the document itself left out."""
+def _iter_paths(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yield the path of every nested value."""
     steps = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
     for step, inner in steps:
         yield (*path, step)
-        yield from _leaves(inner, (*path, step))
+        yield from _iter_paths(inner, (*path, step))
 
 
 @pytest.mark.rules("G8", "G11")
-async def test_g11_whatever_stands_in_a_proof_it_is_refused_or_found_and_crashes_nothing(ledger: Ledger) -> None:
-    proof = await _proof(ledger)
+async def test_g11_fuzzed_proof_never_crashes_verification(ledger: Ledger) -> None:
+    proof = await _make_proof(ledger)
     facts = _check(proof).facts
-    paths = list(_leaves(proof))
+    paths = list(_iter_paths(proof))
     assert len(paths) > 80
 
     @settings(deadline=None, max_examples=400, derandomize=True, database=None)
     @given(st.sampled_from(paths), st.sampled_from(_OTHER_TYPES), st.booleans())
-    def bend(path: tuple[Any, ...], other: Any, rehash: bool) -> None:
-        bent = json.loads(json.dumps(proof))
-        at = bent
+    def tamper(path: tuple[Any, ...], other: Any, rehash: bool) -> None:
+        tampered = json.loads(json.dumps(proof))
+        node = tampered
         for step in path[:-1]:
-            at = at[step]
-        at[path[-1]] = other
+            node = node[step]
+        node[path[-1]] = other
         if rehash:
-            _rehash(bent)
+            _rehash(tampered)
         try:
-            checked = _check(bent)
+            report = _check(tampered)
         except InvalidAuditFileError:
             return
-        assert checked.findings or checked.facts == facts
-        if checked.findings:
-            assert checked.facts == {}
+        assert report.findings or report.facts == facts
+        if report.findings:
+            assert report.facts == {}
 
-    bend()
+    tamper()
 
 
 def _rehash(proof: Any) -> None:
-    """Whoever forges an event writes its hash anew, where that can be done."""
+    """Recompute the hash of each event that is still well formed."""
     for event in proof["events"] if isinstance(proof["events"], list) else ():
         try:
             event["hash"] = event_hash(ProvenEvent.model_validate_json(json.dumps(event)).to_event()).hex()
@@ -252,8 +250,8 @@ def _rehash(proof: Any) -> None:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_the_outcome_of_another_operation_or_run_does_not_fit(ledger: Ledger) -> None:
-    proof = await _proof(ledger)
+async def test_g08_parts_of_different_proofs_do_not_combine(ledger: Ledger) -> None:
+    proof = await _make_proof(ledger)
     other = await prove_operation(
         ledger, (await ledger.list_bindings())[0], "run-update", UPDATED.operations[1].operation_id
     )
@@ -266,13 +264,13 @@ async def test_g08_the_outcome_of_another_operation_or_run_does_not_fit(ledger: 
     assert "ProofPlanMismatch" in {finding.name for finding in _check(mixed).findings}
 
 
-async def test_what_cannot_be_proven_is_a_named_refusal(ledger: Ledger) -> None:
+async def test_unprovable_operation_raises_error(ledger: Ledger) -> None:
     row = (await ledger.list_bindings())[0]
     with pytest.raises(NoCheckpointForProofError, match="checkpoint publish"):
         await prove_operation(ledger, row, "run-update", RED)
     with pytest.raises(OperationNotProvableError, match="stored plan"):
         await prove_operation(ledger, row, "run-9", RED)
-    with pytest.raises(OperationNotProvableError, match="none with this id"):
+    with pytest.raises(OperationNotProvableError, match="does not contain it"):
         await prove_operation(ledger, row, "run-update", "op_0")
     with pytest.raises(OperationNotProvableError, match="no outcome"):
         await prove_operation(ledger, row, "run-doubt", DOUBTED.operations[1].operation_id)
@@ -290,12 +288,12 @@ async def test_what_cannot_be_proven_is_a_named_refusal(ledger: Ledger) -> None:
         b'{"checkpoint":"\\ud800"}',
     ],
 )
-def test_what_is_no_proof_is_a_named_refusal(data: bytes) -> None:
-    with pytest.raises(InvalidAuditFileError):
+def test_malformed_proof_raises_error(data: bytes) -> None:
+    with pytest.raises(InvalidAuditFileError, match="not an apply-ledger proof"):
         check_proof(data, [KEY.public])
 
 
-async def test_a_proof_needs_a_key_that_is_trusted(ledger: Ledger) -> None:
-    proof = json.dumps(await _proof(ledger)).encode()
+async def test_proof_requires_trusted_key(ledger: Ledger) -> None:
+    proof = json.dumps(await _make_proof(ledger)).encode()
     with pytest.raises(NoTrustedKeyError):
         check_proof(proof, [])

@@ -1,4 +1,4 @@
-"""What a signer signs: a log that extends what was signed before, up to a head that is then counted as covered (G8)."""
+"""A checkpoint is published only for a log that extends the previous one (G8)."""
 
 from __future__ import annotations
 
@@ -39,62 +39,62 @@ OTHER = SigningKey("other", Ed25519PrivateKey.from_private_bytes(bytes(range(1, 
 
 
 @pytest.fixture
-async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as opened:
+async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
-async def _row(ledger: Ledger) -> BindingRow:
+async def _get_row(ledger: Ledger) -> BindingRow:
     row = await ledger.get_binding(BINDING)
     assert row is not None
     return row
 
 
 async def _append(ledger: Ledger, n: str) -> None:
-    """Something happens: the seal of one plan is recorded again."""
-    row, seal = await _row(ledger), await compute_seal(ledger, CREATED.checksum)
+    """Append a harmless event: a second seal of a plan."""
+    row, seal = await _get_row(ledger), await compute_seal(ledger, CREATED.checksum)
     await ledger.append_control(row.id, [new_event("plan.sealed", seal, url=row.url, branch=row.branch, n=n)])
 
 
-class _WhileSigning:
-    """A ledger to which something is appended between the reading of a head and the record of its checkpoint."""
+class _HookedLedger:
+    """A ledger that runs a hook just before a checkpoint is recorded."""
 
-    def __init__(self, ledger: Ledger, happens: Callable[[], Awaitable[None]]) -> None:
-        self._ledger, self._happens = ledger, happens
+    def __init__(self, ledger: Ledger, hook: Callable[[], Awaitable[None]]) -> None:
+        self._ledger, self._hook = ledger, hook
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._ledger, name)
 
     async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> AppendResult:
         if any(event.kind == "checkpoint.published" for event in events):
-            await self._happens()
+            await self._hook()
         return await self._ledger.append_control(binding_id, events)
 
 
-async def _uncovered(ledger: Ledger) -> int:
-    row = await _row(ledger)
+async def _count_uncovered(ledger: Ledger) -> int:
+    row = await _get_row(ledger)
     return count_uncovered_events(row.head_position, await ledger.get_last_checkpoint(row.id))
 
 
 @pytest.mark.rules("G8")
-async def test_g08_what_is_appended_while_a_head_is_signed_is_signed_next(ledger: Ledger, tmp_path: Path) -> None:
-    assert await _uncovered(ledger) == (await _row(ledger)).head_position
-    busy: Any = _WhileSigning(ledger, lambda: _append(ledger, "meanwhile"))
-    done = await publish_checkpoint(busy, await _row(ledger), [KEY])
-    assert done.event_position == done.position + 2
-    # what came meanwhile, and the event of the checkpoint behind it
-    assert await _uncovered(ledger) == 2
+async def test_g08_events_appended_during_signing_are_signed_next(ledger: Ledger, tmp_path: Path) -> None:
+    assert await _count_uncovered(ledger) == (await _get_row(ledger)).head_position
+    busy: Any = _HookedLedger(ledger, lambda: _append(ledger, "meanwhile"))
+    result = await publish_checkpoint(busy, await _get_row(ledger), [KEY])
+    assert result.event_position == result.position + 2
+    # The concurrent event and the checkpoint's own event.
+    assert await _count_uncovered(ledger) == 2
 
     keeper = CheckpointScheduler(CheckpointPolicy(2, None, lambda: [KEY], tmp_path), lambda: {BINDING.normalised()})
-    assert await keeper.is_due(ledger, await _row(ledger))
-    again = await publish_checkpoint(ledger, await _row(ledger), [KEY])
-    assert (again.new, again.position) == (True, done.event_position)
-    assert await _uncovered(ledger) == 0
-    assert not await keeper.is_due(ledger, await _row(ledger))
-    assert not (await publish_checkpoint(ledger, await _row(ledger), [KEY])).new
+    assert await keeper.is_due(ledger, await _get_row(ledger))
+    again = await publish_checkpoint(ledger, await _get_row(ledger), [KEY])
+    assert (again.new, again.position) == (True, result.event_position)
+    assert await _count_uncovered(ledger) == 0
+    assert not await keeper.is_due(ledger, await _get_row(ledger))
+    assert not (await publish_checkpoint(ledger, await _get_row(ledger), [KEY])).new
 
 
-async def _rewritten(dsns: dict[str, str]) -> None:
+async def _rewrite_log(dsns: dict[str, str]) -> None:
     async with connection_to(dsns["admin"]) as admin, unguarded(admin):
         await admin.execute("delete from ledger.event where kind in ('plan.sealed', 'checkpoint.published')")
         await admin.execute("update ledger.event set body = replace(body, 'node-1', 'node-9')")
@@ -102,23 +102,21 @@ async def _rewritten(dsns: dict[str, str]) -> None:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_rewritten_log_is_not_signed_by_whoever_signed_another(
-    told_dsns: dict[str, str], ledger: Ledger, tmp_path: Path
-) -> None:
-    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    kept = path.read_bytes()
-    await _rewritten(told_dsns)
-    with pytest.raises(CheckpointRefusedError, match=r"which .*\.note was signed for") as refused:
-        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    assert refused.value.exit_code is ExitCode.TAMPERED
-    # also when the rewritten log has grown to the same position and beyond
+async def test_g08_rewritten_log_is_not_signed(scenario_dsns: dict[str, str], ledger: Ledger, tmp_path: Path) -> None:
+    result, path = await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    saved = path.read_bytes()
+    await _rewrite_log(scenario_dsns)
+    with pytest.raises(CheckpointRefusedError, match=r"covered by .*\.note") as raised:
+        await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    assert raised.value.exit_code is ExitCode.TAMPERED
+    # Still refused once the rewritten log has grown past the signed position.
     for number in range(8):
         await _append(ledger, f"grown-{number}")
-    assert (await _row(ledger)).head_position > done.position
+    assert (await _get_row(ledger)).head_position > result.position
     with pytest.raises(CheckpointRefusedError):
-        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [kept]
-    assert await ledger.get_last_checkpoint((await _row(ledger)).id) is None
+        await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [saved]
+    assert await ledger.get_last_checkpoint((await _get_row(ledger)).id) is None
 
 
 _CHANGED = {
@@ -134,79 +132,75 @@ _CHANGED = {
 
 @pytest.mark.rules("G8", "G11")
 @pytest.mark.parametrize("change", _CHANGED.values(), ids=_CHANGED)
-async def test_g08_a_checkpoint_of_ours_that_was_changed_in_the_log_is_built_on_by_nobody(
-    told_dsns: dict[str, str], ledger: Ledger, change: str
+async def test_g08_modified_recorded_checkpoint_blocks_signing(
+    scenario_dsns: dict[str, str], ledger: Ledger, change: str
 ) -> None:
-    await publish_checkpoint(ledger, await _row(ledger), [KEY])
-    async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
-        done = await admin.execute(
+    await publish_checkpoint(ledger, await _get_row(ledger), [KEY])
+    async with connection_to(scenario_dsns["admin"]) as admin, unguarded(admin):
+        result = await admin.execute(
             f"update ledger.event set body = ({change})::text where kind = 'checkpoint.published'"
             f" and ({change})::jsonb <> body::jsonb"
         )
-        assert done == "UPDATE 1"
+        assert result == "UPDATE 1"
         await rechain(admin)
     await _append(ledger, "later")
     with pytest.raises(CheckpointRefusedError):
-        await publish_checkpoint(ledger, await _row(ledger), [KEY])
+        await publish_checkpoint(ledger, await _get_row(ledger), [KEY])
 
 
 @pytest.mark.rules("G8")
-async def test_g08_nothing_is_built_on_a_checkpoint_of_a_key_that_nobody_here_knows(
-    told_dsns: dict[str, str], ledger: Ledger
-) -> None:
-    await publish_checkpoint(ledger, await _row(ledger), [OTHER])
-    assert not (await publish_checkpoint(ledger, await _row(ledger), [KEY], known=[OTHER.public])).new
-    own = await publish_checkpoint(ledger, await _row(ledger), [KEY])
+async def test_g08_checkpoint_of_unknown_key_is_ignored(scenario_dsns: dict[str, str], ledger: Ledger) -> None:
+    await publish_checkpoint(ledger, await _get_row(ledger), [OTHER])
+    assert not (await publish_checkpoint(ledger, await _get_row(ledger), [KEY], known=[OTHER.public])).new
+    own = await publish_checkpoint(ledger, await _get_row(ledger), [KEY])
     assert own.new
-    # behind a foreign one, what we signed is where we go on, so that what lies between is read as well
-    await publish_checkpoint(ledger, await _row(ledger), [OTHER])
-    async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
+    # Verification restarts at our own checkpoint, not at the newer foreign one.
+    await publish_checkpoint(ledger, await _get_row(ledger), [OTHER])
+    async with connection_to(scenario_dsns["admin"]) as admin, unguarded(admin):
         await admin.execute(
             "update ledger.event set recorded_at = recorded_at + interval '1 second' where position = $1",
             own.event_position,
         )
     await _append(ledger, "later")
     with pytest.raises(CheckpointRefusedError, match="hash"):
-        await publish_checkpoint(ledger, await _row(ledger), [KEY])
+        await publish_checkpoint(ledger, await _get_row(ledger), [KEY])
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_note_that_contradicts_a_kept_one_does_not_take_its_place(ledger: Ledger, tmp_path: Path) -> None:
-    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    kept = path.read_bytes()
-    row = await _row(ledger)
-    forged = Checkpoint(row.url, row.branch, done.position, b"r" * 32, b"h" * 32, datetime.now(UTC)).sign([KEY])
-    with pytest.raises(CheckpointRefusedError, match="two histories were signed") as refused:
-        write_note(tmp_path, replace(done, note=forged))
-    assert refused.value.exit_code is ExitCode.TAMPERED
-    assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [kept]
+async def test_g08_conflicting_note_does_not_overwrite_file(ledger: Ledger, tmp_path: Path) -> None:
+    result, path = await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    saved = path.read_bytes()
+    row = await _get_row(ledger)
+    forged = Checkpoint(row.url, row.branch, result.position, b"r" * 32, b"h" * 32, datetime.now(UTC)).sign([KEY])
+    with pytest.raises(CheckpointRefusedError, match="conflicts with the one just signed") as raised:
+        write_note(tmp_path, replace(result, note=forged))
+    assert raised.value.exit_code is ExitCode.TAMPERED
+    assert [file.read_bytes() for file in tmp_path.glob("*/*")] == [saved]
 
 
-async def test_two_notes_of_one_head_both_stay(ledger: Ledger, tmp_path: Path) -> None:
-    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    read = load_trusted_checkpoint(done.note.encode(), "kept", [KEY.public]).checkpoint
-    later = replace(done, note=replace(read, signed_at=datetime.now(UTC)).sign([KEY, OTHER]))
+async def test_two_notes_of_one_head_are_both_kept(ledger: Ledger, tmp_path: Path) -> None:
+    result, path = await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    checkpoint = load_trusted_checkpoint(result.note.encode(), "kept", [KEY.public]).checkpoint
+    later = replace(result, note=replace(checkpoint, signed_at=datetime.now(UTC)).sign([KEY, OTHER]))
     other = write_note(tmp_path, later)
     assert other != path
-    assert write_note(tmp_path, done) == path
+    assert write_note(tmp_path, result) == path
     assert write_note(tmp_path, later) == other
     assert sorted(tmp_path.glob("*/*")) == sorted([path, other])
-    assert not (await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path))[0].new
+    assert not (await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path))[0].new
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("text", ["", "no note\n", None], ids=["empty", "text", "another position"])
-async def test_g08_a_kept_note_that_was_changed_keeps_the_next_one_from_being_signed(
-    ledger: Ledger, tmp_path: Path, text: str | None
-) -> None:
-    done, path = await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
-    path.write_text(done.note.replace(f"\n{done.position}\n", "\n3\n") if text is None else text, encoding="utf-8")
+async def test_g08_modified_note_file_blocks_signing(ledger: Ledger, tmp_path: Path, text: str | None) -> None:
+    result, path = await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
+    path.write_text(result.note.replace(f"\n{result.position}\n", "\n3\n") if text is None else text, encoding="utf-8")
     await _append(ledger, "later")
-    with pytest.raises(CheckpointRefusedError, match="put a copy of it back"):
-        await publish_and_save(ledger, await _row(ledger), [KEY], tmp_path)
+    with pytest.raises(CheckpointRefusedError, match="restore it from another copy"):
+        await publish_and_save(ledger, await _get_row(ledger), [KEY], tmp_path)
 
 
-async def _empty(ledger: Ledger) -> BindingRow:
+async def _register_empty_binding(ledger: Ledger) -> BindingRow:
     binding = DestinationBinding(url="http://empty.example", branch="main")
     await ledger.register_binding(binding)
     row = await ledger.get_binding(binding)
@@ -216,21 +210,19 @@ async def _empty(ledger: Ledger) -> BindingRow:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_log_without_an_event_is_not_signed_and_agrees_with_what_was_signed_of_it(
-    ledger: Ledger, tmp_path: Path
-) -> None:
-    row = await _empty(ledger)
-    with pytest.raises(CannotSignError):
+async def test_g08_empty_log_is_not_signed_but_verifies(ledger: Ledger, tmp_path: Path) -> None:
+    row = await _register_empty_binding(ledger)
+    with pytest.raises(CannotSignError, match="is empty"):
         await publish_and_save(ledger, row, [KEY], tmp_path)
     empty = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC))
-    kept = load_trusted_checkpoint(empty.sign([KEY]).encode(), "empty.note", [KEY.public])
-    for start in (None, kept):
-        report = await verify_binding(ledger, row.binding, checkpoints=[kept], resume_from=start)
+    saved = load_trusted_checkpoint(empty.sign([KEY]).encode(), "empty.note", [KEY.public])
+    for start in (None, saved):
+        report = await verify_binding(ledger, row.binding, checkpoints=[saved], resume_from=start)
         assert report.findings == ()
         assert report.get_level(Level.CHECKPOINTS).status is Status.PASSED
-    false = replace(empty, head_hash=b"h" * 32).sign([KEY])
+    wrong_note = replace(empty, head_hash=b"h" * 32).sign([KEY])
     report = await verify_binding(
-        ledger, row.binding, checkpoints=[load_trusted_checkpoint(false.encode(), "false.note", [KEY.public])]
+        ledger, row.binding, checkpoints=[load_trusted_checkpoint(wrong_note.encode(), "false.note", [KEY.public])]
     )
     assert [finding.name for finding in report.findings] == ["CheckpointMismatch"]
 
@@ -239,8 +231,8 @@ def _published(row: BindingRow, note: str, position: int) -> PublishedCheckpoint
     return PublishedCheckpoint(row.url, row.branch, position, position + 1, note, ("tests",), 0, new=True)
 
 
-async def test_signing_goes_on_behind_a_note_of_an_empty_log(ledger: Ledger, tmp_path: Path) -> None:
-    row = await _row(ledger)
+async def test_signing_continues_after_empty_checkpoint(ledger: Ledger, tmp_path: Path) -> None:
+    row = await _get_row(ledger)
     note = Checkpoint(row.url, row.branch, 0, EMPTY_ROOT, GENESIS, datetime.now(UTC)).sign([KEY])
     write_note(tmp_path, _published(row, note, 0))
     assert (await publish_and_save(ledger, row, [KEY], tmp_path))[0].new

@@ -1,4 +1,4 @@
-"""The page about the chain has a program that checks it without us; it is run as it stands there."""
+"""Run the standalone verifier from docs/reference/chain.md."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from scripts.paths import ROOT
 pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
-STRANGER = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(1, 33))))
+OTHER_KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(1, 33))))
 PAGE = ROOT / "docs/reference/chain.md"
 Change = Callable[[list[dict[str, Any]]], object]
 
 
 @pytest.fixture
-async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
-    async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as ledger:
+async def exported(scenario_dsns: dict[str, str], tmp_path: Path) -> Path:
+    async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         await publish_checkpoint(ledger, (await ledger.list_bindings())[0], [KEY])
         await export_binding(ledger, (await ledger.list_bindings())[0], tmp_path / "export", program="tests")
     [program] = re.findall(r"```python check-log\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
@@ -39,25 +39,25 @@ async def exported(told_dsns: dict[str, str], tmp_path: Path) -> Path:
     return tmp_path
 
 
-def _checked(folder: Path, key: SigningKey = KEY) -> subprocess.CompletedProcess[str]:
+def _run_verifier(folder: Path, key: SigningKey = KEY) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-I", "check_log.py", "export/events.ndjson", "mailed.note", key.public.to_text()]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.rules("G8")
-async def test_g08_somebody_elses_program_confirms_the_log_and_the_signature(exported: Path) -> None:
+async def test_g08_documented_verifier_accepts_valid_log(exported: Path) -> None:
     events = len((exported / "export" / "events.ndjson").read_bytes().splitlines())
-    done = _checked(exported)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout == f"{events} events hold; tests signed the first {events - 1}\n"
-    assert "InvalidSignature" in _checked(exported, STRANGER).stderr
+    result = _run_verifier(exported)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout == f"{events} events verified; tests signed the first {events - 1}\n"
+    assert "InvalidSignature" in _run_verifier(exported, OTHER_KEY).stderr
 
 
-def _another_actor(events: list[dict[str, Any]]) -> None:
+def _change_actor(events: list[dict[str, Any]]) -> None:
     next(event for event in events if "by" in event["body"])["body"]["by"] = "somebody else"
 
 
-def _another_actor_before_the_true_bytes(events: list[dict[str, Any]]) -> None:
+def _change_actor_and_keep_body_text(events: list[dict[str, Any]]) -> None:
     event = next(event for event in events if "by" in event["body"])
     event["body_text"] = json.dumps(event["body"], sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     event["body"]["by"] = "somebody else"
@@ -65,22 +65,25 @@ def _another_actor_before_the_true_bytes(events: list[dict[str, Any]]) -> None:
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "message"),
     [
-        (_another_actor, "is not what it was"),
-        (_another_actor_before_the_true_bytes, "was not recorded in the one spelling"),
+        (_change_actor, "does not match its hash"),
+        (_change_actor_and_keep_body_text, "has a non-canonical body"),
         (lambda events: events.pop(3), "event 5 follows 3"),
         (lambda events: events.__delitem__(slice(-2, None)), "the checkpoint covers"),
-        (lambda events: events[2].update(recorded_at="2026-01-01T00:00:00.000000+00:00"), "event 3 is not what it was"),
-        (lambda events: events[4].update(prev_hash="00" * 32), "event 5 does not follow the one before it"),
+        (
+            lambda events: events[2].update(recorded_at="2026-01-01T00:00:00.000000+00:00"),
+            "event 3 does not match its hash",
+        ),
+        (lambda events: events[4].update(prev_hash="00" * 32), "event 5 does not link to the previous event"),
     ],
     ids=["actor", "actor-beside", "missing", "cut", "time", "link"],
 )
-async def test_g08_somebody_elses_program_finds_what_was_changed(exported: Path, change: Change, told: str) -> None:
+async def test_g08_documented_verifier_detects_changes(exported: Path, change: Change, message: str) -> None:
     path = exported / "export" / "events.ndjson"
     events = [json.loads(line) for line in path.read_bytes().splitlines()]
     change(events)
     path.write_text("".join(json.dumps(event) + "\n" for event in events), encoding="utf-8")
-    done = _checked(exported)
-    assert done.returncode == 1
-    assert told in done.stderr
+    result = _run_verifier(exported)
+    assert result.returncode == 1
+    assert message in result.stderr

@@ -1,4 +1,4 @@
-"""Exports: files that tell and prove the record without its database; changed anywhere, they are found out."""
+"""Writing, querying and verifying exports."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import AsyncIterator, Callable
-from datetime import UTC, datetime
+from datetime import UTC, date, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -25,8 +25,8 @@ from ledger.audit.export.writer import export_binding
 from ledger.audit.model.errors import AlreadyExistsError, InvalidAuditFileError
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.support.ledgers.audit_scenario import CREATED, TOLD_PLANS, UPDATED
-from tests.support.ledgers.forged_exports import cover_up, edit_rows
+from tests.support.ledgers.audit_scenario import CREATED, SCENARIO_PLANS, UPDATED
+from tests.support.ledgers.forged_exports import edit_rows, rewrite_manifest
 
 pytestmark = pytest.mark.integration
 
@@ -35,14 +35,14 @@ DOCUMENT = ROOT / "docs/how-to/audit.md"
 
 
 @pytest.fixture
-async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(told_dsns["writer"], allow_unsafe_fsync=True) as opened:
+async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
 @pytest.fixture
 async def exported(ledger: Ledger, tmp_path: Path) -> Path:
-    """The story, with a checkpoint, in row groups of ten events."""
+    """Export the audit scenario with a checkpoint, in row groups of ten events."""
     row = (await ledger.list_bindings())[0]
     await publish_checkpoint(ledger, row, [KEY])
     row = (await ledger.list_bindings())[0]
@@ -50,12 +50,12 @@ async def exported(ledger: Ledger, tmp_path: Path) -> Path:
     return tmp_path / "export"
 
 
-def _failed(report: VerifyReport) -> set[Level]:
+def _get_failed_levels(report: VerifyReport) -> set[Level]:
     return {level.level for level in report.levels if level.status is Status.FAILED}
 
 
 @pytest.mark.rules("G8", "C40")
-async def test_g08_an_export_is_whole_and_proves_itself_with_a_key(exported: Path) -> None:
+async def test_g08_export_verifies_with_public_key(exported: Path) -> None:
     report = await verify_export(exported, [KEY.public])
     assert report.findings == ()
     assert {level.level for level in report.levels if level.status is Status.NOT_CHECKED} == {
@@ -72,27 +72,27 @@ async def test_g08_an_export_is_whole_and_proves_itself_with_a_key(exported: Pat
     assert groups.num_row_groups == -(-report.events // 10)
 
 
-async def test_findings_about_files_tell_nobody_to_stop_writers(exported: Path) -> None:
+async def test_export_findings_do_not_mention_writers(exported: Path) -> None:
     (exported / "events.ndjson").write_text("")
     findings = (await verify_export(exported, [KEY.public])).findings
     assert {finding.name for finding in findings} >= {"ExportFileMismatch"}
     assert not any("stop the writers" in finding.next_action for finding in findings)
 
 
-async def test_the_lines_of_an_export_are_those_of_replay(exported: Path, ledger: Ledger) -> None:
+async def test_ndjson_matches_replay(exported: Path, ledger: Ledger) -> None:
     row = (await ledger.list_bindings())[0]
-    told = [event_to_dict(event) async for event in ledger.iter_events(row.id)]
+    expected = [event_to_dict(event) async for event in ledger.iter_events(row.id)]
     lines = (exported / "events.ndjson").read_bytes().split(b"\n")
-    assert [json.loads(line) for line in lines[:-1]] == told
+    assert [json.loads(line) for line in lines[:-1]] == expected
 
 
-async def test_an_export_is_never_written_over_something(exported: Path, ledger: Ledger) -> None:
-    with pytest.raises(AlreadyExistsError):
+async def test_export_refuses_nonempty_folder(exported: Path, ledger: Ledger) -> None:
+    with pytest.raises(AlreadyExistsError, match="not empty"):
         await export_binding(ledger, (await ledger.list_bindings())[0], exported, program="tests")
 
 
 @pytest.mark.rules("C40", "C41", "C42", "C43", "C44", "C45", "C46", "C47")
-async def test_plan_parquet_has_a_row_for_each_change_in_the_columns_of_infrahub_sync(exported: Path) -> None:
+async def test_plan_parquet_uses_infrahub_sync_columns(exported: Path) -> None:
     path = exported / "plans" / UPDATED.checksum / "plan.parquet"
     rows = pq.read_table(path).to_pylist()
     assert rows[0] == {
@@ -109,9 +109,9 @@ async def test_plan_parquet_has_a_row_for_each_change_in_the_columns_of_infrahub
     }
     created = pq.read_table(exported / "plans" / CREATED.checksum / "plan.parquet").to_pylist()
     assert {(row["action"], row["old_value"]) for row in created} == {("create", "")}
-    # C47: as it stands, with no import step
-    found = duckdb.sql(f"select source_id from read_parquet('{path}') where action <> 'create' order by 1").fetchall()
-    assert found == [("blue",), ("red",)]
+    # DuckDB reads the file directly (C47).
+    updated = duckdb.sql(f"select source_id from read_parquet('{path}') where action <> 'create' order by 1").fetchall()
+    assert updated == [("blue",), ("red",)]
 
 
 def test_pandas_opens_every_table_unchanged(exported: Path) -> None:
@@ -126,7 +126,7 @@ def test_pandas_opens_every_table_unchanged(exported: Path) -> None:
     assert list(events["position"]) == list(range(1, len(events) + 1))
 
 
-def _sql(name: str) -> str:
+def _read_query(name: str) -> str:
     blocks = dict(re.findall(r"```sql ([a-z-]+)\n(.*?)```", DOCUMENT.read_text(encoding="utf-8"), re.DOTALL))
     assert len(blocks) == 5
     return str(blocks[name])
@@ -135,21 +135,21 @@ def _sql(name: str) -> str:
 _TABLES = ("events", "runs", "operations")
 
 
-def _answers(exported: Path, name: str, **changes: tuple[str, str]) -> list[tuple[Any, ...]]:
-    """The rows of a question of the page; ``changes`` replaces texts that stand in it once."""
-    text = _sql(name)
-    for old, new in changes.values():
-        assert text.count(old) == 1
-        text = text.replace(old, new)
+def _run_query(exported: Path, name: str, period: tuple[date, date] | None = None) -> list[tuple[Any, ...]]:
+    """Run a query from the documentation, optionally replacing its two dates."""
+    text = _read_query(name)
+    if period:
+        start, middle, end = re.split(r"\d{4}-\d\d-\d\d", text)
+        text = f"{start}{period[0]}{middle}{period[1]}{end}"
     for table in _TABLES:
         text = text.replace(f"'{table}.parquet'", f"'{exported / table}.parquet'")
     with duckdb.connect() as connection:
         return [tuple(row.values()) for row in connection.sql(text).to_arrow_table().to_pylist()]
 
 
-async def test_duckdb_says_who_changed_an_attribute_and_when(exported: Path, ledger: Ledger) -> None:
-    answers = _answers(exported, "who-changed")
-    assert [(row[2], row[3], row[4], row[5], row[7], row[8]) for row in answers] == [
+async def test_duckdb_lists_changes_to_attribute(exported: Path, ledger: Ledger) -> None:
+    rows = _run_query(exported, "who-changed")
+    assert [(row[2], row[3], row[4], row[5], row[7], row[8]) for row in rows] == [
         ("operation.applied", "netbox", "ada", "first import", None, "a"),
         ("operation.unknown", "library", "bob", "colours of the year", "a", "warm"),
         ("operation.applied", "library", "bob", "colours of the year", "a", "warm"),
@@ -158,38 +158,33 @@ async def test_duckdb_says_who_changed_an_attribute_and_when(exported: Path, led
     events = {
         event.position: event.recorded_at async for event in ledger.iter_events((await ledger.list_bindings())[0].id)
     }
-    assert [row[0].astimezone(UTC) for row in answers] == [events[row[1]] for row in answers]
+    assert [row[0].astimezone(UTC) for row in rows] == [events[row[1]] for row in rows]
 
 
-async def test_duckdb_says_what_failed_in_a_month(exported: Path) -> None:
-    month = datetime.now(UTC).strftime("%Y-%m")
-    answers = _answers(exported, "failures-of-a-month", **_in_month(month))
-    assert [(row[1], row[2], row[6], row[7]) for row in answers] == [
+async def test_duckdb_lists_failures_in_period(exported: Path) -> None:
+    days = [row["recorded_at"].date() for row in pq.read_table(exported / "events.parquet").to_pylist()]
+    start, end, month = min(days), max(days) + timedelta(days=1), timedelta(days=30)
+    rows = _run_query(exported, "failures-of-a-month", (start, end))
+    assert [(row[1], row[2], row[6], row[7]) for row in rows] == [
         ("operation.unknown", "library", '{"name":"red"}', "ReadTimeout"),
         ("operation.failed", "library", '{"name":"blue"}', "PeerNotFoundError"),
         ("operation.unknown", "netbox", '{"name":"red"}', "ReadTimeout"),
     ]
-    assert _answers(exported, "failures-of-a-month", **_in_month("1999-01")) == []
+    assert _run_query(exported, "failures-of-a-month", (start - month, start)) == []
+    assert _run_query(exported, "failures-of-a-month", (end, end + month)) == []
 
 
-def _in_month(month: str) -> dict[str, Any]:
-    """The question of the page with another month in it: the story is told when the test runs."""
-    year, number = map(int, month.split("-"))
-    following = f"{year + number // 12}-{number % 12 + 1:02}"
-    return {"first": ("2026-11-01", f"{month}-01"), "last": ("2026-12-01", f"{following}-01")}
-
-
-async def test_duckdb_says_what_a_source_wrote(exported: Path) -> None:
-    assert [row[:3] for row in _answers(exported, "written-by-a-source")] == [
+async def test_duckdb_lists_writes_of_source(exported: Path) -> None:
+    assert [row[:3] for row in _run_query(exported, "written-by-a-source")] == [
         ("BuiltinTag", '{"name":"blue"}', 1),
         ("BuiltinTag", '{"name":"green"}', 1),
         ("BuiltinTag", '{"name":"red"}', 1),
     ]
 
 
-async def test_duckdb_says_what_was_written_while_somebody_was_the_writer(exported: Path) -> None:
-    answers = _answers(exported, "written-while-x-was-the-writer")
-    assert sorted((row[2], row[5]) for row in answers) == [
+async def test_duckdb_lists_writes_of_host(exported: Path) -> None:
+    rows = _run_query(exported, "written-while-x-was-the-writer")
+    assert sorted((row[2], row[5]) for row in rows) == [
         ("run-create", '{"name":"blue"}'),
         ("run-create", '{"name":"green"}'),
         ("run-create", '{"name":"red"}'),
@@ -197,8 +192,8 @@ async def test_duckdb_says_what_was_written_while_somebody_was_the_writer(export
     ]
 
 
-async def test_duckdb_says_which_operations_were_never_attempted(exported: Path) -> None:
-    assert _answers(exported, "never-attempted") == [
+async def test_duckdb_lists_unattempted_operations(exported: Path) -> None:
+    assert _run_query(exported, "never-attempted") == [
         ("run-doubt", "netbox", 1, "update", "BuiltinTag", '{"name":"blue"}')
     ]
 
@@ -227,7 +222,7 @@ _EDITS: dict[str, tuple[Callable[[Path], None], Level]] = {
     ),
     "a line of events": (_edit_text("events.ndjson", "node-1", "node-9"), Level.TABLES),
     "a line of a plan": (_edit_text(f"plans/{UPDATED.checksum}/operations.jsonl", "warm", "wart"), Level.PLANS),
-    "an account": (_edit_text(f"plans/{UPDATED.checksum}/coverage.jsonl", "warm", "wart"), Level.PLANS),
+    "coverage": (_edit_text(f"plans/{UPDATED.checksum}/coverage.jsonl", "warm", "wart"), Level.PLANS),
     "the body of a plan": (_edit_text(f"plans/{UPDATED.checksum}/body.json", "v1", "v2"), Level.PLANS),
     "an actor": (_edit_table("runs.parquet", "actor", lambda _: "mallory"), Level.TABLES),
     "a commit": (_edit_table("runs.parquet", "commit", lambda text: text.replace("ada", "eve")), Level.PLANS),
@@ -237,36 +232,36 @@ _EDITS: dict[str, tuple[Callable[[Path], None], Level]] = {
         Level.TABLES,
     ),
     "the note": (_edit_text("checkpoint.note", "\n— tests ", "\n— texts "), Level.CHECKPOINTS),
-    "a plan that is gone": (lambda root: shutil.rmtree(root / "plans" / UPDATED.checksum), Level.PLANS),
-    "a file too many": (lambda root: (root / "notes.txt").touch(), Level.FILES),
+    "a missing plan": (lambda root: shutil.rmtree(root / "plans" / UPDATED.checksum), Level.PLANS),
+    "an extra file": (lambda root: (root / "notes.txt").touch(), Level.FILES),
 }
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(("edit", "level"), _EDITS.values(), ids=_EDITS)
-async def test_g08_an_edit_of_an_export_is_found_by_its_manifest_and_by_what_it_says(
+async def test_g08_edited_export_is_detected_with_or_without_new_manifest(
     exported: Path, edit: Callable[[Path], None], level: Level
 ) -> None:
     edit(exported)
-    assert Level.FILES in _failed(await verify_export(exported, [KEY.public]))
+    assert Level.FILES in _get_failed_levels(await verify_export(exported, [KEY.public]))
     if level is not Level.FILES:
-        # whoever edits a file writes its digest anew as well
-        cover_up(exported)
-        failed = _failed(await verify_export(exported, [KEY.public]))
+        # An attacker would update the manifest too.
+        rewrite_manifest(exported)
+        failed = _get_failed_levels(await verify_export(exported, [KEY.public]))
         assert level in failed
         assert Level.FILES not in failed
 
 
 @pytest.mark.parametrize("name", ["manifest.json", "events.parquet", "runs.parquet", "operations.parquet"])
-async def test_what_cannot_be_read_is_a_named_refusal(exported: Path, name: str) -> None:
+async def test_unreadable_export_raises_error(exported: Path, name: str) -> None:
     (exported / name).write_bytes(b"PAR1")
-    with pytest.raises(InvalidAuditFileError):
+    with pytest.raises(InvalidAuditFileError, match=name):
         await verify_export(exported, [KEY.public])
     (exported / name).unlink()
-    with pytest.raises(InvalidAuditFileError):
+    with pytest.raises(InvalidAuditFileError, match=name):
         await verify_export(exported, [KEY.public])
 
 
-def test_the_manifest_lists_the_plans(exported: Path) -> None:
+def test_manifest_lists_plans(exported: Path) -> None:
     manifest: ExportManifest = read_manifest(exported)
-    assert manifest.plans == sorted(plan.checksum for plan in TOLD_PLANS)
+    assert manifest.plans == sorted(plan.checksum for plan in SCENARIO_PLANS)

@@ -1,4 +1,4 @@
-"""The asserted state as of a place, and what differs between two: time travel over the log alone."""
+"""Object state at a position, and differences between two positions."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-async def ledger(told_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as opened:
+async def ledger(scenario_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(scenario_dsns["reader"], allow_unsafe_fsync=True) as opened:
         yield opened
 
 
@@ -29,19 +29,19 @@ async def row(ledger: Ledger) -> BindingRow:
     return (await ledger.list_bindings())[0]
 
 
-async def _states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -> dict[str, dict[str, Any]]:
-    found = [state.to_dict() async for state in iter_states(ledger, row, until=until, **options)]
-    assert [state["object_key"] for state in found] == sorted(state["object_key"] for state in found)
-    return {state["identity"]["name"]: state for state in found}
+async def _load_states(ledger: Ledger, row: BindingRow, until: int, **options: Any) -> dict[str, dict[str, Any]]:
+    results = [state.to_dict() async for state in iter_states(ledger, row, until=until, **options)]
+    assert [state["object_key"] for state in results] == sorted(state["object_key"] for state in results)
+    return {state["identity"]["name"]: state for state in results}
 
 
-async def _end_of(ledger: Ledger, row: BindingRow, run_id: str) -> int:
+async def _find_last_position(ledger: Ledger, row: BindingRow, run_id: str) -> int:
     return max([event.position async for event in ledger.iter_events(row.id, run_id=run_id)])
 
 
 @pytest.mark.rules("G6")
-async def test_the_state_is_what_was_applied_and_nothing_else(ledger: Ledger, row: BindingRow) -> None:
-    states = await _states(ledger, row, row.head_position)
+async def test_state_contains_only_applied_values(ledger: Ledger, row: BindingRow) -> None:
+    states = await _load_states(ledger, row, row.head_position)
     assert {name: state["fields"] for name, state in states.items()} == {
         "red": {"name": "red", "description": "warm", "tags": ["x"]},
         "blue": {"name": "blue", "description": "b"},
@@ -53,36 +53,36 @@ async def test_the_state_is_what_was_applied_and_nothing_else(ledger: Ledger, ro
     assert states["blue"]["in_doubt"] == []
 
 
-async def test_the_state_as_of_an_earlier_position_is_that_of_then(ledger: Ledger, row: BindingRow) -> None:
-    created = await _end_of(ledger, row, "run-create")
-    states = await _states(ledger, row, created)
+async def test_state_at_earlier_position_ignores_later_events(ledger: Ledger, row: BindingRow) -> None:
+    created = await _find_last_position(ledger, row, "run-create")
+    states = await _load_states(ledger, row, created)
     assert states["red"]["fields"]["description"] == "a"
     assert states["green"]["delete_recorded"] is None
-    assert await _states(ledger, row, 0) == {}
-    assert list(await _states(ledger, row, created, kind="NoSuchKind")) == []
+    assert await _load_states(ledger, row, 0) == {}
+    assert list(await _load_states(ledger, row, created, kind="NoSuchKind")) == []
 
 
 @pytest.mark.rules("G5")
-async def test_a_doubt_ends_where_something_certain_was_written_over_it(ledger: Ledger, row: BindingRow) -> None:
+async def test_applied_write_resolves_unknown_outcome(ledger: Ledger, row: BindingRow) -> None:
     in_doubt = [
         event async for event in ledger.iter_events(row.id, run_id="run-update") if event.kind.endswith("unknown")
     ]
-    states = await _states(ledger, row, in_doubt[0].position)
+    states = await _load_states(ledger, row, in_doubt[0].position)
     assert states["red"]["fields"]["description"] == "a"
     assert states["red"]["in_doubt"][0]["fields"]["description"] == "warm"
-    after = await _states(ledger, row, await _end_of(ledger, row, "run-update"))
+    after = await _load_states(ledger, row, await _find_last_position(ledger, row, "run-update"))
     assert after["red"]["in_doubt"] == []
 
 
-async def test_a_diff_leads_from_one_place_to_the_other_and_back(ledger: Ledger, row: BindingRow) -> None:
-    created = await _end_of(ledger, row, "run-create")
-    updated = await _end_of(ledger, row, "run-update")
+async def test_diff_works_in_both_directions(ledger: Ledger, row: BindingRow) -> None:
+    created = await _find_last_position(ledger, row, "run-create")
+    updated = await _find_last_position(ledger, row, "run-update")
 
     async def changes(first: int, second: int) -> list[tuple[str, str, dict[str, Any]]]:
-        found = [change async for change in iter_state_changes(ledger, row, first=first, second=second)]
+        results = [change async for change in iter_state_changes(ledger, row, first=first, second=second)]
         return [
             (change.to_dict()["change"], change.to_dict()["identity"]["name"], change.to_dict()["fields"])
-            for change in found
+            for change in results
         ]
 
     assert await changes(created, updated) == [("changed", "red", {"description": {"before": "a", "after": "warm"}})]
@@ -100,7 +100,7 @@ async def test_a_diff_leads_from_one_place_to_the_other_and_back(ledger: Ledger,
     }
 
 
-async def test_a_place_is_a_position_or_a_time(ledger: Ledger, row: BindingRow) -> None:
+async def test_bounds_resolve_positions_and_timestamps(ledger: Ledger, row: BindingRow) -> None:
     events = [event async for event in ledger.iter_events(row.id)]
     for event in (events[0], events[7], events[-1]):
         assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
@@ -113,22 +113,20 @@ async def test_a_place_is_a_position_or_a_time(ledger: Ledger, row: BindingRow) 
     assert (await resolve_lower_bound(ledger, row, None), await resolve_lower_bound(ledger, row, 5)) == (0, 4)
 
 
-def test_what_is_no_place_is_a_usage_error() -> None:
+def test_invalid_bound_is_usage_error() -> None:
     assert parse_bound("17", option="--at") == 17
     assert parse_bound("2026-11-29", option="--at") == datetime(2026, 11, 29, tzinfo=UTC)
     assert parse_bound("2026-11-29T18:05:00+01:00", option="--at") == datetime(2026, 11, 29, 17, 5, tzinfo=UTC)
-    beyond = ("0001-01-01T00:00:00+14:00", "9999-12-31T23:59:59-14:00")
-    for text in ("", "yesterday", "-1", "²", "2026-13-01", "9" * 30, *beyond):
+    out_of_range = ("0001-01-01T00:00:00+14:00", "9999-12-31T23:59:59-14:00")
+    for text in ("", "yesterday", "-1", "²", "2026-13-01", "9" * 30, *out_of_range):
         with pytest.raises(UsageError, match="--at"):
             parse_bound(text, option="--at")
 
 
 @pytest.mark.rules("G8")
-async def test_outcomes_without_their_plan_are_not_passed_over(
-    told_dsns: dict[str, str], ledger: Ledger, row: BindingRow
-) -> None:
-    async with connection_to(told_dsns["admin"]) as admin:
+async def test_missing_plan_raises_error(scenario_dsns: dict[str, str], ledger: Ledger, row: BindingRow) -> None:
+    async with connection_to(scenario_dsns["admin"]) as admin:
         await admin.execute("alter table ledger.artifact disable trigger all")
         await admin.execute("delete from ledger.artifact where run_id = 'run-update'")
     with pytest.raises(StoredPlanMissingError, match="run-update"):
-        await _states(ledger, row, row.head_position)
+        await _load_states(ledger, row, row.head_position)

@@ -1,4 +1,4 @@
-"""What keeps a record from being changed: triggers are what they call and when, functions are their words (G8)."""
+"""The ``guards`` level of verify detects changed triggers, functions and foreign keys (G8)."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from tests.support.ledgers.store import connection_to
 pytestmark = pytest.mark.integration
 
 
-async def _guards(dsns: dict[str, str]) -> LevelReport:
+async def _verify_guards(dsns: dict[str, str]) -> LevelReport:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
         report = await verify_binding(ledger, BINDING)
     assert {level.level for level in report.levels if level.total} <= {Level.GUARDS}
     return report.get_level(Level.GUARDS)
 
 
-async def _after(dsns: dict[str, str], *statements: str) -> LevelReport:
+async def _verify_after(dsns: dict[str, str], *statements: str) -> LevelReport:
     async with connection_to(dsns["admin"]) as admin:
         for statement in statements:
             await admin.execute(statement)
-    return await _guards(dsns)
+    return await _verify_guards(dsns)
 
 
 _TRIGGER = "create trigger refuse_row_change before {} on ledger.plan_operation for each row {} execute function {}"
@@ -32,29 +32,27 @@ _PASSES = (
     "create function public.let_pass() returns trigger language plpgsql as $$begin return new; end$$",
     "drop trigger refuse_row_change on ledger.plan_operation",
 )
-_IN_FORCE = "alter table ledger.plan_operation enable always trigger refuse_row_change"
+_ENABLE = "alter table ledger.plan_operation enable always trigger refuse_row_change"
 _GUARD = "ledger.refuse_change()"
 _TRIGGERS = {
     "off": ("alter table ledger.plan_operation disable trigger refuse_truncate",),
     "not for every session": ("alter table ledger.plan_operation enable trigger refuse_row_change",),
-    "of another function": (*_PASSES, _TRIGGER.format("update or delete", "", "public.let_pass()"), _IN_FORCE),
-    "of a condition": (_PASSES[1], _TRIGGER.format("update or delete", "when (false)", _GUARD), _IN_FORCE),
-    "of deletes alone": (_PASSES[1], _TRIGGER.format("delete", "", _GUARD), _IN_FORCE),
-    "of one column": (_PASSES[1], _TRIGGER.format("delete or update of ordinal", "", _GUARD), _IN_FORCE),
-    "gone": (_PASSES[1],),
+    "another function": (*_PASSES, _TRIGGER.format("update or delete", "", "public.let_pass()"), _ENABLE),
+    "conditional": (_PASSES[1], _TRIGGER.format("update or delete", "when (false)", _GUARD), _ENABLE),
+    "deletes only": (_PASSES[1], _TRIGGER.format("delete", "", _GUARD), _ENABLE),
+    "one column only": (_PASSES[1], _TRIGGER.format("delete or update of ordinal", "", _GUARD), _ENABLE),
+    "dropped": (_PASSES[1],),
 }
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("statements", _TRIGGERS.values(), ids=_TRIGGERS)
-async def test_g08_a_trigger_that_does_not_refuse_is_found(
-    told_dsns: dict[str, str], statements: tuple[str, ...]
-) -> None:
-    guards = await _after(told_dsns, *statements)
-    assert [finding.checked for finding in guards.findings] == ["what guards ledger.plan_operation"]
+async def test_g08_weakened_trigger_is_detected(scenario_dsns: dict[str, str], statements: tuple[str, ...]) -> None:
+    guards = await _verify_after(scenario_dsns, *statements)
+    assert [finding.checked for finding in guards.findings] == ["the guards of ledger.plan_operation"]
 
 
-_STRANGERS = {
+_EXTRA_OBJECTS = {
     "a trigger that rewrites": (
         _PASSES[0],
         "create trigger a_helper before insert on ledger.inbox for each row execute function public.let_pass()",
@@ -69,38 +67,36 @@ _STRANGERS = {
 
 
 @pytest.mark.rules("G8", "G10")
-@pytest.mark.parametrize("statements", _STRANGERS.values(), ids=_STRANGERS)
-async def test_g08_what_changes_or_hides_rows_is_found(told_dsns: dict[str, str], statements: tuple[str, ...]) -> None:
-    async with connection_to(told_dsns["admin"]) as admin:
+@pytest.mark.parametrize("statements", _EXTRA_OBJECTS.values(), ids=_EXTRA_OBJECTS)
+async def test_g08_extra_trigger_rule_or_policy_is_detected(
+    scenario_dsns: dict[str, str], statements: tuple[str, ...]
+) -> None:
+    async with connection_to(scenario_dsns["admin"]) as admin:
         for statement in statements:
             await admin.execute(statement)
-    async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(scenario_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
-    assert [finding.checked for finding in guards.findings] == ["what guards ledger.inbox"]
+    assert [finding.checked for finding in guards.findings] == ["the guards of ledger.inbox"]
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("url", ["upper(url)", "url || '/'", "'no address'"])
-async def test_g08_a_second_log_of_a_destination_in_another_spelling_is_found(
-    told_dsns: dict[str, str], url: str
-) -> None:
-    guards = await _after(
-        told_dsns,
+async def test_g08_unnormalised_binding_is_detected(scenario_dsns: dict[str, str], url: str) -> None:
+    guards = await _verify_after(
+        scenario_dsns,
         f"insert into ledger.binding (url, branch) select {url}, branch from ledger.binding",
     )
     assert [finding.name for finding in guards.findings] == ["BindingNotNormalised"]
 
 
 @pytest.mark.rules("G8")
-async def test_g08_rows_of_no_binding_are_found(told_dsns: dict[str, str]) -> None:
-    guards = await _after(
-        told_dsns,
+async def test_g08_orphaned_rows_are_detected(scenario_dsns: dict[str, str]) -> None:
+    guards = await _verify_after(
+        scenario_dsns,
         "insert into ledger.event select (jsonb_populate_record(e, '{\"binding_id\": 9}')).* from ledger.event e"
         " where e.position = 1",
     )
-    assert [(finding.name, finding.found) for finding in guards.findings] == [
-        ("OrphanedRows", "the id 9, which is none's")
-    ]
+    assert [(finding.name, finding.found) for finding in guards.findings] == [("OrphanedRows", "the unknown id 9")]
 
 
 _FOREIGN_KEYS = {
@@ -109,12 +105,12 @@ _FOREIGN_KEYS = {
         "alter table ledger.artifact enable always trigger refuse_row_change",
         "alter table ledger.artifact enable always trigger refuse_truncate",
     ),
-    "gone": ("alter table ledger.artifact drop constraint artifact_plan_checksum_fkey",),
+    "dropped": ("alter table ledger.artifact drop constraint artifact_plan_checksum_fkey",),
     "not checked": (
         "alter table ledger.artifact drop constraint artifact_plan_checksum_fkey",
         "alter table ledger.artifact add foreign key (plan_checksum) references ledger.plan (checksum) not valid",
     ),
-    "of another table": (
+    "another table": (
         "alter table ledger.artifact drop constraint artifact_plan_checksum_fkey",
         "alter table ledger.artifact add foreign key (plan_checksum) references ledger.plan_seal (checksum)",
     ),
@@ -123,12 +119,10 @@ _FOREIGN_KEYS = {
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("statements", _FOREIGN_KEYS.values(), ids=_FOREIGN_KEYS)
-async def test_g08_a_foreign_key_that_is_not_in_force_is_found(
-    told_dsns: dict[str, str], statements: tuple[str, ...]
-) -> None:
-    """Whoever switches all triggers off to edit a row leaves this trace, unless it is thought of."""
-    guards = await _after(told_dsns, *statements)
-    assert [finding.checked for finding in guards.findings] == ["what guards ledger.artifact"]
+async def test_g08_weakened_foreign_key_is_detected(scenario_dsns: dict[str, str], statements: tuple[str, ...]) -> None:
+    """Disabling all triggers also disables foreign keys, which an attacker may forget to enable again."""
+    guards = await _verify_after(scenario_dsns, *statements)
+    assert [finding.checked for finding in guards.findings] == ["the guards of ledger.artifact"]
 
 
 _REFUSE = "create {or_replace} function {name} returns trigger language plpgsql{path} as $$begin return new; end$$"
@@ -138,19 +132,19 @@ _FUNCTIONS = {
         _REFUSE.format(or_replace="or replace", name="ledger.refuse_change()", path=_PATH),
         "refuse_change",
     ),
-    "a blank more": (
+    "extra space": (
         "do $$ declare t text := pg_get_functiondef('ledger.close_command_v1'::regproc); begin"
         " execute replace(t, 'begin', 'begin '); end $$",
         "close_command_v1",
     ),
-    "names found elsewhere": ("alter function ledger.append_v1 set search_path = public, ledger", "append_v1"),
-    "names found anywhere": ("alter function ledger.append_v1 reset search_path", "append_v1"),
-    "another's rights": ("alter function ledger.lock_binding security definer", "lock_binding"),
-    "a second one": (
+    "changed search path": ("alter function ledger.append_v1 set search_path = public, ledger", "append_v1"),
+    "no search path": ("alter function ledger.append_v1 reset search_path", "append_v1"),
+    "security definer": ("alter function ledger.lock_binding security definer", "lock_binding"),
+    "overloaded": (
         "create function ledger.lock_binding(text) returns text language sql return '1'",
         "lock_binding",
     ),
-    "a tree that is text": (
+    "body as a string": (
         "create or replace function ledger.lp(p_value bytea) returns bytea language sql immutable parallel safe"
         " as 'select p_value'",
         "lp",
@@ -161,19 +155,17 @@ _FUNCTIONS = {
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(("statement", "name"), _FUNCTIONS.values(), ids=_FUNCTIONS)
-async def test_g08_a_function_that_is_not_what_the_migrations_made_it_is_found(
-    told_dsns: dict[str, str], statement: str, name: str
-) -> None:
-    guards = await _after(told_dsns, statement)
+async def test_g08_changed_function_is_detected(scenario_dsns: dict[str, str], statement: str, name: str) -> None:
+    guards = await _verify_after(scenario_dsns, statement)
     assert [finding.checked for finding in guards.findings] == [f"the function ledger.{name}"]
 
 
 @pytest.mark.rules("G8")
-async def test_g08_every_function_of_an_untouched_ledger_is_known(recorded_dsns: dict[str, str]) -> None:
+async def test_g08_all_functions_match_migrations(recorded_dsns: dict[str, str]) -> None:
     async with connection_to(recorded_dsns["admin"]) as admin:
         names = {row[0] for row in await admin.fetch(_NAMES)}
     assert names == set(defined_functions())
-    guards = await _guards(recorded_dsns)
+    guards = await _verify_guards(recorded_dsns)
     assert (guards.status, guards.checked) == (Status.PASSED, 1)
 
 

@@ -1,4 +1,4 @@
-"""Rows that no page shows: a second one where a page ends, and those that stand in front of the first place (G8)."""
+"""Verify detects rows that paging skips: duplicates at a page boundary, and invalid positions (G8)."""
 
 from __future__ import annotations
 
@@ -25,79 +25,77 @@ _END_OF_PAGE = 4
 
 @pytest.fixture(autouse=True)
 def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for place in _PAGES:
-        monkeypatch.setattr(place, _END_OF_PAGE)
+    for target in _PAGES:
+        monkeypatch.setattr(target, _END_OF_PAGE)
 
 
-async def _report(dsns: dict[str, str]) -> VerifyReport:
+async def _verify(dsns: dict[str, str]) -> VerifyReport:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
         return await verify_binding(ledger, BINDING)
 
 
-async def _edited(dsns: dict[str, str], *statements: str) -> set[Level]:
-    """The levels that fail after statements of somebody with all rights."""
+async def _edit_and_verify(dsns: dict[str, str], *statements: str) -> set[Level]:
+    """Run statements as a superuser and return the levels that then fail."""
     async with connection_to(dsns["admin"]) as admin, unguarded(admin):
         for statement in statements:
             await admin.execute(statement)
-    return {level.level for level in (await _report(dsns)).levels if level.status is Status.FAILED}
+    return {level.level for level in (await _verify(dsns)).levels if level.status is Status.FAILED}
 
 
 _WITHOUT_KEY = "alter table ledger.event drop constraint event_pkey"
-_MADE_UP = (
+_INSERT_FORGED = (
     "insert into ledger.event select binding_id, {position}, gen_random_uuid(), 'operation.applied', 1, 'run-2',"
     " 'op_ffffffffffffffff', 2, 1, writer_epoch, recorded_at, body, prev_hash, hash from ledger.event"
     f" where position = {_END_OF_PAGE}"
 )
-_PLACES = {
+_INSERTS = {
     "a second row where a page ends": (
         _WITHOUT_KEY,
         "create index event_pkey on ledger.event (binding_id, position)",
-        _MADE_UP.format(position=_END_OF_PAGE),
+        _INSERT_FORGED.format(position=_END_OF_PAGE),
     ),
-    "in front of the first": (
+    "before the first": (
         "alter table ledger.event drop constraint event_position_check",
-        _MADE_UP.format(position=0),
+        _INSERT_FORGED.format(position=0),
     ),
-    "far in front of the first": (
+    "far before the first": (
         "alter table ledger.event drop constraint event_position_check",
-        _MADE_UP.format(position=-(10**12)),
+        _INSERT_FORGED.format(position=-(10**12)),
     ),
-    "nowhere": (
+    "null position": (
         _WITHOUT_KEY,
         "alter table ledger.event alter position drop not null",
-        _MADE_UP.format(position="null"),
+        _INSERT_FORGED.format(position="null"),
     ),
 }
 
 
 @pytest.mark.rules("G8", "G7")
-@pytest.mark.parametrize("statements", _PLACES.values(), ids=_PLACES)
-async def test_g08_an_event_that_no_page_shows_is_found(
-    recorded_dsns: dict[str, str], statements: tuple[str, ...]
-) -> None:
-    assert (await _report(recorded_dsns)).is_intact
-    assert Level.POSITIONS in await _edited(recorded_dsns, *statements)
+@pytest.mark.parametrize("statements", _INSERTS.values(), ids=_INSERTS)
+async def test_g08_hidden_event_is_detected(recorded_dsns: dict[str, str], statements: tuple[str, ...]) -> None:
+    assert (await _verify(recorded_dsns)).is_intact
+    assert Level.POSITIONS in await _edit_and_verify(recorded_dsns, *statements)
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("table", ["plan_operation", "plan_coverage"])
-async def test_g08_a_plan_line_that_no_page_shows_is_found(recorded_dsns: dict[str, str], table: str) -> None:
-    found = await _edited(
+async def test_g08_hidden_plan_line_is_detected(recorded_dsns: dict[str, str], table: str) -> None:
+    failed_levels = await _edit_and_verify(
         recorded_dsns,
         f"alter table ledger.{table} drop constraint {table}_pkey",
         f"create index {table}_pkey on ledger.{table} (plan_checksum, ordinal)",
         f"insert into ledger.{table} select o.* from ledger.{table} o where ordinal ="
         f" (select max(ordinal) from ledger.{table} p where p.plan_checksum = o.plan_checksum)",
     )
-    assert Level.PLANS in found
+    assert Level.PLANS in failed_levels
 
 
 @pytest.mark.rules("G8", "G9")
-async def test_g09_a_document_that_no_page_shows_is_found(told_dsns: dict[str, str]) -> None:
-    async with await ProjectionStore.open(told_dsns["projector"], allow_unsafe_fsync=True) as store:
+async def test_g09_hidden_projection_document_is_detected(scenario_dsns: dict[str, str]) -> None:
+    async with await ProjectionStore.open(scenario_dsns["projector"], allow_unsafe_fsync=True) as store:
         await store.catch_up()
-    found = await _edited(
-        told_dsns,
+    failed_levels = await _edit_and_verify(
+        scenario_dsns,
         "alter table ledger.projection_document drop constraint projection_document_pkey",
         "create index projection_document_pkey on ledger.projection_document"
         " (projection, version, slot, binding_id, subject, item)",
@@ -105,11 +103,11 @@ async def test_g09_a_document_that_no_page_shows_is_found(told_dsns: dict[str, s
         f" from (select *, row_number() over (partition by projection, version, binding_id order by subject, item) as n"
         f" from ledger.projection_document) d where n = {_END_OF_PAGE}",
     )
-    assert Level.PROJECTIONS in found
+    assert Level.PROJECTIONS in failed_levels
 
 
 @pytest.mark.rules("G7", "G8")
-async def test_g08_every_key_that_is_gone_is_named(recorded_dsns: dict[str, str]) -> None:
+async def test_g08_every_dropped_key_is_reported(recorded_dsns: dict[str, str]) -> None:
     async with connection_to(recorded_dsns["admin"]) as admin:
         keys = await admin.fetch(_KEYS)
         for table, index, constraint, _ in keys:
@@ -121,12 +119,12 @@ async def test_g08_every_key_that_is_gone_is_named(recorded_dsns: dict[str, str]
             await admin.execute(f"create index {index} on ledger.{table} ((1))")
     async with await Ledger.open(recorded_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         missing = await ledger.find_missing_keys()
-        unkept = await ledger.find_unguarded_tables()
+        unguarded_tables = await ledger.find_unguarded_tables()
         guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
     assert sorted(missing) == sorted((table, key) for table, _, _, key in keys)
     assert len(keys) > 25
-    assert unkept, "foreign keys went with the keys to which they refer"
-    assert guards.total == len(keys) + len(unkept)
+    assert unguarded_tables, "foreign keys went with the keys to which they refer"
+    assert guards.total == len(keys) + len(unguarded_tables)
 
 
 _KEYS = """

@@ -1,4 +1,4 @@
-"""Sixty random edits with all rights; ``make tamper`` does a thousand and more."""
+"""A short tampering campaign. ``make tamper`` runs a long one."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.rules("G8", "G9")
 @pytest.mark.timeout(600)
-def test_g08_every_random_edit_is_found(postgres18_server: PostgresServer) -> None:
+@pytest.mark.slow
+def test_g08_every_random_edit_is_detected(postgres18_server: PostgresServer) -> None:
     result = run_campaign(postgres18_server, count=60, seed=20261131)
     assert result.missed == []
-    # all kinds were tried: what tells by itself, what only a checkpoint tells, and what is told of an export
+    # Each category of edit was exercised.
     kinds = ("without a checkpoint as well", "with a checkpoint only", IN_AN_EXPORT)
     assert min(result.found[kind] for kind in kinds) > 2

@@ -11,7 +11,7 @@ import pytest
 from ledger.audit.verification.verify import verify_binding
 from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
-from tests.support.ledgers.audit_scenario import told_database
+from tests.support.ledgers.audit_scenario import create_audit_database
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
@@ -30,7 +30,7 @@ def _run(server: PostgresServer, program: str, *arguments: str) -> None:
 @pytest.fixture
 def told_dsns(postgres_server: PostgresServer) -> Iterator[dict[str, str]]:
     """A ledger that tells a story, on each version."""
-    yield from told_database(postgres_server)
+    yield from create_audit_database(postgres_server)
 
 
 @pytest.mark.rules("G8")

@@ -33,7 +33,7 @@ from tests.support.ledgers.store import (
     BINDING,
     RUN,
     applied,
-    chain_is_whole,
+    assert_chain_intact,
     make_commit,
     run_applied,
     run_interrupted,
@@ -59,7 +59,7 @@ async def test_g07_a_commit_delivered_twice_changes_nothing_the_second_time(ledg
     assert not second.first
     assert (second.command_id, second.inbox_id, second.position) == (first.command_id, first.inbox_id, 1)
     assert await ledger.get_run_commit(binding_id, RUN) == make_commit()
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G7")
@@ -67,7 +67,7 @@ async def test_g07_a_commit_delivered_at_once_by_many_is_one_order(ledger: Ledge
     receipts = await asyncio.gather(*(ledger.submit_commit(binding_id, make_commit()) for _ in range(8)))
     assert sum(receipt.first for receipt in receipts) == 1
     assert len({receipt.command_id for receipt in receipts}) == 1
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 async def test_the_commit_stands_in_the_log_as_it_was_received(ledger: Ledger, binding_id: int) -> None:
@@ -113,7 +113,7 @@ async def test_g07_one_run_has_one_plan(ledger: Ledger, binding_id: int) -> None
     with pytest.raises(RunChecksumConflictError) as refused:
         await ledger.submit_commit(binding_id, make_commit(checksum="a" * 64))
     assert refused.value.facts["checksum"] == "c" * 64
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 async def test_another_policy_for_an_open_run_is_refused_and_for_an_ended_one_is_not(
@@ -147,7 +147,7 @@ async def test_a_reason_above_its_limit_is_refused_before_anything_is_written(le
         await ledger.submit_stop(binding_id, run_id="limit", by="me", reason="x" * (64 * 1024 + 1))
     with pytest.raises(BodyTooLargeError):
         await ledger.submit_commit(binding_id, make_commit(artifact="x" * (256 * 1024)))
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 async def test_a_name_above_its_limit_is_refused_before_anything_is_written(ledger: Ledger, binding_id: int) -> None:
@@ -157,7 +157,7 @@ async def test_a_name_above_its_limit_is_refused_before_anything_is_written(ledg
         await ledger.submit_commit(binding_id, make_commit(actor="é" * 512 + "x"))
     with pytest.raises(BodyTooLargeError, match="who asks"):
         await ledger.submit_stop(binding_id, run_id="limit", by="x" * 1025, reason="")
-    assert await chain_is_whole(ledger, binding_id) == 1
+    assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G11")

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.store.db.errors import CommitConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
-from tests.support.ledgers.store import BINDING, chain_is_whole, make_commit
+from tests.support.ledgers.store import BINDING, assert_chain_intact, make_commit
 
 pytestmark = pytest.mark.integration
 
@@ -41,7 +41,7 @@ async def test_g07_several_are_orders_in_their_order_and_a_repeat_among_them_is_
     assert await _runs(ledger, binding_id) == ["run-0", "run-1", "run-2"]
     events = [event async for event in ledger.iter_events(binding_id)]
     assert [(event.kind, event.run_id) for event in events] == [("plan.committed", f"run-{n}") for n in range(3)]
-    assert await chain_is_whole(ledger, binding_id) == 3
+    assert await assert_chain_intact(ledger, binding_id) == 3
 
 
 @pytest.mark.rules("G7", "G10")

@@ -18,7 +18,7 @@ from ledger.store.db.errors import MessageConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import MessageLocation, Receipt
 from tests.support.kafka.commit_topic import CommitTopic, RawMessage
-from tests.support.ledgers.store import BINDING, chain_is_whole, connection_to, make_commit
+from tests.support.ledgers.store import BINDING, assert_chain_intact, connection_to, make_commit
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
 
@@ -135,7 +135,7 @@ async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run
         ("plan.refused", None),
     ]
     assert (await inbox.get_run_snapshot(binding_id, taken.run_id)).is_open
-    assert await chain_is_whole(inbox, binding_id) == 3
+    assert await assert_chain_intact(inbox, binding_id) == 3
     assert (await verify_binding(inbox, BINDING)).is_intact
 
 
