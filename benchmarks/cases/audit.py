@@ -24,7 +24,7 @@ from ledger.audit.history.state import iter_states
 from ledger.audit.verification.verify import verify_binding
 from ledger.cli.main import CYCLE_SEARCH
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.sql_files import query
+from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 
@@ -105,11 +105,11 @@ async def _read(dsn: str) -> int:
     """Every event, and every line of every plan, page by page."""
     seen = after = 0
     async with connection_to(dsn) as connection:
-        while rows := await connection.fetch(query("events"), 1, after, None, _PAGE):
+        while rows := await connection.fetch(get_query("events"), 1, after, None, _PAGE):
             seen, after = seen + len(rows), rows[-1]["position"]
         for plan in await connection.fetch("select checksum from ledger.plan"):
             ordinal = 0
-            while rows := await connection.fetch(query("plan_operations"), plan["checksum"], ordinal, _PAGE):
+            while rows := await connection.fetch(get_query("plan_operations"), plan["checksum"], ordinal, _PAGE):
                 ordinal += len(rows)
     return seen
 
@@ -121,7 +121,7 @@ async def _read_more(dsn: str) -> int:
         for projection in PROJECTIONS:
             key: tuple[str | None, str | None] = (None, None)
             place = (projection.name, projection.version, 1)
-            while rows := await connection.fetch(query("live_documents_page"), *place, *key, _PAGE):
+            while rows := await connection.fetch(get_query("live_documents_page"), *place, *key, _PAGE):
                 key = rows[-1]["subject"], rows[-1]["item"]
     return seen
 

@@ -10,7 +10,7 @@ from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_
 from benchmarks.recorded import BINDING, record_runs
 from benchmarks.server import connection_to, ledger_server
 from ledger.events.chain import ChainVerifier
-from ledger.store.db.sql_files import query
+from ledger.store.db.sql_files import get_query
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 
@@ -54,7 +54,7 @@ async def _rows(dsns: Dsns, binding_id: int) -> float:
     async with connection_to(dsns.reader) as connection:
         after = seen = 0
         started = time.perf_counter()
-        while rows := await connection.fetch(query("events"), binding_id, after, None, _PAGE):
+        while rows := await connection.fetch(get_query("events"), binding_id, after, None, _PAGE):
             seen += len(rows)
             after = rows[-1]["position"]
         return seen / (time.perf_counter() - started)

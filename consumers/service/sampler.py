@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Self
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.metrics.ledger_state import ASK_WITHIN, LedgerStateMetrics
+from ledger.metrics.ledger_state import REFRESH_TIMEOUT, LedgerStateMetrics
 from ledger.store.ledger import Ledger
 
 
@@ -36,15 +36,15 @@ class LedgerSampler:
     async def refresh(self, state: LedgerStateMetrics) -> None:
         """Update ``state``, marking the ledger as unreachable if it cannot be opened in time."""
         try:
-            async with asyncio.timeout(ASK_WITHIN), self._opening:
+            async with asyncio.timeout(REFRESH_TIMEOUT), self._opening:
                 self._ledger = self._ledger or await Ledger.open(
                     self._dsn,
                     application_name="apply-ledger metrics",
                     connections=1,
-                    retry_for=ASK_WITHIN,
+                    retry_for=REFRESH_TIMEOUT,
                     allow_unsafe_fsync=self._allow_unsafe_fsync,
                 )
         except (ApplyLedgerError, TimeoutError):
-            state.unreadable()
+            state.set_unavailable()
             return
         await state.refresh(self._ledger)

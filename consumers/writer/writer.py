@@ -62,7 +62,7 @@ _MAX_RETRY_DELAY = 60.0
 class ListenerPort(Protocol):
     """Notifies a writer of new commands. See :mod:`ledger.store.db.notifications`."""
 
-    def of(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
+    def subscribe(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
 
 
 class BindingWriter:
@@ -273,7 +273,9 @@ class BindingWriter:
 
     async def _serve(self, executor: CommandExecutor, stop: asyncio.Event) -> None:
         last_logged = ""
-        notified = asyncio.Event() if self._listener is None else self._listener.of(executor.keeper.lease.binding_id)
+        notified = (
+            asyncio.Event() if self._listener is None else self._listener.subscribe(executor.keeper.lease.binding_id)
+        )
         while not (stop.is_set() or self._balancer.must_yield(self._binding)):
             notified.clear()
             command = await self._fetch_next_command(executor)

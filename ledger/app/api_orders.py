@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder
     from ledger.events.commit import PlanCommit
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, Ledger
-    from ledger.store.ledger import Receipt as StoredReceipt
+    from ledger.store.ledger import Ledger
+    from ledger.store.queries.records import BindingRow
+    from ledger.store.queries.records import Receipt as StoredReceipt
 
 
 class CommandOrders:

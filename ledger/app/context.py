@@ -16,7 +16,7 @@ from pydantic import SecretStr
 from consumers.infrahub.client.settings import InfrahubSettings
 from ledger.core.errors import ConfigurationError
 from ledger.settings.installation import DestinationSettings, Settings
-from ledger.store.embedded.server import Dsns, EmbeddedPostgres, default_folder
+from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ class Context:
 
 def get_embedded_server(settings: Settings) -> EmbeddedPostgres:
     """Return the embedded database server without starting it."""
-    return EmbeddedPostgres(settings.data_dir or default_folder())
+    return EmbeddedPostgres(settings.data_dir or get_default_data_dir())
 
 
 async def get_dsns(settings: Settings) -> Dsns:

@@ -12,7 +12,8 @@ from ledger.core.text import escape_text, with_close_match
 from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable_error
 from ledger.review import EndpointCount, PlanOrigin
-from ledger.store.ledger import ApiLedger, BindingRow
+from ledger.store.ledger import ApiLedger
+from ledger.store.queries.records import BindingRow
 from producers.errors import RunDirectoryError
 from producers.runs.run_directory import read_run_record
 
@@ -116,7 +117,7 @@ async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:
     for row in await ledger.list_bindings():
         if await ledger.get_run_commit(row.id, run_id) is not None:
             return row
-    committed = [row.run_id for row in await ledger.list_runs(behind=None, limit=_MAX_CANDIDATES)]
+    committed = [row.run_id for row in await ledger.list_runs(before=None, limit=_MAX_CANDIDATES)]
     raise RunNotFoundError(
         f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
         checked=f"the run {run_id} in the ledger",

@@ -148,7 +148,7 @@ async def with_the_writer(
 async def _newest_writer(ledger: Ledger, row: BindingRow, position: int) -> tuple[str, str] | None:
     """The run and what is said of it: the one whose operation is in flight, else the last one that wrote since."""
     since = max(position, row.head_position - _LOOKED_AT)
-    outcomes = await ledger.list_recent_outcomes(row.id, among=row.head_position - since)
+    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=row.head_position - since)
     in_flight = row.in_flight.run_id if row.in_flight is not None and row.has_live_lease else None
     run_id = in_flight or (outcomes[0].run_id if outcomes else None)
     if run_id is None:

@@ -40,4 +40,4 @@ async def load_run(dsns: Dsns, ledger: ApiLedger, binding: DestinationBinding, r
 
 async def load_runs(ledger: ApiLedger, *, limit: int | None = None) -> list[RunView]:
     """Return the runs of all destinations, newest first."""
-    return await load_run_views(ledger, await ledger.list_runs(behind=None, limit=limit or _NO_LIMIT))
+    return await load_run_views(ledger, await ledger.list_runs(before=None, limit=limit or _NO_LIMIT))

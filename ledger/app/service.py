@@ -15,7 +15,7 @@ from ledger.app.context import get_dsns, get_embedded_server
 from ledger.cli.terminal.output import stderr
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.embedded.own_database import keep_running
+from ledger.store.embedded.server import keep_running
 
 if TYPE_CHECKING:
     from consumers.service.checkpoints import CheckpointPolicy

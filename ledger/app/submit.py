@@ -47,8 +47,8 @@ if TYPE_CHECKING:
 
     from ledger.events.commit import PlanCommit, PolicyChanges
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, Ledger, Receipt
-    from ledger.store.queries.records import MessageLocation
+    from ledger.store.ledger import Ledger
+    from ledger.store.queries.records import BindingRow, MessageLocation, Receipt
 
 _LOOK_EVERY = 0.1
 _SAY_AFTER = 3.0
@@ -146,7 +146,7 @@ async def order_resume(
     """
     await binding_to_write(settings, ledger, row.binding)
     commit = await ledger.get_run_commit(row.id, run_id)  # none, and the order below is refused by name
-    policy = changes.over(Policy() if commit is None else commit.policy)
+    policy = changes.apply_to(Policy() if commit is None else commit.policy)
     receipt = await ledger.submit_resume(
         row.id, run_id=run_id, by=by, reason=reason, policy=policy, command_id=command_id
     )

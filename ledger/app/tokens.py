@@ -84,4 +84,4 @@ def token_id_of(text: str) -> str | None:
 def belongs(text: str, stored: StoredToken | None) -> bool:
     """Whether a token is the stored one and works; compared in a time that says nothing about where they differ."""
     known = bytes(32) if stored is None else stored.digest
-    return hmac.compare_digest(digest(text), known) and stored is not None and stored.works
+    return hmac.compare_digest(digest(text), known) and stored is not None and stored.active

@@ -56,9 +56,9 @@ def application(arguments: Sequence[str] = ()) -> typer.Typer:
 def _show_version(wanted: bool) -> None:
     """What support asks for first: the program, the newest migration that it knows, and what runs it."""
     if wanted:
-        from ledger.store.db.sql_files import migrations
+        from ledger.store.db.sql_files import load_migrations
 
-        newest = migrations()[-1].version
+        newest = load_migrations()[-1].version
         typer.echo(f"apply-ledger {version('apply-ledger')} (schema {newest}, Python {platform.python_version()})")
         raise typer.Exit
 

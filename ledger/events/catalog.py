@@ -1,8 +1,7 @@
-"""The catalogue of events: one model per kind of body, one table of kinds (design 6).
+"""Event kinds and the models of their bodies.
 
-Bodies are encoded with the plan's canonical encoding (A14) and hashed as stored. Nothing in a body depends on the
-moment of appending, so that a repeated append has the same bytes. A new version of a body gets a new model here and
-an upcast in :mod:`ledger.projections`; stored bytes never change.
+Bodies are canonical JSON (A14) and are hashed as stored. They never depend on the time of the append, so a retry
+produces the same bytes. To change a body, add a new version here and an upcast in :mod:`ledger.projections.fold`.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from ledger.plan.format.canonical import canonical_json_bytes
 SCHEMA_VERSION = 1
 MAX_BODY_BYTES = 256 * 1024
 MAX_DETAIL_BYTES = 64 * 1024 * 1024
-"""The longest list that stands in ``ledger.detail``; the table refuses more."""
+"""The size limit of a row in ``ledger.detail``."""
 MAX_EVENTS_PER_APPEND = 500
 
 
@@ -32,12 +31,12 @@ class Body(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
     def canonical_bytes(self) -> bytes:
-        """The bytes that are stored and hashed."""
+        """Return the bytes that are stored and hashed."""
         return canonical_json_bytes(self.model_dump(mode="json"))
 
 
 class Truncation(BaseModel):
-    """A list that did not fit: how long it is and the sha256 under which it stands whole in ``ledger.detail``."""
+    """The full length of a truncated list and its SHA-256 in ``ledger.detail``."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -55,16 +54,13 @@ class WriterOpened(Body):
 
 
 class PlanCommitted(Body):
-    """A commit was taken into the inbox, as received."""
+    """A commit was added to the inbox."""
 
     commit: PlanCommit
 
 
 class PlanRefused(Body):
-    """A commit was refused before its first write; every failure is named.
-
-    ``by`` and ``reason`` are those of the order to resume that was refused, and None where the commit itself was.
-    """
+    """A run was refused before writing. ``by`` and ``reason`` are set if a resume command was refused."""
 
     findings: list[Finding]
     cut: Truncation | None = None
@@ -73,7 +69,7 @@ class PlanRefused(Body):
 
 
 class Overlap(BaseModel):
-    """One object that another source wrote since this plan was made, and the fields to which both give other values."""
+    """An object that another source has written since planning, with the conflicting fields."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -87,11 +83,7 @@ class Overlap(BaseModel):
 
 
 class RunStarted(Body):
-    """The gate was passed; the first dispatch follows.
-
-    ``by`` and ``reason`` are those of the order to resume on which a run begins that had been refused before, and None
-    where it begins on its commit.
-    """
+    """A run passed admission. ``by`` and ``reason`` are set if a resume command started a previously refused run."""
 
     plan_checksum: str
     operations_count: int
@@ -104,7 +96,7 @@ class RunStarted(Body):
 
 
 class RunResumed(Body):
-    """A stopped or interrupted run goes on."""
+    """A stopped or interrupted run was resumed."""
 
     by: str
     reason: str
@@ -113,7 +105,7 @@ class RunResumed(Body):
 
 
 class OperationApplied(Body):
-    """The destination said ok and named the node. ``sent_ms`` counts from the start or resumption of the run."""
+    """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption."""
 
     node_id: str
     sent_ms: int
@@ -122,13 +114,13 @@ class OperationApplied(Body):
 
 
 class OperationSkipped(Body):
-    """Recorded, never dispatched."""
+    """The operation was recorded but not sent."""
 
     why: str
 
 
 class OperationFailed(Body):
-    """Proven to have written nothing."""
+    """The operation failed and is known to have written nothing."""
 
     error: str
     message: str
@@ -137,7 +129,7 @@ class OperationFailed(Body):
 
 
 class OperationUnknown(Body):
-    """May have written. ``sent`` is False where the request provably never left."""
+    """The operation may have written. ``sent`` is False if the request is known not to have been sent."""
 
     error: str
     message: str
@@ -149,7 +141,7 @@ class OperationUnknown(Body):
 
 
 class RunStopped(Body):
-    """Stopped between two operations; nothing is in doubt."""
+    """A run was stopped between two operations."""
 
     by: str
     reason: str
@@ -157,7 +149,7 @@ class RunStopped(Body):
 
 
 class RunEnded(Body):
-    """The end of a run (``run.applied``, ``run.failed``, ``run.interrupted``). Counts are of this run, all attempts."""
+    """The body of ``run.applied``, ``run.failed`` and ``run.interrupted``. Counts cover all attempts of the run."""
 
     applied: int
     skipped: int
@@ -168,9 +160,9 @@ class RunEnded(Body):
 
 
 class PlanSealed(Body):
-    """Commits to each line of a stored plan: the root of the Merkle tree (RFC 6962) whose leaves are its lines.
+    """The Merkle root (RFC 6962) of a stored plan's lines.
 
-    The plan checksum commits to all lines together; with this one of them can be shown without the others.
+    It allows proving that one line belongs to the plan without revealing the others.
     """
 
     plan_checksum: str
@@ -179,10 +171,10 @@ class PlanSealed(Body):
 
 
 class CheckpointPublished(Body):
-    """A head was signed and published; ``note`` is the signed text, of a position in front of this event.
+    """An earlier head was signed and published. ``note`` is the signed text.
 
-    ``frontier`` holds the roots of the whole subtrees that make up the tree of that size, from the left, so that the
-    next checkpoint and a verification that begins here need not read everything before.
+    ``frontier`` lists the roots of the tree's complete subtrees from left to right, so that the tree can be extended
+    without reading earlier events.
     """
 
     position: int
@@ -217,16 +209,16 @@ TERMINAL_KINDS = frozenset({"run.stopped", "run.applied", "run.failed", "run.int
 CONTROL_KINDS = frozenset({"plan.committed", "plan.refused", "plan.sealed", "checkpoint.published"})
 
 BY_WRITER = "writer"
-"""Who a stop or a resumption is by that nobody ordered: the writer itself."""
+"""The actor recorded when the writer stops or resumes a run without a command."""
 
 WRITER_DIED = "WriterDiedError"
-"""Error name of the unknown outcome that a successor records for the operation it found in flight."""
+"""The error code that a new writer records for an operation left in flight."""
 
 WRITER_CANCELLED = "WriterCancelledError"
-"""Error name of the unknown outcome of an operation whose writer was cancelled while it was under way."""
+"""The error code recorded when a writer is cancelled during an operation."""
 
 CRASH_ERRORS = frozenset({WRITER_DIED, WRITER_CANCELLED})
-"""Behind one of them the order stays open where its policy says so (``on_crash``), to be carried on."""
+"""Error codes after which the ``on_crash`` policy decides whether the run resumes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,9 +236,9 @@ class NewEvent:
 
 
 class StoredEvent(NamedTuple):
-    """An event as stored, with its place in the chain. ``recorded_at`` is UTC, by the database's clock.
+    """A stored event. ``recorded_at`` is in UTC, from the database clock.
 
-    A tuple, because a replay makes a million of them; the fields are those of the queries, in their order.
+    This is a tuple because a replay creates millions. The field order matches the columns of the event queries.
     """
 
     url: str
@@ -269,7 +261,9 @@ class StoredEvent(NamedTuple):
 def event_id(
     kind: str, *, url: str, branch: str, run_id: str | None, operation_id: str | None, n: str | int
 ) -> uuid.UUID:
-    """Deterministic event id. ``n`` is, by kind, the epoch, attempt, commit id or number of the start."""
+    """Return a deterministic event ID. Depending on the kind, ``n`` is the epoch, attempt, commit ID or start
+    number.
+    """
     name = canonical_json_bytes([kind, url, branch, run_id, operation_id, n]).decode()
     return uuid.uuid5(NAMESPACE, name)
 
@@ -286,11 +280,7 @@ def new_event(
     ordinal: int | None = None,
     attempt: int | None = None,
 ) -> NewEvent:
-    """Build an event whose id follows from what it is about.
-
-    Raises:
-        TypeError: the body is not the model of that kind.
-    """
+    """Build an event with a deterministic ID. Raise ``TypeError`` if ``body`` does not match ``kind``."""
     if type(body) is not BODIES[kind]:
         raise TypeError(f"{kind} takes a body of {BODIES[kind].__name__}, not {type(body).__name__}")
     return NewEvent(

@@ -1,11 +1,9 @@
-"""The hash chain of a binding's events, and its verifier (G8).
+"""Verification of a binding's hash chain (G8).
 
-Written from the description of the chain, independently of the database function that builds it; both are held
-together by test vectors alone, so that one mistake cannot hide itself on both sides.
+This is deliberately independent of the SQL function that builds the chain. Test vectors keep the two consistent.
 
-What an intact chain says: between the first event and the head, nothing was changed, taken out, put in or moved by
-anybody who did not recompute everything after it. What it cannot say by itself: that the end was not cut off. For that
-the head is compared with one that is kept elsewhere.
+The chain reveals changed, removed, inserted and reordered events. Detecting a truncated log, or one whose later hashes
+were all recomputed, also requires a head that is stored elsewhere.
 """
 
 from __future__ import annotations
@@ -18,11 +16,11 @@ from ledger.events.catalog import StoredEvent
 from ledger.events.encoding import encode_event
 
 GENESIS = bytes(32)
-"""What the first event chains to."""
+"""The ``prev_hash`` of the first event."""
 
 
 class BreakKind(StrEnum):
-    """How an event can fail to be where and what the chain says."""
+    """The ways in which a chain can be broken."""
 
     GAP = "gap"
     ORDER = "order"
@@ -33,14 +31,7 @@ class BreakKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ChainBreak:
-    """One place where the chain does not hold.
-
-    Attributes:
-        position: of the event at which it shows.
-        kind: what does not hold.
-        expected: what had to be there.
-        found: what is there.
-    """
+    """A failed check of the event at ``position``."""
 
     position: int
     kind: BreakKind
@@ -49,24 +40,22 @@ class ChainBreak:
 
 
 def event_hash(event: StoredEvent) -> bytes:
-    """The hash that an event must carry, 32 bytes, from its fields and its own ``prev_hash``.
+    """Compute the 32-byte hash of an event from its fields, including ``prev_hash``.
 
     Raises:
-        ValueError: ``recorded_at`` has no time zone, or a number does not fit its field.
+        ValueError: ``recorded_at`` has no time zone, or a number is out of range.
     """
     return hashlib.sha256(encode_event(event)).digest()
 
 
 @dataclass(slots=True)
 class ChainVerifier:
-    """Checks the events of one binding as they come, in bounded memory.
+    """A streaming verifier for the events of one binding.
 
     Attributes:
-        url: of the binding.
-        branch: of the binding.
-        position: of the last event seen, 0 before the first.
-        head: hash of the last event seen.
-        events: how many were seen.
+        position: The position of the last event checked, initially 0.
+        head: The hash of that event.
+        events: The number of events checked.
     """
 
     url: str
@@ -76,24 +65,27 @@ class ChainVerifier:
     events: int = field(default=0, init=False)
 
     def feed(self, event: StoredEvent) -> list[ChainBreak]:
-        """Check the next event against the one before; empty when it holds.
+        """Check the next event and return its breaks.
 
-        After a break it continues from the stored hash, so that one changed event is reported once and not for every
-        event behind it.
+        Verification continues from the stored hash, so a changed event is reported only once.
         """
-        # The detailed checks run only if the quick one fails: a replay checks a million events that all hold.
-        breaks = [] if self._holds(event) else [*self._place(event), *self._link(event), *self._content(event)]
+        # Nearly all events are valid, so run the detailed checks only if the quick one fails.
+        breaks = (
+            []
+            if self._is_valid(event)
+            else [*self._check_position(event), *self._check_link(event), *self._check_hash(event)]
+        )
         self.position = event.position
         self.head = event.hash
         self.events += 1
         return breaks
 
-    def passed(self, events: int, position: int, head: bytes) -> None:
+    def advance(self, events: int, position: int, head: bytes) -> None:
         """Continue after events that the caller has verified with all checks of :meth:`feed`."""
         self.position, self.head = position, head
         self.events += events
 
-    def _holds(self, event: StoredEvent) -> bool:
+    def _is_valid(self, event: StoredEvent) -> bool:
         try:
             return (
                 event.position == self.position + 1
@@ -105,7 +97,7 @@ class ChainVerifier:
         except ValueError:
             return False
 
-    def _place(self, event: StoredEvent) -> list[ChainBreak]:
+    def _check_position(self, event: StoredEvent) -> list[ChainBreak]:
         breaks = []
         if (event.url, event.branch) != (self.url, self.branch):
             breaks.append(
@@ -123,12 +115,12 @@ class ChainVerifier:
             )
         return breaks
 
-    def _link(self, event: StoredEvent) -> list[ChainBreak]:
+    def _check_link(self, event: StoredEvent) -> list[ChainBreak]:
         if event.prev_hash == self.head:
             return []
         return [ChainBreak(event.position, BreakKind.LINK, self.head.hex(), event.prev_hash.hex())]
 
-    def _content(self, event: StoredEvent) -> list[ChainBreak]:
+    def _check_hash(self, event: StoredEvent) -> list[ChainBreak]:
         try:
             computed = event_hash(event)
         except ValueError as exc:

@@ -1,4 +1,4 @@
-"""The plan commit: "apply this plan". It carries the plan's checksum and location, never its operations (design 5)."""
+"""The commit: a request to apply a plan, which it identifies by checksum and location."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import ConfigVersion, Sha256Hex
 
 NAMESPACE = uuid.uuid5(uuid.NAMESPACE_URL, "urn:apply-ledger")
-"""Namespace of every UUIDv5 that this project makes: commits, events, ids of creates."""
+"""The UUIDv5 namespace for the IDs of commits, events and created objects."""
 
 MAX_REASON_BYTES = 64 * 1024
 MAX_ACTOR_BYTES = 1024
@@ -21,7 +21,7 @@ RunId = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")]
 SourceName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")]
 
 LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
-"""A place in the log of one binding; 0 is before its first event."""
+"""A position in a binding's log. 0 precedes the first event."""
 
 
 class Policy(BaseModel):
@@ -37,7 +37,7 @@ class Policy(BaseModel):
 
 
 class PolicyChanges(BaseModel):
-    """What an order to resume wants otherwise than the commit of its run; None leaves it as it was committed."""
+    """Policy overrides for a resume command. None keeps the committed value."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -47,8 +47,8 @@ class PolicyChanges(BaseModel):
     allow_destination_change: bool | None = None
     allow_stale: bool | None = None
 
-    def over(self, committed: Policy) -> Policy:
-        """The policy of the resumption."""
+    def apply_to(self, committed: Policy) -> Policy:
+        """Return ``committed`` with these overrides applied."""
         return committed.model_copy(update=self.model_dump(exclude_none=True))
 
 
@@ -75,15 +75,15 @@ class PlanCommit(BaseModel):
     traceparent: str | None = None
 
     def canonical_bytes(self) -> bytes:
-        """The commit as stored and published."""
+        """Return the bytes that are stored and published."""
         return canonical_json_bytes(self.model_dump(mode="json"))
 
 
 def commit_id(run_id: str, plan_checksum: str) -> str:
-    """The id under which one run's plan can be committed once (G7)."""
+    """Return the deterministic ID that makes a commit idempotent (G7)."""
     return str(uuid.uuid5(NAMESPACE, canonical_json_bytes(["commit", run_id, plan_checksum]).decode()))
 
 
-def format_utc(moment: datetime) -> str:
-    """ISO 8601 in UTC with microseconds, the one spelling of times in commits and manifests."""
-    return moment.isoformat(timespec="microseconds")
+def format_utc(timestamp: datetime) -> str:
+    """Format a UTC timestamp as ISO 8601 with microseconds."""
+    return timestamp.isoformat(timespec="microseconds")

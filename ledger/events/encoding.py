@@ -1,7 +1,6 @@
-"""The binary encoding of an event over which its hash is computed, and its decoding (G8).
+"""The binary encoding over which an event is hashed (G8).
 
-Every field with its length before it, in one order, so that no two events have the same bytes. Written from the
-description of the chain, like its verifier.
+Fields are length-prefixed and in a fixed order, so different events never have the same encoding.
 """
 
 from __future__ import annotations
@@ -17,33 +16,32 @@ FORMAT = b"\x01"
 ABSENT = b"\xff" * 8
 _LENGTH = struct.Struct(">Q")
 _INT, _LONG = struct.Struct(">Qi").pack, struct.Struct(">Qq").pack
-_PLACE = struct.Struct(">QqQ16s").pack
-"""Numbers with the length before each."""
+_POSITION_AND_ID = struct.Struct(">QqQ16s").pack
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def encode_event(event: StoredEvent) -> bytes:
-    """What the hash of an event is taken over: its fields and its own ``prev_hash``.
+    """Return the bytes that an event's hash covers.
 
     Raises:
-        ValueError: ``recorded_at`` has no time zone, or a number does not fit its field.
+        ValueError: ``recorded_at`` has no time zone, or a number is out of range.
     """
     try:
         return b"".join(
             (
                 FORMAT,
                 event.prev_hash,
-                prefixed(event.url),
-                prefixed(event.branch),
-                _PLACE(8, event.position, 16, event.event_id.bytes),
-                prefixed(event.kind),
+                encode_cached_text(event.url),
+                encode_cached_text(event.branch),
+                _POSITION_AND_ID(8, event.position, 16, event.event_id.bytes),
+                encode_cached_text(event.kind),
                 _INT(4, event.schema_version),
                 ABSENT if event.writer_epoch is None else _LONG(8, event.writer_epoch),
-                ABSENT if event.run_id is None else prefixed(event.run_id),
-                ABSENT if event.operation_id is None else _text(event.operation_id),
+                ABSENT if event.run_id is None else encode_cached_text(event.run_id),
+                ABSENT if event.operation_id is None else _encode_text(event.operation_id),
                 ABSENT if event.ordinal is None else _LONG(8, event.ordinal),
                 ABSENT if event.attempt is None else _INT(4, event.attempt),
-                _LONG(8, microseconds(event.recorded_at)),
+                _LONG(8, to_microseconds(event.recorded_at)),
                 _LENGTH.pack(len(event.body)),
                 event.body,
             )
@@ -52,20 +50,29 @@ def encode_event(event: StoredEvent) -> bytes:
         raise ValueError(f"event {event.position} has a number that does not fit its field: {exc}") from exc
 
 
-def decode_event(hashed: bytes, own_hash: bytes) -> StoredEvent:
-    """The event whose hashed bytes these are; ``own_hash`` is the hash that is stored with it.
+def decode_event(encoded: bytes, stored_hash: bytes) -> StoredEvent:
+    """Decode an event and attach its stored hash.
 
     Raises:
-        ValueError: bytes that are no event's.
-        OverflowError: a time that no calendar here has.
+        ValueError: The encoding is invalid.
+        OverflowError: The timestamp is out of range.
     """
-    fields = _Fields(hashed)
-    prev_hash, url, branch = fields.bare(33)[1:], fields.text(), fields.text()
-    position, event_id, kind = fields.number(), uuid.UUID(bytes=fields.some() or b""), fields.text()
-    schema_version, epoch, run_id, operation_id = fields.number(), fields.number(), fields.text(), fields.text()
-    ordinal, attempt, moment, body = fields.number(), fields.number(), fields.number(), fields.some()
-    if None in (url, branch, position, kind, schema_version, moment, body) or hashed[:1] != FORMAT or fields.left():
-        raise ValueError("these bytes are not those of an event")
+    reader = _FieldReader(encoded)
+    prev_hash, url, branch = reader.read_raw(33)[1:], reader.read_text(), reader.read_text()
+    position, event_id, kind = reader.read_int(), uuid.UUID(bytes=reader.read_bytes() or b""), reader.read_text()
+    schema_version, epoch, run_id, operation_id = (
+        reader.read_int(),
+        reader.read_int(),
+        reader.read_text(),
+        reader.read_text(),
+    )
+    ordinal, attempt, timestamp, body = reader.read_int(), reader.read_int(), reader.read_int(), reader.read_bytes()
+    if (
+        None in (url, branch, position, kind, schema_version, timestamp, body)
+        or encoded[:1] != FORMAT
+        or reader.has_more()
+    ):
+        raise ValueError("invalid event encoding")
     return StoredEvent(
         url or "",
         branch or "",
@@ -78,74 +85,66 @@ def decode_event(hashed: bytes, own_hash: bytes) -> StoredEvent:
         ordinal,
         attempt,
         epoch,
-        _EPOCH + timedelta(microseconds=moment or 0),
+        _EPOCH + timedelta(microseconds=timestamp or 0),
         body or b"",
         prev_hash,
-        own_hash,
+        stored_hash,
     )
 
 
-def decode_position(hashed: bytes) -> int:
-    """The position of the event whose hashed bytes these are.
-
-    Raises:
-        ValueError: bytes that are no event's.
-    """
-    fields = _Fields(hashed)
-    fields.bare(33)
-    fields.some()
-    fields.some()
-    return fields.number() or 0
+def decode_position(encoded: bytes) -> int:
+    """Return the position of an encoded event. Raise ``ValueError`` if the encoding is truncated."""
+    reader = _FieldReader(encoded)
+    reader.read_raw(33)
+    reader.read_bytes()
+    reader.read_bytes()
+    return reader.read_int() or 0
 
 
-def microseconds(moment: datetime) -> int:
-    """Whole microseconds since 1970 in UTC, by integer arithmetic.
-
-    Raises:
-        ValueError: a time without a zone, which could mean anything.
-    """
-    if moment.tzinfo is None:
+def to_microseconds(timestamp: datetime) -> int:
+    """Return exact microseconds since the Unix epoch. Raise ``ValueError`` for a naive timestamp."""
+    if timestamp.tzinfo is None:
         raise ValueError("a time without a time zone cannot be hashed")
-    since = moment - _EPOCH
-    return (since.days * 86_400 + since.seconds) * 1_000_000 + since.microseconds
+    elapsed = timestamp - _EPOCH
+    return (elapsed.days * 86_400 + elapsed.seconds) * 1_000_000 + elapsed.microseconds
 
 
-class _Fields:
-    """Reads one field after the other."""
+class _FieldReader:
+    """A sequential reader of encoded fields."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
-        self._at = 0
+        self._offset = 0
 
-    def bare(self, size: int) -> bytes:
-        """So many bytes without a length before them."""
-        found = self._data[self._at : self._at + size]
-        if len(found) != size:
-            raise ValueError("these bytes end before the event does")
-        self._at += size
-        return found
+    def read_raw(self, size: int) -> bytes:
+        """Read ``size`` bytes that have no length prefix."""
+        content = self._data[self._offset : self._offset + size]
+        if len(content) != size:
+            raise ValueError("truncated event encoding")
+        self._offset += size
+        return content
 
-    def some(self) -> bytes | None:
-        """A field, or None where it is absent."""
-        length = self.bare(8)
-        return None if length == ABSENT else self.bare(_LENGTH.unpack(length)[0])
+    def read_bytes(self) -> bytes | None:
+        """Read a length-prefixed field, or None if it is absent."""
+        length = self.read_raw(8)
+        return None if length == ABSENT else self.read_raw(_LENGTH.unpack(length)[0])
 
-    def text(self) -> str | None:
-        found = self.some()
-        return None if found is None else found.decode()
+    def read_text(self) -> str | None:
+        content = self.read_bytes()
+        return None if content is None else content.decode()
 
-    def number(self) -> int | None:
-        found = self.some()
-        return None if found is None else int.from_bytes(found, "big", signed=True)
+    def read_int(self) -> int | None:
+        content = self.read_bytes()
+        return None if content is None else int.from_bytes(content, "big", signed=True)
 
-    def left(self) -> bool:
-        return self._at != len(self._data)
+    def has_more(self) -> bool:
+        return self._offset != len(self._data)
 
 
-def _text(value: str) -> bytes:
+def _encode_text(value: str) -> bytes:
     data = value.encode()
     return _LENGTH.pack(len(data)) + data
 
 
-prefixed = lru_cache(maxsize=256)(_text)
-"""A text with its length before it, for texts that one event after the other repeats."""
+encode_cached_text = lru_cache(maxsize=256)(_encode_text)
+"""A cached encoder for texts that repeat from event to event."""

@@ -1,1 +1,1 @@
-"""What the processes measure, for Prometheus: one table of all metrics, and the registries that are made from it."""
+"""Prometheus metrics."""

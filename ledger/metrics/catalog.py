@@ -1,4 +1,4 @@
-"""Every metric of the product. ``docs/reference/metrics.md`` is generated from this table."""
+"""All metric declarations. ``docs/reference/metrics.md`` is generated from them."""
 
 from __future__ import annotations
 
@@ -7,21 +7,21 @@ from ledger.metrics.declarations import Kind, Label, Metric, Process
 WORK, SERVE = (Process.WORK,), (Process.SERVE,)
 BOTH = (Process.WORK, Process.SERVE)
 
-URL = Label("url", "the addresses of the destinations that the ledger knows")
-BRANCH = Label("branch", "the branches of those destinations")
+URL = Label("url", "the URLs of registered destinations")
+BRANCH = Label("branch", "the branches of registered destinations")
 PART = Label(
     "part", "the parts of the service", ("writers", "sharing", "checkpoints", "intake", "relay", "database", "status")
 )
-MESSAGE_OUTCOME = Label("outcome", "what became of a message", ("taken", "repeated", "refused"))
-OPERATION_OUTCOME = Label("outcome", "what became of an operation", ("applied", "skipped", "failed", "unknown"))
+MESSAGE_OUTCOME = Label("outcome", "message outcomes", ("taken", "repeated", "refused"))
+OPERATION_OUTCOME = Label("outcome", "operation outcomes", ("applied", "skipped", "failed", "unknown"))
 ENDING = Label("ending", "how a run ended", ("applied", "failed", "interrupted", "stopped", "refused"))
-WHICH = Label("which", "which operations are counted", ("done", "total"))
-PROJECTION = Label("projection", "the projections of this program")
-VERSION = Label("version", "the version of the program that runs")
+PROGRESS = Label("which", "which operations are counted", ("done", "total"))
+PROJECTION = Label("projection", "projection names")
+VERSION = Label("version", "the running version")
 METHOD = Label("method", "the HTTP methods of the API, and `other`")
 ADDRESS = Label("address", "the routes of the API, with placeholders instead of values, and `none`")
 STATUS = Label("status", "HTTP status codes")
-HOW = Label("how", "`done`, or the class of the error that ended the audit")
+AUDIT_RESULT = Label("how", "`done`, or the code of the error that ended the audit")
 
 BINDING = (URL, BRANCH)
 
@@ -29,11 +29,11 @@ BUILD_INFO = Metric(
     "apply_ledger_build_info", Kind.GAUGE, "Always 1; the label is the version of the program.", BOTH, (VERSION,)
 )
 
-# The state of the ledger, read from the database
+# Ledger state, read from the database
 DATABASE_UP = Metric(
     "apply_ledger_database_up",
     Kind.GAUGE,
-    "1 if the ledger's database answered the last look at its state; without an answer the state has no series.",
+    "1 if the last database query succeeded. If it failed, the ledger state metrics are absent.",
     BOTH,
 )
 HEAD_POSITION = Metric(
@@ -42,14 +42,14 @@ HEAD_POSITION = Metric(
 OPEN_COMMANDS = Metric(
     "apply_ledger_open_commands",
     Kind.GAUGE,
-    "Orders (commits, resumptions, stops) that are recorded and not carried out yet.",
+    "Commands (commit, resume, stop) that have not completed.",
     BOTH,
     BINDING,
 )
 OLDEST_OPEN_COMMAND = Metric(
     "apply_ledger_oldest_open_command_age_seconds",
     Kind.GAUGE,
-    "Seconds since the oldest open order was recorded; 0 if none is open.",
+    "Age of the oldest open command in seconds; 0 if there is none.",
     BOTH,
     BINDING,
 )
@@ -70,7 +70,7 @@ CHECKPOINT_AGE = Metric(
 PROJECTION_LAG = Metric(
     "apply_ledger_projection_lag_events",
     Kind.GAUGE,
-    "Events of a log that a projection has not taken yet.",
+    "Events that a projection has not processed yet.",
     SERVE,
     (*BINDING, PROJECTION),
 )
@@ -82,28 +82,28 @@ LEASE_HELD = Metric(
 RUN_OPERATIONS = Metric(
     "apply_ledger_run_operations",
     Kind.GAUGE,
-    "Operations of the current or last run of this process: those with a success, and all of the plan.",
+    "Completed and total operations of this process's current or last run.",
     WORK,
-    (*BINDING, WHICH),
+    (*BINDING, PROGRESS),
 )
 SETTLING = Metric(
     "apply_ledger_settling_seconds",
     Kind.GAUGE,
-    "Length of the wait after a lost answer, as it began; 0 outside such a wait.",
+    "Initial length of the current settle period in seconds; 0 if there is none.",
     WORK,
     BINDING,
 )
 OPERATIONS = Metric(
     "apply_ledger_operations",
     Kind.COUNTER,
-    "Outcomes of operations that this process recorded in the ledger.",
+    "Operation outcomes recorded by this process.",
     WORK,
     (*BINDING, OPERATION_OUTCOME),
 )
 RUNS = Metric(
     "apply_ledger_runs",
     Kind.COUNTER,
-    "Endings of runs that this process recorded in the ledger.",
+    "Runs ended by this process, by final state.",
     WORK,
     (*BINDING, ENDING),
 )
@@ -112,7 +112,7 @@ RUNS = Metric(
 INTAKE_MESSAGES = Metric(
     "apply_ledger_intake_messages",
     Kind.COUNTER,
-    "Messages of the topic of commits that were handled.",
+    "Messages consumed from the commit topic.",
     WORK,
     (MESSAGE_OUTCOME,),
 )
@@ -120,33 +120,33 @@ RELAY_EVENTS = Metric("apply_ledger_relay_events", Kind.COUNTER, "Events that th
 RELAY_POSITION = Metric(
     "apply_ledger_relay_position",
     Kind.GAUGE,
-    "Position up to which the topic of events holds the log, as this process relayed it.",
+    "Last position that this process relayed to the event topic.",
     WORK,
     BINDING,
 )
 
-# The process
-PART_UP = Metric("apply_ledger_part_up", Kind.GAUGE, "1 while a part of the service runs.", WORK, (PART,))
+# Service
+PART_UP = Metric("apply_ledger_part_up", Kind.GAUGE, "1 while a service component is running.", WORK, (PART,))
 PART_RESTARTS = Metric(
     "apply_ledger_part_restarts",
     Kind.COUNTER,
-    "Restarts of a part of the service after the database or the brokers were unreachable.",
+    "Restarts of a service component after a database or broker outage.",
     WORK,
     (PART,),
 )
 
-# The HTTP API
+# HTTP API
 HTTP_REQUESTS = Metric(
     "apply_ledger_http_requests",
     Kind.COUNTER,
-    "Requests that were answered, by address and status.",
+    "HTTP requests, by route and status.",
     SERVE,
     (METHOD, ADDRESS, STATUS),
 )
 HTTP_SECONDS = Metric(
     "apply_ledger_http_request_seconds",
     Kind.HISTOGRAM,
-    "Seconds until a request was answered; streams are left out.",
+    "HTTP request duration in seconds, excluding streams.",
     SERVE,
     (METHOD, ADDRESS),
     buckets=(0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5, 10.0),
@@ -157,19 +157,17 @@ AUTHENTICATION_FAILURES = Metric(
     "Requests with a token that is unknown, expired or revoked.",
     SERVE,
 )
-RATE_LIMITED = Metric(
-    "apply_ledger_rate_limited_requests", Kind.COUNTER, "Requests that were refused by the rate limit.", SERVE
-)
-EVENT_STREAMS = Metric("apply_ledger_event_streams", Kind.GAUGE, "Event streams that are open.", SERVE)
-STREAMED_EVENTS = Metric("apply_ledger_streamed_events", Kind.COUNTER, "Events that were sent to event streams.", SERVE)
+RATE_LIMITED = Metric("apply_ledger_rate_limited_requests", Kind.COUNTER, "Requests rejected by the rate limit.", SERVE)
+EVENT_STREAMS = Metric("apply_ledger_event_streams", Kind.GAUGE, "Open event streams.", SERVE)
+STREAMED_EVENTS = Metric("apply_ledger_streamed_events", Kind.COUNTER, "Events sent to event streams.", SERVE)
 SLOW_READERS = Metric(
     "apply_ledger_slow_stream_readers",
     Kind.COUNTER,
-    "Answers that were ended because their reader did not take them in time.",
+    "Responses aborted because the client read too slowly.",
     SERVE,
 )
-AUDITS = Metric("apply_ledger_audits", Kind.GAUGE, "Audits that run.", SERVE)
-ENDED_AUDITS = Metric("apply_ledger_ended_audits", Kind.COUNTER, "Audits that ended, by how they ended.", SERVE, (HOW,))
+AUDITS = Metric("apply_ledger_audits", Kind.GAUGE, "Audits in progress.", SERVE)
+ENDED_AUDITS = Metric("apply_ledger_ended_audits", Kind.COUNTER, "Finished audits, by result.", SERVE, (AUDIT_RESULT,))
 
 METRICS: tuple[Metric, ...] = (
     BUILD_INFO,
@@ -203,5 +201,5 @@ METRICS: tuple[Metric, ...] = (
 
 
 def get_metrics(process: Process) -> tuple[Metric, ...]:
-    """What a command shows."""
-    return tuple(metric for metric in METRICS if process in metric.shown_by)
+    """Return the metrics that a process exposes."""
+    return tuple(metric for metric in METRICS if process in metric.exposed_by)

@@ -1,8 +1,7 @@
-"""How a metric is declared, and the only place where one is made.
+"""Metric declarations and the factory that creates collectors from them.
 
-A metric that is in no declaration cannot be made, so the table is complete: documentation and alert rules are checked
-against it. Every label takes its values from a set that is bounded (:data:`LABELS`); no label ever names a run, an
-operation or an object.
+Only declared metrics can be created, so the documentation and alert rules can be checked against the catalog. Labels
+have bounded cardinality: they never contain a run, an operation or an object.
 """
 
 from __future__ import annotations
@@ -14,11 +13,9 @@ from itertools import product
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-_NO_CHOICE: tuple[str, ...] = ()
-
 
 class Kind(StrEnum):
-    """The type of a metric, as Prometheus names it."""
+    """A Prometheus metric type."""
 
     COUNTER = "counter"
     GAUGE = "gauge"
@@ -26,7 +23,7 @@ class Kind(StrEnum):
 
 
 class Process(StrEnum):
-    """Which command shows a metric at ``/metrics``."""
+    """A command that serves ``/metrics``."""
 
     WORK = "work"
     SERVE = "serve"
@@ -34,36 +31,32 @@ class Process(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """A label and what bounds the number of its values.
+    """A metric label.
 
     Attributes:
-        name: as in a series.
-        bound: what it is a value of, in words.
-        values: all of them, where they are known beforehand; their series then exist from the start, with 0.
+        description: The set that its values come from.
+        values: All values, if known in advance. Their counter series start at 0.
     """
 
     name: str
-    bound: str
-    values: tuple[str, ...] = _NO_CHOICE
+    description: str
+    values: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One metric.
+    """A metric declaration.
 
     Attributes:
-        name: without the ``_total`` of a counter.
-        kind: its type.
-        help: one sentence, as ``# HELP`` shows it.
-        shown_by: the commands that show it.
-        labels: in order.
-        buckets: of a histogram, in seconds.
+        name: The name, without a counter's ``_total`` suffix.
+        exposed_by: The processes that expose it.
+        buckets: The histogram buckets in seconds.
     """
 
     name: str
     kind: Kind
     help: str
-    shown_by: tuple[Process, ...]
+    exposed_by: tuple[Process, ...]
     labels: tuple[Label, ...] = ()
     buckets: tuple[float, ...] = ()
 
@@ -73,8 +66,8 @@ class Metric:
         return tuple(label.name for label in self.labels)
 
     @property
-    def shown_name(self) -> str:
-        """The name by which it is queried; of a histogram, the one that its three series begin with."""
+    def exposed_name(self) -> str:
+        """The name used in queries. For a histogram, the prefix of its series."""
         return f"{self.name}_total" if self.kind is Kind.COUNTER else self.name
 
     @property
@@ -82,40 +75,42 @@ class Metric:
         """The names of its series."""
         if self.kind is Kind.HISTOGRAM:
             return tuple(f"{self.name}_{part}" for part in ("bucket", "count", "sum"))
-        return (self.shown_name,)
+        return (self.exposed_name,)
 
-    def known_values(self) -> Iterator[tuple[str, ...]]:
-        """Each combination of label values that is known beforehand; nothing where a label has others."""
+    def iter_label_values(self) -> Iterator[tuple[str, ...]]:
+        """Yield all label combinations, provided that every label's values are known in advance."""
         if all(label.values for label in self.labels):
             yield from product(*(label.values for label in self.labels))
 
 
 class Meters:
-    """The metrics of one process, in a registry of their own."""
+    """The metric registry of one process."""
 
     def __init__(self, declared: Sequence[Metric]) -> None:
-        """``declared``: what this process may make."""
+        """Create a registry that accepts only the ``declared`` metrics."""
         self.registry = CollectorRegistry()
         self._declared = frozenset(declared)
 
     def counter(self, metric: Metric) -> Counter:
-        """The counter that a declaration describes."""
-        made = Counter(metric.name, metric.help, metric.label_names, registry=self._registry_for(metric, Kind.COUNTER))
-        for values in metric.known_values():
+        """Create a declared counter."""
+        counter = Counter(
+            metric.name, metric.help, metric.label_names, registry=self._get_registry(metric, Kind.COUNTER)
+        )
+        for values in metric.iter_label_values():
             if values:
-                made.labels(*values)
-        return made
+                counter.labels(*values)
+        return counter
 
     def gauge(self, metric: Metric) -> Gauge:
-        """The gauge that a declaration describes."""
-        return Gauge(metric.name, metric.help, metric.label_names, registry=self._registry_for(metric, Kind.GAUGE))
+        """Create a declared gauge."""
+        return Gauge(metric.name, metric.help, metric.label_names, registry=self._get_registry(metric, Kind.GAUGE))
 
     def histogram(self, metric: Metric) -> Histogram:
-        """The histogram that a declaration describes."""
-        registry = self._registry_for(metric, Kind.HISTOGRAM)
+        """Create a declared histogram."""
+        registry = self._get_registry(metric, Kind.HISTOGRAM)
         return Histogram(metric.name, metric.help, metric.label_names, registry=registry, buckets=metric.buckets)
 
-    def _registry_for(self, metric: Metric, kind: Kind) -> CollectorRegistry:
+    def _get_registry(self, metric: Metric, kind: Kind) -> CollectorRegistry:
         if metric not in self._declared or metric.kind is not kind:
             raise LookupError(f"{metric.name} is not declared as a {kind} of this process")
         return self.registry

@@ -1,1 +1,1 @@
-"""Projections: pure folds over events, thrown away and rebuilt at will (G9)."""
+"""Projections: read models that can be rebuilt from the events at any time (G9)."""

@@ -1,4 +1,4 @@
-"""The projection ``bindings``: one document per binding. Lease and in-flight mark are no part of it: no events."""
+"""The ``bindings`` projection: one status document per binding."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from ledger.projections.fold import (
     Key,
     Projection,
     State,
-    body_of,
+    format_recorded_at,
     is_recognised,
-    moment_of,
+    parse_body,
 )
 
 
@@ -32,7 +32,7 @@ class Writer(BaseModel):
 
 
 class LifecycleEvent(BaseModel):
-    """Something that happened to a run."""
+    """A reference to the commit, start or end of a run."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -43,17 +43,13 @@ class LifecycleEvent(BaseModel):
 
 
 class BindingStatus(State):
-    """What a binding's log says about it.
+    """The latest activity on a binding. The lease and the in-flight marker are not events, so they are not included.
 
     Attributes:
-        position: of its newest event.
-        at: when that was recorded.
-        writer: the last claim.
-        last_commit: the newest commit.
-        last_start: the newest start or resumption.
-        last_end: the newest end of a run.
-        last_applied: the newest run that was applied to its end.
-        unrecognised: kinds of events that this program does not know, and how many of each.
+        at: The time of the latest event.
+        last_start: The latest start or resumption of a run.
+        last_applied: The end of the latest fully applied run.
+        unrecognised: The number of events that this version cannot read, by kind.
     """
 
     at: str
@@ -65,29 +61,31 @@ class BindingStatus(State):
     unrecognised: dict[str, int] = Field(default_factory=dict)
 
 
-def _key(_: StoredEvent) -> Key:
+def _get_key(_: StoredEvent) -> Key:
     return Key("", "")
 
 
 def _step(state: BindingStatus | None, event: StoredEvent) -> BindingStatus:
     before = state or BindingStatus(position=0, at="")
-    changes: dict[str, Any] = {"position": event.position, "at": moment_of(event)}
+    changes: dict[str, Any] = {"position": event.position, "at": format_recorded_at(event)}
     if not is_recognised(event):
         seen = before.unrecognised.get(event.kind, 0)
         changes["unrecognised"] = {**before.unrecognised, event.kind: seen + 1}
     elif event.kind == "writer.opened":
-        body = body_of(event)
+        body = parse_body(event)
         if isinstance(body, WriterOpened):
             changes["writer"] = Writer(
                 epoch=body.epoch, process_id=body.process_id, host=body.host, position=event.position
             )
     elif event.run_id is not None:
-        mark = LifecycleEvent(run_id=event.run_id, kind=event.kind, position=event.position, at=moment_of(event))
-        changes |= dict.fromkeys(_places(event.kind), mark)
+        reference = LifecycleEvent(
+            run_id=event.run_id, kind=event.kind, position=event.position, at=format_recorded_at(event)
+        )
+        changes |= dict.fromkeys(_get_fields_to_update(event.kind), reference)
     return before.model_copy(update=changes)
 
 
-def _places(kind: str) -> list[str]:
+def _get_fields_to_update(kind: str) -> list[str]:
     if kind == "plan.committed":
         return ["last_commit"]
     if kind in ("run.started", "run.resumed"):
@@ -102,5 +100,5 @@ def _batch_step(batch: AppliedBatch, _target: BatchTarget) -> list[int]:
     return [len(batch) - 1]
 
 
-BINDING_FOLD = Fold(model=BindingStatus, key=_key, step=_step, batch_step=_batch_step)
+BINDING_FOLD = Fold(model=BindingStatus, key=_get_key, step=_step, batch_step=_batch_step)
 BINDINGS = Projection(name="bindings", version=1, folds=(BINDING_FOLD,))

@@ -1,4 +1,4 @@
-"""Refusals of the projections."""
+"""Projection errors."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from ledger.core.exit_codes import ExitCode
 
 
 class ProjectionError(ApplyLedgerError):
-    """Base of everything that can keep a projection from following the log."""
+    """A projection could not be read or updated."""
 
 
 class UnreadableBodyError(ProjectionError):
-    """An event's body does not have the shape of its kind: this program did not write it."""
+    """A stored event has an invalid body."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
 class UnreadableDocumentError(ProjectionError):
-    """A document of a projection is not one that this program writes; projections can be thrown away (G9)."""
+    """A stored projection document is malformed."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
 class ProjectionCollisionError(ProjectionError):
-    """Another process moves the same cursor."""
+    """Another process is updating the same projection."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
@@ -37,6 +37,6 @@ class RebuildBusyError(ProjectionError):
 
 
 class ProjectionDriftedError(ProjectionError):
-    """The log does not continue where the projection stopped: a restored backup, or an edited log."""
+    """A projection does not match the event log, which was restored or edited."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED

@@ -1,8 +1,8 @@
-"""What a projection is: pure folds over the events of one binding, with a name and a version.
+"""Building blocks of projections.
 
-A fold sees events in stored order and keeps one small document per key. It remembers the position of the last event
-that it took, so an event that comes a second time changes nothing (G9, G3). A change of a fold or of its documents is
-a new version: its documents stand beside the old ones until these are removed.
+A fold processes a binding's events in order and keeps one small document per key. Each document records its last
+position, so a repeated event has no effect (G3, G9). Changing a fold or its documents requires a new projection
+version, which is stored next to the old one.
 """
 
 from __future__ import annotations
@@ -24,50 +24,46 @@ from ledger.projections.errors import UnreadableBodyError, UnreadableDocumentErr
 Upcast = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 UPCASTS: Mapping[tuple[str, int], Upcast] = {}
-"""(kind, version) to the pure function that turns such a body into one of the next version. Stored bytes never change;
-there is one version of every body so far."""
+"""Functions that convert a body to its next version, by ``(kind, version)``. All bodies are at version 1 so far."""
 
 
 class Key(NamedTuple):
-    """Where a document stands: its subject (a run, or nothing) and an item of it (an operation, or nothing)."""
+    """The key of a document: a run ID and an operation ID, either of which can be empty."""
 
     subject: str
     item: str
 
-    def on(self, binding_id: int) -> str:
-        """The place in words, for a refusal."""
+    def describe(self, binding_id: int) -> str:
+        """Describe the key for an error message."""
         run = f"run {self.subject} of " if self.subject else ""
         return (f"operation {self.item} of " if self.item else "") + run + f"binding {binding_id}"
 
 
 class State(BaseModel):
-    """Base of all documents. ``position`` is that of the last event taken."""
+    """Base class of projection documents. ``position`` is the last event applied."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
     position: int
 
     def canonical_bytes(self) -> bytes:
-        """The document as stored and compared."""
+        """Return the bytes that are stored and compared."""
         return canonical_json_bytes(self.model_dump(mode="json"))
 
     @classmethod
     def read(cls, document: str, binding_id: int, key: Key) -> Self:
-        """The document stored for a binding under a key.
-
-        Raises:
-            UnreadableDocumentError: it is not of this shape.
-        """
+        """Parse a stored document. Raise ``UnreadableDocumentError`` if it is malformed."""
         try:
             return cls.model_validate_json(document)
         except ValidationError as exc:
-            places = sorted({".".join(map(str, fault["loc"])) or "the whole" for fault in exc.errors()})
+            fields = sorted({".".join(map(str, error["loc"])) or "(root)" for error in exc.errors()})
             raise UnreadableDocumentError(
-                checked=f"the document of {key.on(binding_id)} in the projections ({cls.__name__})",
-                expected="one that this program writes",
-                found=f"another shape at {', '.join(places)}",
+                f"The projection document of {key.describe(binding_id)} is malformed.",
+                checked=f"the document of {key.describe(binding_id)} in the projections ({cls.__name__})",
+                expected="a valid document",
+                found=f"invalid fields: {', '.join(fields)}",
                 next_action="run 'apply-ledger verify', find out who changed it, then run 'apply-ledger rebuild'",
-            ) from None  # the values stay out of the message
+            ) from None  # The validation error would quote stored values.
 
 
 S = TypeVar("S", bound=State)
@@ -126,12 +122,12 @@ class BatchTarget(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Fold(Generic[S]):
-    """One family of documents.
+    """The rules that build one type of document from events.
 
     Attributes:
-        model: of its documents.
-        key: the document that an event belongs to, or nothing when the event does not matter here.
-        step: the document after an event, from the one before; called at most once per event and key.
+        model: The document class.
+        key: Returns the key of the document that an event updates, or None to ignore the event.
+        step: Returns the updated document. It is called at most once per event.
         batch_step: A shortcut that gives the same documents as calling ``step`` for each event of a batch. It returns
             the indexes of the events that still need ``step``.
     """
@@ -146,8 +142,8 @@ class Fold(Generic[S]):
         remaining = range(len(batch)) if self.batch_step is None else self.batch_step(batch, target)
         return map(batch.decode, remaining)
 
-    def take(self, state: S | None, event: StoredEvent) -> S:
-        """The document after ``event``; the same one where it has seen that event."""
+    def apply(self, state: S | None, event: StoredEvent) -> S:
+        """Return the document after ``event``, unchanged if it already includes the event."""
         if state is not None and event.position <= state.position:
             return state
         return self.step(state, event)
@@ -155,7 +151,7 @@ class Fold(Generic[S]):
 
 @dataclass(frozen=True, slots=True)
 class Projection:
-    """Folds that move together behind one cursor per binding. The folds' keys never overlap."""
+    """A versioned group of folds that share one cursor per binding. Their keys must not overlap."""
 
     name: str
     version: int
@@ -163,16 +159,12 @@ class Projection:
 
 
 def is_recognised(event: StoredEvent) -> bool:
-    """Whether this program knows what the event says: its kind, and a version not newer than its own."""
+    """Return whether this version supports the event's kind and schema version."""
     return event.kind in BODIES and event.schema_version <= SCHEMA_VERSION
 
 
-def body_of(event: StoredEvent) -> Body:
-    """The body of a recognised event, in its newest version.
-
-    Raises:
-        UnreadableBodyError: it is not what its kind and version say.
-    """
+def parse_body(event: StoredEvent) -> Body:
+    """Parse and upcast the body of a recognised event. Raise ``UnreadableBodyError`` if it is invalid."""
     try:
         if event.schema_version == SCHEMA_VERSION:
             return BODIES[event.kind].model_validate_json(event.body)
@@ -182,13 +174,14 @@ def body_of(event: StoredEvent) -> Body:
         return BODIES[event.kind].model_validate_json(canonical_json_bytes(body))
     except ValueError as exc:
         raise UnreadableBodyError(
+            f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} body.",
             checked=f"the body of event {event.position} of {event.url} [{event.branch}]",
             expected=f"a body of {event.kind}, version {event.schema_version}",
-            found="other bytes",
+            found="an invalid body",
             next_action="run 'apply-ledger verify'",
         ) from exc
 
 
-def moment_of(event: StoredEvent) -> str:
-    """When it was recorded: UTC with microseconds, by the database's clock."""
+def format_recorded_at(event: StoredEvent) -> str:
+    """Return the event's timestamp as ISO 8601 in UTC."""
     return format_utc(event.recorded_at.astimezone(UTC))

@@ -1,4 +1,4 @@
-"""Every projection of this program."""
+"""The list of all projections."""
 
 from __future__ import annotations
 

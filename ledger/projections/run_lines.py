@@ -1,8 +1,7 @@
-"""The projection ``run_lines``: one small document per run that says what a list of runs shows.
+"""The ``run_lines`` projection: one small document per run, for run lists.
 
-The documents of :mod:`ledger.projections.runs` say the same and more, with one for each operation: too many to count
-for every line of a list. Here the counts move with the events. A run stops at each operation that does not succeed, so
-those that have no success are few, and they are named.
+The ``runs`` projection has a document per operation, which is too slow to count for each row of a list. This one keeps
+running totals. It lists unsuccessful operations individually, since a run stops at each of them.
 """
 
 from __future__ import annotations
@@ -20,17 +19,17 @@ from ledger.projections.fold import (
     Key,
     Projection,
     State,
-    body_of,
+    format_recorded_at,
     is_recognised,
-    moment_of,
+    parse_body,
 )
-from ledger.projections.runs import RUN_FOLD, Commitment, Mark, RunState
+from ledger.projections.runs import RUN_FOLD, CommitInfo, RunState, Transition
 
 Unsettled = Literal["failed", "unknown"]
 
 
 class UnsettledOperation(BaseModel):
-    """An operation that was attempted and never succeeded; ``position`` and ``error`` are of its last attempt."""
+    """An attempted operation that has not succeeded. ``position`` and ``error`` refer to its latest attempt."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -42,31 +41,29 @@ class UnsettledOperation(BaseModel):
 
 
 class RunLine(State):
-    """One run in a list.
+    """A run as shown in a list.
 
     Attributes:
-        run_id: its id.
-        commitment: of the last commit that was taken.
-        first_start: its start.
-        last_start: its last start or resumption.
-        last_end: its last terminal event.
-        applied: how many operations were applied.
-        skipped: how many recorded deletes were passed over.
-        unsettled: the operations without a success, in the order of their last attempts.
+        commitment: The run's commit.
+        last_start: Its latest start or resumption.
+        last_end: Its latest terminal event.
+        applied: The number of applied operations.
+        skipped: The number of deletes that were recorded but not executed.
+        unsettled: The unsuccessful operations, ordered by latest attempt.
     """
 
     run_id: str
-    commitment: Commitment | None = None
-    first_start: Mark | None = None
-    last_start: Mark | None = None
-    last_end: Mark | None = None
+    commitment: CommitInfo | None = None
+    first_start: Transition | None = None
+    last_start: Transition | None = None
+    last_end: Transition | None = None
     applied: int = 0
     skipped: int = 0
     unsettled: tuple[UnsettledOperation, ...] = ()
 
     @property
     def state(self) -> str:
-        """As :attr:`ledger.projections.runs.RunState.state`."""
+        """The run's state. See :attr:`ledger.projections.runs.RunState.state`."""
         return self._run.state
 
     @property
@@ -76,16 +73,16 @@ class RunLine(State):
 
     @property
     def planned(self) -> int | None:
-        """How many operations the plan has; unknown where no commit was recorded."""
+        """The number of operations in the plan, or None without a commit."""
         return self.commitment.operations_count if self.commitment else None
 
     def count(self, outcome: Unsettled) -> int:
-        """How many operations failed for good so far, or may have written."""
+        """Count the operations whose overall outcome is ``outcome``."""
         return sum(operation.outcome == outcome for operation in self.unsettled)
 
     @property
     def not_attempted(self) -> int | None:
-        """How many operations of the plan have no outcome."""
+        """The number of operations without an outcome."""
         done = self.applied + self.skipped + len(self.unsettled)
         return None if self.planned is None else max(0, self.planned - done)
 
@@ -96,12 +93,12 @@ class RunLine(State):
 
     @property
     def failed_operation_wrote(self) -> Literal[False] | None:
-        """False: proven to have written nothing. None: not known, or nothing failed. Never True (P130, P131)."""
+        """False if the failed operation is known to have written nothing, otherwise None (P130, P131)."""
         return False if self.unsettled and self.unsettled[-1].outcome == "failed" else None
 
     @property
     def may_have_partially_written(self) -> bool:
-        """Something failed, and it is not proven to have written nothing (P134)."""
+        """Whether an unsuccessful operation may have written (P134)."""
         return self.failed_operation is not None and self.failed_operation_wrote is not False
 
     @property
@@ -114,7 +111,7 @@ class RunLine(State):
         )
 
 
-def _key(event: StoredEvent) -> Key | None:
+def _get_key(event: StoredEvent) -> Key | None:
     return None if event.run_id is None else Key(event.run_id, "")
 
 
@@ -124,29 +121,29 @@ def _step(state: RunLine | None, event: StoredEvent) -> RunLine:
     if not is_recognised(event):
         return before.model_copy(update=changes)
     if event.kind in OUTCOME_KINDS:
-        return before.model_copy(update=changes | _outcome(before, event))
-    mark = Mark(kind=event.kind, position=event.position, at=moment_of(event))
+        return before.model_copy(update=changes | _get_outcome_changes(before, event))
+    transition = Transition(kind=event.kind, position=event.position, at=format_recorded_at(event))
     if event.kind == "plan.committed":
         changes["commitment"] = RUN_FOLD.step(None, event).commitment
     elif event.kind in ("run.started", "run.resumed"):
-        changes |= {"last_start": mark, "first_start": before.first_start or mark}
+        changes |= {"last_start": transition, "first_start": before.first_start or transition}
     elif event.kind in TERMINAL_KINDS:
-        changes["last_end"] = mark
+        changes["last_end"] = transition
     return before.model_copy(update=changes)
 
 
-def _outcome(before: RunLine, event: StoredEvent) -> dict[str, Any]:
-    known = next((item for item in before.unsettled if item.operation_id == event.operation_id), None)
-    others = tuple(item for item in before.unsettled if item is not known)
+def _get_outcome_changes(before: RunLine, event: StoredEvent) -> dict[str, Any]:
+    previous = next((item for item in before.unsettled if item.operation_id == event.operation_id), None)
+    others = tuple(item for item in before.unsettled if item is not previous)
     if event.kind in ("operation.applied", "operation.skipped"):
         name = event.kind.removeprefix("operation.")
         return {name: getattr(before, name) + 1, "unsettled": others}
-    body = body_of(event)
-    doubtful = event.kind == "operation.unknown" or (known is not None and known.outcome == "unknown")
+    body = parse_body(event)
+    may_have_written = event.kind == "operation.unknown" or (previous is not None and previous.outcome == "unknown")
     operation = UnsettledOperation(
         operation_id=event.operation_id or "",
         ordinal=event.ordinal or 0,
-        outcome="unknown" if doubtful else "failed",
+        outcome="unknown" if may_have_written else "failed",
         error=body.error if isinstance(body, OperationFailed | OperationUnknown) else "",
         position=event.position,
     )
@@ -163,5 +160,5 @@ def _batch_step(batch: AppliedBatch, target: BatchTarget) -> Iterable[int]:
     return ()
 
 
-RUN_LINE_FOLD = Fold(model=RunLine, key=_key, step=_step, batch_step=_batch_step)
+RUN_LINE_FOLD = Fold(model=RunLine, key=_get_key, step=_step, batch_step=_batch_step)
 RUN_LINES = Projection(name="run_lines", version=1, folds=(RUN_LINE_FOLD,))

@@ -1,4 +1,4 @@
-"""The summary of a run, derived from its documents: the six keys of P125, counts that add up, state and places."""
+"""Run summaries, derived from the documents of the ``runs`` projection (P125)."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ SUMMARY_KEYS = (
 
 @dataclass(frozen=True, slots=True)
 class RunSummary:
-    """What became of a run. Only what events say is held; everything else is a property (P138).
+    """The result of a run. Counts and flags are derived rather than stored (P138).
 
     Attributes:
-        run: the run's document.
-        operations: the documents of its operations that have an outcome, in the order of their deciding events.
+        run: The run's document.
+        operations: The attempted operations, ordered by their success or else their latest attempt.
     """
 
     run: RunState
@@ -34,7 +34,7 @@ class RunSummary:
 
     @property
     def state(self) -> str:
-        """The run's last terminal event: applied, stopped, failed, interrupted, refused; ``open`` without one."""
+        """The run's state. See :attr:`ledger.projections.runs.RunState.state`."""
         return self.run.state
 
     @property
@@ -44,55 +44,55 @@ class RunSummary:
 
     @property
     def planned(self) -> int | None:
-        """How many operations the plan has; unknown where no commit was recorded."""
+        """The number of operations in the plan, or None without a commit."""
         return self.run.planned
 
     @property
     def applied_operations(self) -> list[str]:
-        """Ids of applied operations in the order in which they were applied; the last one is the last (P110, P120)."""
-        return self._with("applied")
+        """The IDs of the applied operations, in the order in which they were applied (P110, P120)."""
+        return self._list_operation_ids("applied")
 
     @property
     def skipped_delete_operations(self) -> list[str]:
-        """Ids of recorded deletes, in stored order (P110, P145)."""
-        return self._with("skipped")
+        """The IDs of the recorded deletes, in plan order (P110, P145)."""
+        return self._list_operation_ids("skipped")
 
     @property
     def skipped_delete_count(self) -> int:
-        """How many deletes were recorded and not executed."""
+        """The number of deletes that were recorded but not executed."""
         return len(self.skipped_delete_operations)
 
     @property
     def failed_operation(self) -> str | None:
         """The operation that stopped the run and was not applied since (P129)."""
-        failure = self._failure()
+        failure = self._find_last_failure()
         return failure.operation_id if failure else None
 
     @property
     def failed_operation_wrote(self) -> Literal[False] | None:
-        """False: proven to have written nothing. None: not known, or nothing failed. Never True (P130, P131)."""
-        failure = self._failure()
+        """False if the failed operation is known to have written nothing, otherwise None (P130, P131)."""
+        failure = self._find_last_failure()
         return False if failure is not None and failure.outcome == "failed" else None
 
     @property
     def may_have_partially_written(self) -> bool:
-        """Something failed, and it is not proven to have written nothing (P134)."""
+        """Whether an unsuccessful operation may have written (P134)."""
         return self.failed_operation is not None and self.failed_operation_wrote is not False
 
     @property
     def not_attempted(self) -> int | None:
-        """How many operations of the plan have no outcome."""
+        """The number of operations without an outcome."""
         return None if self.planned is None else max(0, self.planned - len(self.operations))
 
     def count(self, outcome: Outcome) -> int:
-        """How many operations have this outcome over all their attempts; each operation has exactly one (G3)."""
+        """Count the operations whose overall outcome is ``outcome``. Each has exactly one (G3)."""
         return sum(operation.outcome == outcome for operation in self.operations)
 
     @property
     def operations_per_second(self) -> float | None:
-        """Dispatched operations since the last start or resumption, by the database's clock; None before the run ended.
+        """The throughput since the latest start or resumption, or None until the run ends.
 
-        Recorded deletes are left out: they cost no request, and thousands of them would make any rate look good.
+        Recorded deletes are excluded because they send no request.
         """
         if not self.run.starts or not self.run.ends or self.is_running:
             return None
@@ -103,15 +103,15 @@ class RunSummary:
         )
         return dispatched / seconds if seconds > 0 and dispatched else None
 
-    def keys(self) -> dict[str, Any]:
-        """The six keys of P125, all of them, whatever happened (P126)."""
+    def get_summary_fields(self) -> dict[str, Any]:
+        """Return the six summary fields, which are present for every outcome (P125, P126)."""
         return {name: getattr(self, name) for name in SUMMARY_KEYS}
 
-    def document(self) -> dict[str, Any]:
-        """The whole summary for machines: the six keys, counts, state and ledger positions."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return the summary fields, counts, state and positions as a JSON-compatible dict."""
         commitment, starts, ends = self.run.commitment, self.run.starts, self.run.ends
         return {
-            **self.keys(),
+            **self.get_summary_fields(),
             "run_id": self.run.run_id,
             "state": self.state,
             "running": self.is_running,
@@ -135,17 +135,17 @@ class RunSummary:
             "position": max([self.run.position, *(operation.position for operation in self.operations)]),
         }
 
-    def _with(self, outcome: Outcome) -> list[str]:
+    def _list_operation_ids(self, outcome: Outcome) -> list[str]:
         return [operation.operation_id for operation in self.operations if operation.outcome == outcome]
 
-    def _failure(self) -> OperationState | None:
+    def _find_last_failure(self) -> OperationState | None:
         failures = [operation for operation in self.operations if operation.success is None]
         return failures[-1] if failures else None
 
 
 @dataclass(frozen=True, slots=True)
 class RunOverview:
-    """One line of a list of runs: the run's document and how many operations have which outcome."""
+    """A run's document with its outcome counts."""
 
     run: RunState
     applied: int
@@ -155,29 +155,29 @@ class RunOverview:
 
     @property
     def not_attempted(self) -> int | None:
-        """How many operations of the plan have no outcome."""
+        """The number of operations without an outcome."""
         done = self.applied + self.skipped + self.failed + self.unknown
         return None if self.run.planned is None else max(0, self.run.planned - done)
 
 
 def summarise(run: RunState, operations: Iterable[OperationState]) -> RunSummary:
-    """Put a run's documents together, whatever order they come in."""
+    """Combine a run's documents into a summary. ``operations`` can be in any order."""
 
-    def decided(operation: OperationState) -> int:
+    def get_final_position(operation: OperationState) -> int:
         return operation.success.position if operation.success else operation.attempts[-1].position
 
-    return RunSummary(run=run, operations=tuple(sorted(operations, key=decided)))
+    return RunSummary(run=run, operations=tuple(sorted(operations, key=get_final_position)))
 
 
 def fold_run(events: Iterable[StoredEvent], run_id: str) -> RunSummary:
-    """The summary of one run straight from events in stored order; other runs' events may be among them."""
+    """Compute a run's summary from ordered events, ignoring those of other runs."""
     run: RunState | None = None
     operations: dict[str, OperationState] = {}
     for event in events:
         if event.run_id != run_id:
             continue
         if RUN_FOLD.key(event):
-            run = RUN_FOLD.take(run, event)
+            run = RUN_FOLD.apply(run, event)
         elif key := OPERATION_FOLD.key(event):
-            operations[key.item] = OPERATION_FOLD.take(operations.get(key.item), event)
+            operations[key.item] = OPERATION_FOLD.apply(operations.get(key.item), event)
     return summarise(run or RunState(run_id=run_id, position=0), operations.values())

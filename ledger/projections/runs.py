@@ -1,7 +1,6 @@
-"""The projection ``runs``: one document per run and one per operation with an outcome.
+"""The ``runs`` projection: one document per run and one per attempted operation.
 
-Documents hold what events say and nothing that follows from it: counts, lists and flags are derived when they are
-read, in :mod:`ledger.projections.run_summary` (P138).
+Counts and flags are not stored. :mod:`ledger.projections.run_summary` derives them on read (P138).
 """
 
 from __future__ import annotations
@@ -29,9 +28,9 @@ from ledger.projections.fold import (
     Key,
     Projection,
     State,
-    body_of,
+    format_recorded_at,
     is_recognised,
-    moment_of,
+    parse_body,
 )
 
 Outcome = Literal["applied", "skipped", "failed", "unknown"]
@@ -56,12 +55,12 @@ _APPLIED_ONCE = (
 """The canonical JSON of an :class:`OperationState` that was applied on its first attempt."""
 
 
-class _Part(BaseModel):
+class _FrozenModel(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
-class Commitment(_Part):
-    """What was committed, as claimed by the committer."""
+class CommitInfo(_FrozenModel):
+    """The details of a run's commit, as submitted."""
 
     position: int
     plan_checksum: str
@@ -71,8 +70,8 @@ class Commitment(_Part):
     committed_at: str
 
 
-class Mark(_Part):
-    """A start, resumption or end of a run, and when."""
+class Transition(_FrozenModel):
+    """A start, resumption or end of a run."""
 
     kind: str
     position: int
@@ -80,29 +79,28 @@ class Mark(_Part):
 
 
 class RunState(State):
-    """One run.
+    """The lifecycle of a run.
 
     Attributes:
-        run_id: its id.
-        commitment: of the last commit that was taken.
-        starts: each start and resumption, in order.
-        ends: each terminal event, in order; the last one is the run's state.
-        overlaps: what other sources wrote to the same objects since the plan was made, as ``run.started`` says.
-        overlaps_total: how many there are where the list was cut.
-        unrecognised: events of this run that this program does not know.
+        commitment: The run's commit.
+        starts: Its starts and resumptions, in order.
+        ends: Its terminal events, in order.
+        overlaps: The conflicting writes of other sources, as listed in ``run.started``.
+        overlaps_total: The number of overlaps before truncation.
+        unrecognised: The number of its events that this version cannot read.
     """
 
     run_id: str
-    commitment: Commitment | None = None
-    starts: tuple[Mark, ...] = ()
-    ends: tuple[Mark, ...] = ()
+    commitment: CommitInfo | None = None
+    starts: tuple[Transition, ...] = ()
+    ends: tuple[Transition, ...] = ()
     overlaps: tuple[Overlap, ...] = ()
     overlaps_total: int = 0
     unrecognised: int = 0
 
     @property
     def state(self) -> str:
-        """The run's last terminal event: applied, stopped, failed, interrupted, refused; ``open`` without one."""
+        """How the run last ended (applied, stopped, failed, interrupted or refused), or ``open``."""
         return _STATES[self.ends[-1].kind] if self.ends else "open"
 
     @property
@@ -112,18 +110,18 @@ class RunState(State):
 
     @property
     def planned(self) -> int | None:
-        """How many operations the plan has; unknown where no commit was recorded."""
+        """The number of operations in the plan, or None without a commit."""
         return self.commitment.operations_count if self.commitment else None
 
     @property
     def first_position(self) -> int:
-        """Where the run first shows in the log."""
-        marks = [mark.position for mark in (*self.starts[:1], *self.ends[:1])]
-        return min([self.commitment.position] if self.commitment else marks or [self.position])
+        """The position of the run's first event."""
+        positions = [transition.position for transition in (*self.starts[:1], *self.ends[:1])]
+        return min([self.commitment.position] if self.commitment else positions or [self.position])
 
 
-class Attempt(_Part):
-    """What became of one attempt."""
+class Attempt(_FrozenModel):
+    """The outcome of one attempt."""
 
     attempt: int
     outcome: Outcome
@@ -132,7 +130,7 @@ class Attempt(_Part):
 
 
 class OperationState(State):
-    """One operation of one run, with every attempt once, in stored order."""
+    """An operation of a run and its attempts, in order."""
 
     run_id: str
     operation_id: str
@@ -141,22 +139,21 @@ class OperationState(State):
 
     @property
     def success(self) -> Attempt | None:
-        """The attempt that applied or skipped it, if there is one. Nothing that came before or after undoes it."""
+        """The attempt that applied or skipped the operation, if any."""
         return next((attempt for attempt in self.attempts if attempt.outcome in SUCCESSES), None)
 
     @property
     def outcome(self) -> Outcome:
-        """The one thing that is true of the operation over all its attempts (G3).
+        """The overall outcome of all attempts (G3).
 
-        An attempt that may have written is not made good by a later one that proves to have written nothing: the
-        operation is ``failed`` only where every attempt is proven unwritten (G5).
+        A later failure does not resolve an unknown attempt, so this is ``failed`` only if every attempt failed (G5).
         """
         if (success := self.success) is not None:
             return success.outcome
         return "unknown" if any(attempt.outcome == "unknown" for attempt in self.attempts) else "failed"
 
 
-def _run_key(event: StoredEvent) -> Key | None:
+def _get_run_key(event: StoredEvent) -> Key | None:
     if event.run_id is None or (event.kind in OUTCOME_KINDS and is_recognised(event)):
         return None
     return Key(event.run_id, "")
@@ -168,26 +165,26 @@ def _run_step(state: RunState | None, event: StoredEvent) -> RunState:
     if not is_recognised(event):
         changes["unrecognised"] = before.unrecognised + 1
     elif event.kind == "plan.committed":
-        body = body_of(event)
+        body = parse_body(event)
         if isinstance(body, PlanCommitted):
-            changes["commitment"] = _commitment(body, event.position)
+            changes["commitment"] = _build_commit_info(body, event.position)
     elif event.kind in TERMINAL_KINDS:
-        changes["ends"] = (*before.ends, _mark(event))
+        changes["ends"] = (*before.ends, _build_transition(event))
     elif event.kind in ("run.started", "run.resumed"):
-        changes["starts"] = (*before.starts, _mark(event))
-        body = body_of(event)
+        changes["starts"] = (*before.starts, _build_transition(event))
+        body = parse_body(event)
         if isinstance(body, RunStarted):
             changes["overlaps"] = tuple(body.overlaps)
             changes["overlaps_total"] = body.cut.total if body.cut else len(body.overlaps)
     return before.model_copy(update=changes)
 
 
-def _mark(event: StoredEvent) -> Mark:
-    return Mark(kind=event.kind, position=event.position, at=moment_of(event))
+def _build_transition(event: StoredEvent) -> Transition:
+    return Transition(kind=event.kind, position=event.position, at=format_recorded_at(event))
 
 
-def _commitment(body: PlanCommitted, position: int) -> Commitment:
-    return Commitment(
+def _build_commit_info(body: PlanCommitted, position: int) -> CommitInfo:
+    return CommitInfo(
         position=position,
         plan_checksum=body.commit.plan_checksum,
         operations_count=body.commit.operations_count,
@@ -197,7 +194,7 @@ def _commitment(body: PlanCommitted, position: int) -> Commitment:
     )
 
 
-def _operation_key(event: StoredEvent) -> Key | None:
+def _get_operation_key(event: StoredEvent) -> Key | None:
     if event.kind not in OUTCOME_KINDS or not is_recognised(event):
         return None
     if event.run_id is None or event.operation_id is None:
@@ -215,17 +212,17 @@ def _operation_step(state: OperationState | None, event: StoredEvent) -> Operati
     )
     number = event.attempt or 1
     attempts = before.attempts
-    # One outcome per attempt: the database sees to it, and a log where it did not is not counted double here.
+    # The database allows one outcome per attempt. Ignore duplicates in an edited log.
     if all(attempt.attempt != number for attempt in attempts):
-        attempts = (*attempts, _attempt(number, event))
+        attempts = (*attempts, _build_attempt(number, event))
     return before.model_copy(update={"attempts": attempts, "position": event.position})
 
 
-def _attempt(number: int, event: StoredEvent) -> Attempt:
+def _build_attempt(number: int, event: StoredEvent) -> Attempt:
     outcome = _OUTCOMES[event.kind]
     error = None
     if outcome not in SUCCESSES:
-        body = body_of(event)
+        body = parse_body(event)
         error = body.error if isinstance(body, OperationFailed | OperationUnknown) else None
     return Attempt(attempt=number, outcome=outcome, position=event.position, error=error)
 
@@ -250,6 +247,8 @@ def _operation_batch_step(batch: AppliedBatch, target: BatchTarget) -> list[int]
     return remaining
 
 
-RUN_FOLD = Fold(model=RunState, key=_run_key, step=_run_step, batch_step=_run_batch_step)
-OPERATION_FOLD = Fold(model=OperationState, key=_operation_key, step=_operation_step, batch_step=_operation_batch_step)
+RUN_FOLD = Fold(model=RunState, key=_get_run_key, step=_run_step, batch_step=_run_batch_step)
+OPERATION_FOLD = Fold(
+    model=OperationState, key=_get_operation_key, step=_operation_step, batch_step=_operation_batch_step
+)
 RUNS = Projection(name="runs", version=1, folds=(RUN_FOLD, OPERATION_FOLD))

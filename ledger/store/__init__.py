@@ -1,1 +1,1 @@
-"""The store: PostgreSQL, the only place that runs SQL."""
+"""PostgreSQL storage for the ledger. No other package runs SQL against it."""

@@ -1,4 +1,4 @@
-"""Checks of the ledger's database: reachable, of this program's schema, durable, guarded, with rights not too wide."""
+"""Database checks for ``apply-ledger doctor``."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from importlib import metadata
 from typing import Any
 
 from ledger.core.diagnostics import Check, Diagnosis, check_clock, failure, good, warning
-from ledger.store.db.connect import Limits, check_schema, check_server, connect
-from ledger.store.db.pool import store_errors
-from ledger.store.db.sql_files import migrations, query
+from ledger.store.db.connect import Timeouts, check_schema, check_server, connect
+from ledger.store.db.pool import translate_errors
+from ledger.store.db.sql_files import get_query, load_migrations
 from ledger.store.ledger import Ledger
 
-_LIMITS = Limits(connect=5.0, statement=10.0)
-_NAME = "apply-ledger doctor"
+_TIMEOUTS = Timeouts(connect=5.0, statement=10.0)
+_APPLICATION_NAME = "apply-ledger doctor"
 
 
 @dataclass
 class DatabaseDiagnostics:
-    """The checks of one database.
+    """The health checks of one database.
 
     Args:
-        dsn: of the service's login.
-        projector_dsn: of the login that keeps the projections; often the same.
-        allow_unsafe_fsync: for tests only: what depends on durability is looked at although the server has none.
+        dsn: The service's DSN.
+        projector_dsn: The DSN used to update projections. It may equal ``dsn``.
+        allow_unsafe_fsync: Accept a server without fsync. For tests only.
     """
 
     dsn: str
@@ -35,130 +35,134 @@ class DatabaseDiagnostics:
     _connection: Any = field(default=None, init=False)
 
     def checks(self) -> Sequence[Check]:
-        """All of them, in order."""
+        """Return the checks in the order in which they run."""
         return (
-            Check("database", self._reachable),
-            Check("encoding", self._encoding, needs=("database",)),
-            Check("migrations", self._migrated, needs=("database",)),
-            Check("durability", self._durable, needs=("database", "encoding", "migrations")),
-            Check("roles", self._rights, needs=("database", "migrations")),
-            Check("append-only", self._guarded, needs=("database", "encoding", "migrations", "durability")),
-            Check("unique keys", self._keyed, needs=("database", "encoding", "migrations", "durability")),
-            Check("database clock", self._clock, needs=("database",)),
+            Check("database", self._check_connection),
+            Check("encoding", self._check_encoding, needs=("database",)),
+            Check("migrations", self._check_migrations, needs=("database",)),
+            Check("durability", self._check_durability, needs=("database", "encoding", "migrations")),
+            Check("roles", self._check_roles, needs=("database", "migrations")),
+            Check("append-only", self._check_triggers, needs=("database", "encoding", "migrations", "durability")),
+            Check("unique keys", self._check_unique_keys, needs=("database", "encoding", "migrations", "durability")),
+            Check("database clock", self._check_clock, needs=("database",)),
         )
 
     async def close(self) -> None:
-        """Give the connection back."""
+        """Close the connection."""
         if self._connection is not None:
-            await self._connection.close(timeout=_LIMITS.open)
+            await self._connection.close(timeout=_TIMEOUTS.open)
 
-    async def _reachable(self) -> Diagnosis:
-        began = time.monotonic()
-        self._connection = await connect(self.dsn, application_name=_NAME, limits=_LIMITS)
-        took = (time.monotonic() - began) * 1000
+    async def _check_connection(self) -> Diagnosis:
+        started = time.monotonic()
+        self._connection = await connect(self.dsn, application_name=_APPLICATION_NAME, timeouts=_TIMEOUTS)
+        elapsed_ms = (time.monotonic() - started) * 1000
         version = ".".join(str(part) for part in self._connection.get_server_version()[:2])
-        return good(f"PostgreSQL {version}, connected in {took:.0f} ms", version=version)
+        return good(f"PostgreSQL {version}, connected in {elapsed_ms:.0f} ms", version=version)
 
-    async def _encoding(self) -> Diagnosis:
-        with store_errors("the encoding of the ledger's database"):
-            settings = await self._connection.fetchrow(query("server_settings"))
+    async def _check_encoding(self) -> Diagnosis:
+        with translate_errors("read the database encoding"):
+            settings = await self._connection.fetchrow(get_query("server_settings"))
         encoding = str(settings["server_encoding"])
         if encoding != "UTF8":
             return failure(
-                f"the database keeps texts as {encoding}, which cannot hold every text of a plan as it was hashed",
-                "as an administrator: CREATE DATABASE name ENCODING 'UTF8' TEMPLATE template0; name it in"
+                f"the database encoding is {encoding}, but must be UTF8",
+                "as an administrator: CREATE DATABASE name ENCODING 'UTF8' TEMPLATE template0; set it in"
                 " APPLY_LEDGER_DSN and APPLY_LEDGER_ADMIN_DSN, and run `apply-ledger migrate`",
                 encoding=encoding,
             )
-        return good("the database keeps texts as UTF8", encoding=encoding)
+        return good("the database encoding is UTF8", encoding=encoding)
 
-    async def _migrated(self) -> Diagnosis:
-        with store_errors("the migrations of the ledger's database"):
+    async def _check_migrations(self) -> Diagnosis:
+        with translate_errors("read the applied migrations"):
             await check_schema(self._connection)
-        newest = migrations()[-1].version
+        newest = load_migrations()[-1].version
         program = metadata.version("apply-ledger")
-        return good(f"schema {newest}, exactly that of apply-ledger {program}", newest=newest, program=program)
+        return good(f"schema {newest} matches apply-ledger {program}", newest=newest, program=program)
 
-    async def _durable(self) -> Diagnosis:
-        with store_errors("the settings of the ledger's database"):
+    async def _check_durability(self) -> Diagnosis:
+        with translate_errors("read the server settings"):
             await check_server(self._connection, allow_unsafe_fsync=self.allow_unsafe_fsync)
-        return good("fsync, full_page_writes and synchronous_commit are on; no pooler exchanges sessions")
+        return good("fsync, full_page_writes and synchronous_commit are on; prepared statements work")
 
-    async def _rights(self) -> Sequence[Diagnosis]:
-        said = [_judged(await self._login(self.dsn), "writer", "read and append")]
+    async def _check_roles(self) -> Sequence[Diagnosis]:
+        results = [_evaluate_privileges(await self._fetch_privileges(self.dsn), "writer", "read and append")]
         if self.projector_dsn != self.dsn:
-            said.append(_judged(await self._login(self.projector_dsn), "projector", "keep the projections"))
-        return said
+            results.append(
+                _evaluate_privileges(
+                    await self._fetch_privileges(self.projector_dsn), "projector", "update projections"
+                )
+            )
+        return results
 
-    async def _login(self, dsn: str) -> Any:
-        connection = await connect(dsn, application_name=_NAME, limits=_LIMITS)
+    async def _fetch_privileges(self, dsn: str) -> Any:
+        connection = await connect(dsn, application_name=_APPLICATION_NAME, timeouts=_TIMEOUTS)
         try:
-            with store_errors("the rights of the ledger's login"):
-                return await connection.fetchrow(query("login_rights"))
+            with translate_errors("read the login's privileges"):
+                return await connection.fetchrow(get_query("login_privileges"))
         finally:
-            await connection.close(timeout=_LIMITS.open)
+            await connection.close(timeout=_TIMEOUTS.open)
 
-    async def _guarded(self) -> Diagnosis:
-        async with await self._ledger() as ledger:
+    async def _check_triggers(self) -> Diagnosis:
+        async with await self._open_ledger() as ledger:
             unguarded, changed = await ledger.find_unguarded_tables(), await ledger.find_changed_functions()
         if changed:
             return failure(
-                f"functions of the ledger are not what the migrations made them: {', '.join(changed)}",
-                "run `apply-ledger verify`, which finds what was changed since; then restore the database from a"
-                " backup, or have its owner define each again as in sql/, and find out who replaced them",
+                f"these functions differ from the migrations: {', '.join(changed)}",
+                "run `apply-ledger verify`, restore a backup or recreate the functions from sql/migrations,"
+                " and find out who changed them",
                 functions=changed,
             )
         if unguarded:
             return failure(
-                f"triggers that keep events from being changed are not in force on {', '.join(unguarded)}",
-                "run `apply-ledger verify`, which finds what was changed since; then, as their owner, ALTER TABLE …"
-                " ENABLE ALWAYS TRIGGER refuse_row_change and refuse_truncate, and find out who took them away",
+                f"append-only triggers are disabled or altered on {', '.join(unguarded)}",
+                "run `apply-ledger verify`, then as the owner run ALTER TABLE … ENABLE ALWAYS TRIGGER for"
+                " refuse_row_change and refuse_truncate, and find out who changed them",
                 tables=unguarded,
             )
-        return good("the triggers that keep events from being changed are in force, and every function is ours")
+        return good("append-only triggers are enabled and all functions match the migrations")
 
-    async def _keyed(self) -> Diagnosis:
-        async with await self._ledger() as ledger:
+    async def _check_unique_keys(self) -> Diagnosis:
+        async with await self._open_ledger() as ledger:
             missing = await ledger.find_missing_keys()
         if missing:
             tables = sorted({table for table, _ in missing})
             return failure(
-                f"{len(missing)} of the keys that refuse a second row are gone or not valid, on {', '.join(tables)}",
-                "run `apply-ledger verify`, which names each and the rows that came in without it; then restore the"
-                " database from a backup, or have its owner create each again as a unique index over these columns",
+                f"unique keys are missing or invalid on {', '.join(tables)} ({len(missing)} in total)",
+                "run `apply-ledger verify` to list the keys and any duplicate rows, then restore a backup or"
+                " recreate each unique index",
                 keys=[{"table": table, "columns": columns} for table, columns in missing],
             )
-        return good("every key that refuses a second row is there and valid")
+        return good("all unique keys are present and valid")
 
-    async def _ledger(self) -> Ledger:
+    async def _open_ledger(self) -> Ledger:
         return await Ledger.open(
             self.dsn,
-            application_name=_NAME,
-            limits=_LIMITS,
+            application_name=_APPLICATION_NAME,
+            timeouts=_TIMEOUTS,
             retry_for=1.0,
             allow_unsafe_fsync=self.allow_unsafe_fsync,
         )
 
-    async def _clock(self) -> Diagnosis:
+    async def _check_clock(self) -> Diagnosis:
         before = datetime.now(UTC)
-        with store_errors("the clock of the ledger's database"):
-            told: datetime = await self._connection.fetchval(query("database_clock"))
+        with translate_errors("read the database clock"):
+            server_time: datetime = await self._connection.fetchval(get_query("database_clock"))
         after = datetime.now(UTC)
-        return check_clock(told, before, after, label="the database's clock")
+        return check_clock(server_time, before, after, label="the database's clock")
 
 
-def _judged(rights: Any, wanted: str, what: str) -> Diagnosis:
-    login = str(rights["login"])
-    facts = {name: rights[name] for name in ("login", "writer", "projector", "reader", "owner", "superuser")}
-    has = [name for name in ("writer", "projector", "reader") if rights[name]]
-    if not rights[wanted]:
-        said = f"the login {login} is no member of ledger_{wanted}, so it cannot {what}"
-        return failure(said, f"as an administrator: GRANT ledger_{wanted} TO {login}", **facts)
-    for name, why in (("superuser", "a superuser"), ("owner", "a member of ledger_owner")):
-        if rights[name]:
+def _evaluate_privileges(privileges: Any, required_role: str, purpose: str) -> Diagnosis:
+    login = str(privileges["login"])
+    facts = {name: privileges[name] for name in ("login", "writer", "projector", "reader", "owner", "superuser")}
+    granted = [name for name in ("writer", "projector", "reader") if privileges[name]]
+    if not privileges[required_role]:
+        message = f"the login {login} is not a member of ledger_{required_role}, so it cannot {purpose}"
+        return failure(message, f"as an administrator: GRANT ledger_{required_role} TO {login}", **facts)
+    for name, description in (("superuser", "a superuser"), ("owner", "a member of ledger_owner")):
+        if privileges[name]:
             return warning(
-                f"the login {login} is {why}: it could rewrite the record, and only a head kept elsewhere would tell",
-                "give the service a login of its own with ledger_writer and ledger_projector and nothing else",
+                f"the login {login} is {description} and could rewrite the ledger",
+                "use a dedicated login with only ledger_writer and ledger_projector",
                 **facts,
             )
-    return good(f"the login {login} has {', '.join(f'ledger_{name}' for name in has)} and no more", **facts)
+    return good(f"the login {login} has only {', '.join(f'ledger_{name}' for name in granted)}", **facts)

@@ -1,4 +1,4 @@
-"""A projection computed again from the first event, beside the live one, and compared with it byte for byte (G9)."""
+"""Rebuild projections from the first event and compare them with the live copies (G9)."""
 
 from __future__ import annotations
 
@@ -11,27 +11,26 @@ from typing import Any
 from ledger.projections.errors import ProjectionCollisionError, RebuildBusyError
 from ledger.projections.fold import Projection
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.connect import HELD_LOCK_SECONDS, Limits, connect
-from ledger.store.db.pool import store_errors, transaction
-from ledger.store.db.sql_files import query
-from ledger.store.projections import PAGE, Cursor, ProjectionSlot, ProjectionStore
+from ledger.store.db.connect import LOCK_IDLE_TIMEOUT, Timeouts, connect
+from ledger.store.db.pool import transaction, translate_errors
+from ledger.store.db.sql_files import get_query
+from ledger.store.projections import PAGE_SIZE, Cursor, ProjectionSlot, ProjectionStore
 
 SHADOW = "rebuild"
-_LIMITS = Limits(statement=600.0, idle_in_transaction=600.0)
+_TIMEOUTS = Timeouts(statement=600.0, idle_in_transaction=600.0)
 
 
 @dataclass(frozen=True, slots=True)
 class RebuildResult:
-    """What one rebuild found.
+    """The result of rebuilding one projection of one binding.
 
     Attributes:
-        projection: its name and version, such as ``runs/1``.
-        binding_id: whose events.
-        position: at which both were compared.
-        documents: how many there are.
-        equal: whether live and rebuilt were the same bytes; None where there was no live one.
-        digest: sha256 over the rebuilt documents and their keys, in order.
-        live_digest: the same over the live ones.
+        projection: The name and version, such as ``runs/1``.
+        position: The position at which the copies were compared.
+        documents: The number of rebuilt documents.
+        equal: Whether the copies were identical, or None if there was no live copy.
+        digest: The SHA-256 of the rebuilt keys and documents.
+        live_digest: The SHA-256 of the live keys and documents.
     """
 
     projection: str
@@ -50,32 +49,29 @@ class _Contents:
 
 
 async def rebuild(
-    projector_dsn: str, *, allow_unsafe_fsync: bool = False, page_size: int = PAGE
+    projector_dsn: str, *, allow_unsafe_fsync: bool = False, page_size: int = PAGE_SIZE
 ) -> list[RebuildResult]:
-    """Recompute every projection of every binding, compare, and put the new one in place where they differ.
-
-    The log is the truth: a live projection that differs, or is not there, is replaced.
+    """Rebuild all projections and replace live copies that differ or are missing.
 
     Args:
-        projector_dsn: the projector's DSN.
-        allow_unsafe_fsync: for tests only.
-        page_size: events per transaction.
+        projector_dsn: The DSN of a projector role.
+        allow_unsafe_fsync: Accept a server without fsync. For tests only.
+        page_size: The number of events per transaction.
 
     Raises:
-        RebuildBusyError: another process is rebuilding.
-        ProjectionDriftedError: the log has a gap or a broken link.
-        StoreError: the database.
+        RebuildBusyError: Another rebuild is running.
+        ProjectionDriftedError: The log has a gap or a broken link.
     """
     async with (
-        _one_at_a_time(projector_dsn),
+        _hold_rebuild_lock(projector_dsn),
         await ProjectionStore.open(
             projector_dsn,
             application_name="apply-ledger rebuild",
-            limits=_LIMITS,
+            timeouts=_TIMEOUTS,
             allow_unsafe_fsync=allow_unsafe_fsync,
         ) as store,
     ):
-        bindings = [row["id"] for row in await store.session.rows("bindings", None, None, None)]
+        bindings = [row["id"] for row in await store.session.fetch_all("bindings", None, None, None)]
         return [
             await _rebuild(store, projection, binding_id, page_size)
             for binding_id in bindings
@@ -85,39 +81,39 @@ async def rebuild(
 
 async def _rebuild(store: ProjectionStore, projection: Projection, binding_id: int, page_size: int) -> RebuildResult:
     live, shadow = ProjectionSlot(projection, binding_id), ProjectionSlot(projection, binding_id, SHADOW)
-    await store.session.run(lambda connection: _clear(connection, shadow), doing="the start of a rebuild")
+    await store.session.run(lambda connection: _clear(connection, shadow), action="start the rebuild")
     await store.session.run(
-        lambda connection: connection.execute(query("ensure_projection_cursor"), *live.arguments),
-        doing="the start of a rebuild",
+        lambda connection: connection.execute(get_query("ensure_projection_cursor"), *live.arguments),
+        action="start the rebuild",
     )
     while True:
-        standing = await store.get_cursor(live)
-        # A live projection that has seen nothing gives no position to compare at: then the new one goes to the head.
-        until = standing.position if standing and standing.position else None
+        live_cursor = await store.get_cursor(live)
+        # Without a live position to compare at, rebuild up to the head.
+        until = live_cursor.position if live_cursor and live_cursor.position else None
         reached, _ = await store.follow(shadow, until=until, page_size=page_size)
         if until is not None and until < reached.position:
             await store.follow(live, until=reached.position, page_size=page_size)
-        found = await store.session.run(
-            lambda connection: _settle(connection, live, shadow), doing="the comparison of a rebuild"
+        result = await store.session.run(
+            lambda connection: _compare_and_promote(connection, live, shadow), action="compare the rebuilt projection"
         )
-        if found is not None:
-            return found
+        if result is not None:
+            return result
 
 
-async def _settle(connection: Any, live: ProjectionSlot, shadow: ProjectionSlot) -> RebuildResult | None:
-    """Compare under the live cursor's lock, so that neither moves; None where the live one has moved on before."""
+async def _compare_and_promote(connection: Any, live: ProjectionSlot, shadow: ProjectionSlot) -> RebuildResult | None:
+    """Lock and compare both copies, and keep the correct one. Return None if one has to catch up first."""
     async with transaction(connection):
-        before = await _locked_cursor(connection, live)
-        after = await _locked_cursor(connection, shadow)
-        if 0 < before.position != after.position and await _can_meet(connection, live, before, after):
+        before = await _lock_cursor(connection, live)
+        after = await _lock_cursor(connection, shadow)
+        if 0 < before.position != after.position and await _can_catch_up(connection, live, before, after):
             return None
-        old, new = await _contents(connection, live), await _contents(connection, shadow)
+        old, new = await _hash_documents(connection, live), await _hash_documents(connection, shadow)
         equal = None if before.position == 0 < after.position else (before, old) == (after, new)
         await _clear(connection, shadow if equal else live)
         if not equal:
             key = (live.projection.name, live.projection.version, live.binding_id)
-            await connection.execute(query("promote_projection_documents"), *key)
-            await connection.execute(query("promote_projection_cursor"), *key)
+            await connection.execute(get_query("promote_projection_documents"), *key)
+            await connection.execute(get_query("promote_projection_cursor"), *key)
     return RebuildResult(
         projection=f"{live.projection.name}/{live.projection.version}",
         binding_id=live.binding_id,
@@ -129,28 +125,29 @@ async def _settle(connection: Any, live: ProjectionSlot, shadow: ProjectionSlot)
     )
 
 
-async def _can_meet(connection: Any, live: ProjectionSlot, before: Cursor, after: Cursor) -> bool:
-    """Whether the one that is behind can still come to the other: not where the log ends before the live cursor."""
+async def _can_catch_up(connection: Any, live: ProjectionSlot, before: Cursor, after: Cursor) -> bool:
+    """Return whether the log has events between the two cursors."""
     behind, ahead = sorted((before.position, after.position))
-    return bool(await connection.fetch(query("events"), live.binding_id, behind, ahead, 1))
+    return bool(await connection.fetch(get_query("events"), live.binding_id, behind, ahead, 1))
 
 
-async def _locked_cursor(connection: Any, place: ProjectionSlot) -> Cursor:
-    row = await connection.fetchrow(query("lock_projection_cursor"), *place.arguments)
+async def _lock_cursor(connection: Any, slot: ProjectionSlot) -> Cursor:
+    row = await connection.fetchrow(get_query("lock_projection_cursor"), *slot.arguments)
     if row is None:
         raise ProjectionCollisionError(
-            checked=f"the cursor of the projection {place.projection.name} of binding {place.binding_id}",
-            expected="that it exists until the comparison",
-            found="that it was removed, or the answer to its removal was lost",
+            f"The cursor of projection {slot.projection.name} disappeared during the rebuild.",
+            checked=f"the projection {slot.projection.name} of binding {slot.binding_id}",
+            expected="a cursor",
+            found="none",
             next_action="run the rebuild again",
         )
     return Cursor(row["position"], row["hash"])
 
 
-async def _contents(connection: Any, place: ProjectionSlot) -> _Contents:
-    """Count and digest of all documents, streamed. Each part is length-prefixed, so that none can pass for another."""
+async def _hash_documents(connection: Any, slot: ProjectionSlot) -> _Contents:
+    """Count and hash all documents. Length prefixes keep the encoding unambiguous."""
     digest, count = hashlib.sha256(), 0
-    async for row in connection.cursor(query("all_projection_documents"), *place.arguments, prefetch=5000):
+    async for row in connection.cursor(get_query("all_projection_documents"), *slot.arguments, prefetch=5000):
         count += 1
         for part in (row["subject"], row["item"], row["document"]):
             data = part.encode()
@@ -158,27 +155,28 @@ async def _contents(connection: Any, place: ProjectionSlot) -> _Contents:
     return _Contents(count, digest.hexdigest())
 
 
-async def _clear(connection: Any, place: ProjectionSlot) -> None:
-    await connection.execute(query("drop_projection_documents"), *place.arguments)
-    await connection.execute(query("drop_projection_cursor"), *place.arguments)
+async def _clear(connection: Any, slot: ProjectionSlot) -> None:
+    await connection.execute(get_query("drop_projection_documents"), *slot.arguments)
+    await connection.execute(get_query("drop_projection_cursor"), *slot.arguments)
 
 
 @asynccontextmanager
-async def _one_at_a_time(dsn: str) -> AsyncIterator[None]:
-    """Hold the rebuild's lock in a transaction of its own; it goes with the connection, whatever happens."""
-    limits = replace(_LIMITS, idle_in_transaction=HELD_LOCK_SECONDS)
-    connection = await connect(dsn, application_name="apply-ledger rebuild lock", limits=limits)
+async def _hold_rebuild_lock(dsn: str) -> AsyncIterator[None]:
+    """Hold the rebuild lock on a separate connection. Closing the connection releases it."""
+    timeouts = replace(_TIMEOUTS, idle_in_transaction=LOCK_IDLE_TIMEOUT)
+    connection = await connect(dsn, application_name="apply-ledger rebuild lock", timeouts=timeouts)
     try:
-        with store_errors("the lock of a rebuild"):
+        with translate_errors("acquire the rebuild lock"):
             await connection.transaction().start()
-            locked = await connection.fetchval(query("try_lock_rebuild"))
+            locked = await connection.fetchval(get_query("try_lock_rebuild"))
         if not locked:
             raise RebuildBusyError(
-                checked="the lock of the rebuild",
-                expected="to be alone",
-                found="another process that is rebuilding the projections of this database",
-                next_action="wait for it",
+                "Another process is already rebuilding the projections.",
+                checked="the rebuild lock",
+                expected="a free lock",
+                found="a held lock",
+                next_action="wait for it to finish",
             )
         yield
     finally:
-        await connection.close(timeout=_LIMITS.connect)
+        await connection.close(timeout=_TIMEOUTS.connect)

@@ -1,14 +1,13 @@
-"""Projections in the database: followed page by page behind compare-and-set cursors, read, and rebuilt (G9).
+"""Storage and incremental updates of projections (G9).
 
-Documents and cursor move in one transaction. A process that dies in between leaves both where they were; two that
-follow at once collide on the cursor, and the one that lost reads again.
+Documents and their cursor change in one transaction. The cursor is updated by compare-and-set, so concurrent projectors
+never apply an event twice.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from types import TracebackType
 from typing import Any, Self
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
@@ -21,19 +20,19 @@ from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import RunOverview, RunSummary, summarise
 from ledger.projections.runs import RUNS, OperationState, RunState
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.pool import Session, transaction
-from ledger.store.db.sql_files import query
-from ledger.store.queries.bindings import stored_event
+from ledger.store.db.sql_files import get_query
+from ledger.store.queries.bindings import parse_event
 
 LIVE = "live"
-PAGE = 2000
+PAGE_SIZE = 2000
 
 
 @dataclass(frozen=True, slots=True)
 class ProjectionSlot:
-    """One set of documents: which projection, which slot, which binding."""
+    """The live or rebuilt copy of one projection of one binding."""
 
     projection: Projection
     binding_id: int
@@ -41,20 +40,20 @@ class ProjectionSlot:
 
     @property
     def arguments(self) -> tuple[str, int, str, int]:
-        """The first arguments of the queries."""
+        """The leading arguments of the projection queries."""
         return (self.projection.name, self.projection.version, self.slot, self.binding_id)
 
 
 @dataclass(frozen=True, slots=True)
 class Cursor:
-    """The last event taken, 0 before the first, and its hash."""
+    """The position and hash of the last processed event. The initial position is 0."""
 
     position: int
     hash: bytes
 
 
 class ProjectionStore:
-    """The projections of one database. To follow and rebuild it needs the projector's DSN, to read any role's."""
+    """Access to the stored projections. Any role can read them, but updates need the projector role."""
 
     def __init__(self, session: Session) -> None:
         self.session = session
@@ -65,24 +64,14 @@ class ProjectionStore:
         dsn: str,
         *,
         application_name: str = "apply-ledger projections",
-        limits: Limits | None = None,
+        timeouts: Timeouts | None = None,
         allow_unsafe_fsync: bool = False,
     ) -> Self:
-        """Connect.
-
-        Args:
-            dsn: of the projector, or of a reader.
-            application_name: as shown by the server.
-            limits: time limits.
-            allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
-
-        Raises:
-            StoreError: as :meth:`ledger.store.ledger.Ledger.open`.
-        """
+        """Connect to the database. See ``Ledger.open`` for the arguments and errors."""
         session = await Session.open(
             dsn,
             application_name=application_name,
-            limits=limits or Limits(),
+            timeouts=timeouts or Timeouts(),
             connections=2,
             retry_for=15.0,
             allow_unsafe_fsync=allow_unsafe_fsync,
@@ -90,70 +79,63 @@ class ProjectionStore:
         return cls(session)
 
     async def close(self) -> None:
-        """Give the connections back."""
+        """Close the connection pool."""
         await self.session.close()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, exc: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
-    async def catch_up(self, *, page_size: int = PAGE) -> int:
-        """Bring every projection of every binding to the head; returns how many events were taken.
+    async def catch_up(self, *, page_size: int = PAGE_SIZE) -> int:
+        """Update all projections and return the number of events processed.
 
-        What is wrong with one binding does not keep the others from being followed; then it is raised.
+        If a binding fails, the others are still updated before the first error is raised.
 
         Raises:
-            ProjectionDriftedError: the log does not go on where a projection stopped.
-            ProjectionCollisionError: another projector kept moving the same cursor.
-            UnreadableBodyError, UnreadableDocumentError, UnreadableValueError: something stored was edited.
-            StoreError: the database.
+            ProjectionDriftedError: The log does not continue from a projection's cursor.
+            ProjectionCollisionError: Another projector kept moving the same cursor.
+            UnreadableBodyError, UnreadableDocumentError, UnreadableValueError: Stored data was edited.
         """
-        taken = 0
-        first: ApplyLedgerError | None = None
-        for row in await self.session.rows("bindings", None, None, None):
+        processed = 0
+        first_error: ApplyLedgerError | None = None
+        for row in await self.session.fetch_all("bindings", None, None, None):
             try:
-                taken += await self._catch_up_binding(row, page_size)
+                processed += await self._catch_up_binding(row, page_size)
             except (ProjectionError, UnreadableValueError) as exc:
-                first = first or exc
-        if first is not None:
-            raise first
-        return taken
+                first_error = first_error or exc
+        if first_error is not None:
+            raise first_error
+        return processed
 
     async def _catch_up_binding(self, row: Any, page_size: int) -> int:
-        taken = 0
+        processed = 0
         for projection in PROJECTIONS:
-            place = ProjectionSlot(projection, row["id"])
-            reached, count = await self.follow(place, page_size=page_size)
-            taken += count
-            _require_same_log(place, reached, row["head_position"], row["head_hash"])
-        return taken
+            target = ProjectionSlot(projection, row["id"])
+            reached, count = await self.follow(target, page_size=page_size)
+            processed += count
+            _require_same_log(target, reached, row["head_position"], row["head_hash"])
+        return processed
 
     async def follow(
-        self, place: ProjectionSlot, *, until: int | None = None, page_size: int = PAGE
+        self, target: ProjectionSlot, *, until: int | None = None, page_size: int = PAGE_SIZE
     ) -> tuple[Cursor, int]:
-        """Take the events behind the cursor, up to ``until`` or the head, each page in one transaction.
-
-        Returns:
-            Where the cursor stands, and how many events were taken.
-        """
+        """Process events up to ``until`` or the head. Return the new cursor and the number of events."""
         await self.session.run(
-            lambda connection: connection.execute(query("ensure_projection_cursor"), *place.arguments),
-            doing="the start of a projection",
+            lambda connection: connection.execute(get_query("ensure_projection_cursor"), *target.arguments),
+            action="create the projection cursor",
         )
-        taken = 0
+        processed = 0
         while True:
-            cursor, count = await _while_others_collide(self._page, place, until, page_size)
-            taken += count
+            cursor, count = await _retry_on_collision(self._process_page, target, until, page_size)
+            processed += count
             if count == 0:
-                return cursor, taken
+                return cursor, processed
 
     async def get_run_summary(self, binding_id: int, run_id: str) -> RunSummary | None:
-        """The summary of one run, as far as the projection has come; None for a run without events."""
-        rows = await self.session.rows("documents_of_subject", RUNS.name, RUNS.version, binding_id, run_id)
+        """Return the projected summary of a run, or None if none of its events has been processed."""
+        rows = await self.session.fetch_all("documents_of_subject", RUNS.name, RUNS.version, binding_id, run_id)
         documents = {row["item"]: row["document"] for row in rows}
         run = documents.pop("", None)
         if run is None and not documents:
@@ -165,90 +147,93 @@ class ProjectionStore:
         )
 
     async def list_runs(self, binding_id: int) -> list[RunOverview]:
-        """All runs of a binding with their counts, in the order of their commits."""
+        """Return the runs of a binding with their outcome counts, in commit order."""
         counts = {
             row["subject"]: row
-            for row in await self.session.rows("outcome_counts", RUNS.name, RUNS.version, binding_id)
+            for row in await self.session.fetch_all("outcome_counts", RUNS.name, RUNS.version, binding_id)
         }
-        rows = await self.session.rows("documents_without_item", RUNS.name, RUNS.version, binding_id)
-        found = [
-            _overview(RunState.read(row["document"], binding_id, Key(row["subject"], "")), counts.get(row["subject"]))
+        rows = await self.session.fetch_all("documents_without_item", RUNS.name, RUNS.version, binding_id)
+        overviews = [
+            _build_overview(
+                RunState.read(row["document"], binding_id, Key(row["subject"], "")), counts.get(row["subject"])
+            )
             for row in rows
         ]
-        return sorted(found, key=lambda overview: overview.run.first_position)
+        return sorted(overviews, key=lambda overview: overview.run.first_position)
 
     async def get_binding_statuses(self, binding_ids: Sequence[int]) -> dict[int, BindingStatus]:
-        """What the logs of bindings say about them, read at once; one without events is left out."""
-        rows = await self.session.rows("documents_of_bindings", BINDINGS.name, BINDINGS.version, list(binding_ids))
+        """Return the status of each binding that has events, by ID."""
+        rows = await self.session.fetch_all("documents_of_bindings", BINDINGS.name, BINDINGS.version, list(binding_ids))
         return {row["binding_id"]: BindingStatus.read(row["document"], row["binding_id"], Key("", "")) for row in rows}
 
-    async def get_cursor(self, place: ProjectionSlot) -> Cursor | None:
-        """Where a projection stands."""
-        row = await self.session.row("projection_cursor", *place.arguments)
+    async def get_cursor(self, target: ProjectionSlot) -> Cursor | None:
+        """Return the cursor of a projection, or None if it has none yet."""
+        row = await self.session.fetch_one("projection_cursor", *target.arguments)
         return Cursor(row["position"], row["hash"]) if row else None
 
     async def get_max_lag(self) -> int:
-        """How many events the projection that is furthest behind has not taken."""
-        behind = 0
-        for row in await self.session.rows("bindings", None, None, None):
+        """Return the largest number of unprocessed events of any projection."""
+        lag = 0
+        for row in await self.session.fetch_all("bindings", None, None, None):
             for projection in PROJECTIONS:
                 reached = await self.get_cursor(ProjectionSlot(projection, row["id"]))
-                behind = max(behind, row["head_position"] - (reached.position if reached else 0))
-        return behind
+                lag = max(lag, row["head_position"] - (reached.position if reached else 0))
+        return lag
 
-    async def _page(self, place: ProjectionSlot, until: int | None, page_size: int) -> tuple[Cursor, int]:
-        cursor = await self.get_cursor(place)
+    async def _process_page(self, target: ProjectionSlot, until: int | None, page_size: int) -> tuple[Cursor, int]:
+        cursor = await self.get_cursor(target)
         if cursor is None:
-            raise _collision(place)
-        rows = await self.session.rows("events", place.binding_id, cursor.position, until, page_size)
-        events = [stored_event(row) for row in rows]
+            raise _collision_error(target)
+        rows = await self.session.fetch_all("events", target.binding_id, cursor.position, until, page_size)
+        events = [parse_event(row) for row in rows]
         if not events:
             return cursor, 0
-        _require_linked(place, cursor, events)
+        _require_linked(target, cursor, events)
         reached = Cursor(events[-1].position, events[-1].hash)
         await self.session.run(
-            lambda connection: _take(connection, place, cursor, reached, events), doing="the step of a projection"
+            lambda connection: _apply_events(connection, target, cursor, reached, events),
+            action="update the projection",
         )
         return reached, len(events)
 
 
-async def _while_others_collide(step: Any, *arguments: Any) -> Any:
-    """Run a step again after a collision: the cursor is read anew then, so nothing is taken twice."""
-    again = AsyncRetrying(
+async def _retry_on_collision(step: Any, *arguments: Any) -> Any:
+    """Retry ``step`` if another projector moved the cursor. Each attempt reads the cursor again."""
+    retrying = AsyncRetrying(
         retry=retry_if_exception_type(ProjectionCollisionError),
         stop=stop_after_attempt(10),
         wait=wait_random_exponential(multiplier=0.01, max=1.0),
         reraise=True,
     )
-    return await again(step, *arguments)
+    return await retrying(step, *arguments)
 
 
-async def _take(
-    connection: Any, place: ProjectionSlot, cursor: Cursor, reached: Cursor, events: Sequence[StoredEvent]
+async def _apply_events(
+    connection: Any, target: ProjectionSlot, cursor: Cursor, reached: Cursor, events: Sequence[StoredEvent]
 ) -> None:
-    """Move the cursor, then fold: whoever comes second waits at the cursor's row and finds it moved."""
+    """Apply events in one transaction. Moving the cursor first locks out concurrent projectors."""
     async with transaction(connection):
         moved = await connection.fetchval(
-            query("move_projection_cursor"),
-            *place.arguments,
+            get_query("move_projection_cursor"),
+            *target.arguments,
             reached.position,
             reached.hash,
             cursor.position,
             cursor.hash,
         )
         if moved is None:
-            raise _collision(place)
-        steps = list(_steps(place.projection, events))
+            raise _collision_error(target)
+        steps = list(_iter_steps(target.projection, events))
         keys = sorted({key for key, _, _ in steps})
         columns = [[key.subject for key in keys], [key.item for key in keys]]
-        stored = await connection.fetch(query("projection_documents"), *place.arguments, *columns)
+        stored = await connection.fetch(get_query("projection_documents"), *target.arguments, *columns)
         documents = {Key(row["subject"], row["item"]): row["document"] for row in stored}
-        states = _fold(steps, documents, place.binding_id)
+        states = _fold(steps, documents, target.binding_id)
         texts = [states[key].canonical_bytes().decode() for key in keys]
-        await connection.execute(query("put_projection_documents"), *place.arguments, *columns, texts)
+        await connection.execute(get_query("put_projection_documents"), *target.arguments, *columns, texts)
 
 
-def _steps(projection: Projection, events: Iterable[StoredEvent]) -> Iterable[tuple[Key, Fold[Any], StoredEvent]]:
+def _iter_steps(projection: Projection, events: Iterable[StoredEvent]) -> Iterable[tuple[Key, Fold[Any], StoredEvent]]:
     for event in events:
         for fold in projection.folds:
             if key := fold.key(event):
@@ -263,43 +248,45 @@ def _fold(
         before = states.get(key)
         if before is None and key in documents:
             before = fold.model.read(documents[key], binding_id, key)
-        states[key] = fold.take(before, event)
+        states[key] = fold.apply(before, event)
     return states
 
 
-def _overview(run: RunState, row: Any) -> RunOverview:
+def _build_overview(run: RunState, row: Any) -> RunOverview:
     names = ("applied", "skipped", "failed", "unknown")
     return RunOverview(run=run, **{name: row[name] if row else 0 for name in names})
 
 
-def _require_linked(place: ProjectionSlot, cursor: Cursor, events: Sequence[StoredEvent]) -> None:
-    """The events must go on exactly where the cursor stands, one by one."""
+def _require_linked(target: ProjectionSlot, cursor: Cursor, events: Sequence[StoredEvent]) -> None:
+    """Check that the events form an unbroken chain from the cursor."""
     position, head = cursor.position, cursor.hash
     for event in events:
         if event.position != position + 1 or event.prev_hash != head:
-            raise _drifted(place, f"event {position + 1} after {head.hex()[:16]}", f"event {event.position}")
+            raise _drift_error(target, f"event {position + 1} after {head.hex()[:16]}", f"event {event.position}")
         position, head = event.position, event.hash
 
 
-def _require_same_log(place: ProjectionSlot, reached: Cursor, head_position: int, head_hash: bytes) -> None:
-    """The cursor has come at least to the head that was read before; at that head it must have its hash."""
+def _require_same_log(target: ProjectionSlot, reached: Cursor, head_position: int, head_hash: bytes) -> None:
+    """Check that the cursor has passed the head that was read earlier, or matches its hash."""
     if reached.position < head_position or (reached.position == head_position and reached.hash != head_hash):
-        raise _drifted(place, f"the head {head_position} {head_hash.hex()[:16]}", f"position {reached.position}")
+        raise _drift_error(target, f"the head {head_position} {head_hash.hex()[:16]}", f"position {reached.position}")
 
 
-def _collision(place: ProjectionSlot) -> ProjectionCollisionError:
+def _collision_error(target: ProjectionSlot) -> ProjectionCollisionError:
     return ProjectionCollisionError(
-        checked=f"the cursor of the projection {place.projection.name} of binding {place.binding_id}",
-        expected="that it stands where it was read",
-        found="that another process moved it",
-        next_action="let one process follow the log, or try again",
+        f"Another process is updating projection {target.projection.name} of binding {target.binding_id}.",
+        checked="the projection cursor",
+        expected="an unchanged cursor",
+        found="a concurrent update",
+        next_action="try again",
     )
 
 
-def _drifted(place: ProjectionSlot, expected: str, found: str) -> ProjectionDriftedError:
+def _drift_error(target: ProjectionSlot, expected: str, found: str) -> ProjectionDriftedError:
     return ProjectionDriftedError(
-        checked=f"the log behind the projection {place.projection.name} of binding {place.binding_id}",
+        f"Projection {target.projection.name} of binding {target.binding_id} does not match the event log.",
+        checked=f"the projection {target.projection.name} of binding {target.binding_id}",
         expected=expected,
         found=found,
-        next_action="run 'apply-ledger verify'; if the log holds (a restored backup), run 'apply-ledger rebuild'",
+        next_action="run 'apply-ledger verify' and, if the log is intact, 'apply-ledger rebuild'",
     )

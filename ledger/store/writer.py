@@ -1,11 +1,9 @@
-"""The writer's side of the store: claim, renew, append, release, on one connection of its own.
+"""The writer's database interface: leases and fenced appends on a dedicated connection.
 
-A cancelled or timed-out append has an unknown result: it may have committed. So an append runs to its end whatever
-happens to the task that asked for it, and after a lost connection it is asked again with the same event ids, which the
-database answers as the first time. Fencing and conflicts are never asked again: no state of ours counts as transient.
+An interrupted append may have committed. Appends are therefore shielded from cancellation, and retried with the same
+event IDs after a lost connection. Fencing errors and conflicts are never retried.
 
-The driver's own way to cancel a statement opens a second connection without a time limit. It is never used here: a
-statement without an answer in time costs the connection.
+On a timeout the connection is terminated, because the driver's cancel request has no timeout of its own.
 """
 
 from __future__ import annotations
@@ -14,38 +12,35 @@ import asyncio
 import math
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
-from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from tenacity import AsyncRetrying, retry_if_exception_type, stop_after_attempt, wait_random_exponential
 
 from ledger.events.catalog import SCHEMA_VERSION, NewEvent, WriterOpened, new_event
 from ledger.runtime.cancellation import run_shielded
-from ledger.store.db.connect import Limits, check_server, open_connection
+from ledger.store.db.connect import Timeouts, check_server, open_connection
 from ledger.store.db.errors import EpochMovedError, UnknownBindingError
-from ledger.store.db.pool import ask_again, store_errors, words_of
-from ledger.store.db.sql_files import query
-from ledger.store.queries.bindings import in_flight_of
+from ledger.store.db.pool import describe_query, retry_transient, translate_errors
+from ledger.store.db.sql_files import get_query
+from ledger.store.queries.bindings import parse_in_flight
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
-
-__all__ = ["AppendResult", "CommandState", "InFlight", "Lease", "WriterStore"]
 
 T = TypeVar("T")
 _CLAIM_ATTEMPTS = 5
-_RELEASE_ASKED_FOR = 5.0
-"""Seconds; short, because the end of the process waits for the release of its lease."""
+_RELEASE_RETRY_SECONDS = 5.0
+"""Seconds to retry a release. It is short because shutdown waits for it."""
 
 
 class WriterStore:
-    """One dedicated connection, reopened where it is lost. Calls from several tasks wait for each other."""
+    """A dedicated connection that reconnects on demand. Concurrent calls are serialized."""
 
     def __init__(
-        self, dsn: str, *, application_name: str, limits: Limits, retry_for: float, allow_unsafe_fsync: bool
+        self, dsn: str, *, application_name: str, timeouts: Timeouts, retry_for: float, allow_unsafe_fsync: bool
     ) -> None:
         self._dsn = dsn
         self._application_name = application_name
-        self._limits = limits
-        self._ask_again_for = retry_for
+        self._timeouts = timeouts
+        self._retry_for = retry_for
         self._allow_unsafe_fsync = allow_unsafe_fsync
         self._lock = asyncio.Lock()
         self._connection: Any = None
@@ -56,97 +51,79 @@ class WriterStore:
         dsn: str,
         *,
         application_name: str = "apply-ledger writer",
-        limits: Limits | None = None,
+        timeouts: Timeouts | None = None,
         retry_for: float = 30.0,
         allow_unsafe_fsync: bool = False,
     ) -> Self:
-        """Connect, and look at the server's settings and schema.
+        """Connect and check the server. See ``Ledger.open`` for the arguments and errors.
 
-        Args:
-            dsn: of a role that may execute the functions.
-            application_name: as shown by the server.
-            limits: time limits; by default a statement has 10 seconds.
-            retry_for: seconds during which a call is repeated after a lost connection. Keep it below the lease's
-                lifetime.
-            allow_unsafe_fsync: for tests only: accept a server that runs without fsync.
-
-        Raises:
-            LedgerUnavailableError, LedgerPermissionError: no connection.
-            UnsafeServerError: the server could lose committed events.
-            NotMigratedError, NewerDatabaseError: another schema than this program's.
+        The default statement timeout is 10 seconds. Keep ``retry_for`` below the lease TTL.
         """
         store = cls(
             dsn,
             application_name=application_name,
-            limits=limits or Limits(lock=5.0, statement=10.0),
+            timeouts=timeouts or Timeouts(lock=5.0, statement=10.0),
             retry_for=retry_for,
             allow_unsafe_fsync=allow_unsafe_fsync,
         )
-        with store_errors("the connection to the ledger's database"):
-            await ask_again(min(retry_for, store._limits.open), store._connected)
+        with translate_errors("connect to the ledger database"):
+            await retry_transient(min(retry_for, store._timeouts.open), store._ensure_connection)
         return store
 
     async def close(self) -> None:
-        """Close the connection, by force where the server does not answer in time."""
+        """Close the connection, forcibly if the server does not respond."""
         async with self._lock:
             connection, self._connection = self._connection, None
             if connection is not None:
                 with suppress(TimeoutError, OSError):
-                    await connection.close(timeout=self._limits.connect)
+                    await connection.close(timeout=self._timeouts.connect)
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, exc: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
     async def claim(
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
     ) -> Lease:
-        """Take a lease that is free or has run out; ``writer.opened`` is appended in the same transaction.
+        """Claim a free or expired lease and append ``writer.opened``, in one transaction.
 
         Args:
-            binding_id: what to write to.
-            owner: a random name for this process or claim; only it can renew.
-            ttl: lifetime of the lease in seconds.
-            settle: seconds without requests if an operation was found in flight.
-            body_host: the host, as recorded and as shown to others that find the binding held.
-            body_process_id: the process, as recorded.
+            binding_id: The binding to claim.
+            owner: A random ID that authorizes later calls.
+            ttl: The lease duration in seconds.
+            settle: The settle period in seconds, used if an operation was left in flight.
+            body_host: The host name to record and to show to other processes.
+            body_process_id: The process ID to record.
 
         Raises:
-            LeaseHeldError: another process holds it: who, since when, for how long still.
-            EpochMovedError: other claims came first, again and again.
-            UnknownBindingError: no such binding.
-            TransientStoreError: the claim may have been recorded; the lease then runs out.
+            LeaseHeldError: Another process holds the lease.
+            EpochMovedError: Concurrent claims won every attempt.
+            UnknownBindingError: The binding does not exist.
+            TransientStoreError: The result is unknown. If the claim was recorded, it will expire.
         """
-        moved = AsyncRetrying(
+        retrying = AsyncRetrying(
             retry=retry_if_exception_type(EpochMovedError),
             stop=stop_after_attempt(_CLAIM_ATTEMPTS),
             wait=wait_random_exponential(multiplier=0.01, max=0.2),
             reraise=True,
         )
-        return await moved(self._claim_once, binding_id, owner, ttl, settle, body_host, body_process_id)
+        return await retrying(self._claim_once, binding_id, owner, ttl, settle, body_host, body_process_id)
 
     async def renew(self, lease: Lease) -> None:
-        """Prolong the lease by its lifetime from now, by the database's clock.
-
-        Raises:
-            FencedWriterError: it is no longer this process's.
-        """
-        await self._value("renew", lease.binding_id, lease.owner, lease.epoch, lease.ttl)
+        """Extend the lease to ``lease.ttl`` seconds from now. Raise ``FencedWriterError`` if it was lost."""
+        await self._fetch_value("renew", lease.binding_id, lease.owner, lease.epoch, lease.ttl)
 
     async def release(self, lease: Lease) -> None:
-        """Give the lease back at once. Appends under its epoch are refused from then on.
+        """Release the lease. Raise ``FencedWriterError`` if it was lost.
 
-        A courtesy to the next one: a server that does not answer is not asked again for long, the lease runs out.
-
-        Raises:
-            FencedWriterError: it is no longer this process's.
+        Retries are brief, since an unreleased lease expires anyway.
         """
         arguments = (lease.binding_id, lease.owner, lease.epoch)
-        await _to_its_end(self._ask("release", "fetchval", arguments, at_most=_RELEASE_ASKED_FOR))
+        await _defer_cancellation(
+            self._execute("release", "fetchval", arguments, max_retry_seconds=_RELEASE_RETRY_SECONDS)
+        )
 
     async def append(
         self,
@@ -159,42 +136,42 @@ class WriterStore:
         expected_head: bytes | None = None,
         meanwhile: Callable[[], None] | None = None,
     ) -> AppendResult:
-        """Append events, move the mark of the operation in flight and close orders, in one transaction.
+        """Append events, update the in-flight marker and close commands, in one transaction.
 
-        Runs to its end even where the calling task is cancelled; the cancellation is raised afterwards. Asking again
-        with the same events gives the answer of the first time.
+        If the caller is cancelled, the append finishes first. Retrying with the same events returns the same result.
 
         Args:
-            lease: the right to do so.
-            events: up to 500; none to move the mark alone.
-            in_flight: the operation that is dispatched next, None to clear the mark, ``"keep"`` to leave it.
-            settle: seconds from now during which no operation may be dispatched.
-            close_commands: inbox rows that these events end.
-            expected_head: refuse where the chain has another head.
-            meanwhile: called each time that the database was asked, while it works.
+            lease: The writer's lease.
+            events: Up to 500 events, or none to update only the marker.
+            in_flight: The next operation to dispatch, None to clear the marker, or ``"keep"``.
+            settle: Start a settle period of this many seconds.
+            close_commands: The inbox ID and final state of each command to close.
+            expected_head: Fail unless the chain has this head.
+            meanwhile: Called on each attempt while waiting for the database.
 
         Raises:
-            FencedWriterError: the lease is another process's now; nothing was appended.
-            SettlePeriodError: ``in_flight`` names an operation before the quiet period has ended.
-            EventConflictError, DuplicateFactError: an event is known with other content.
-            HeadMismatchError, KindNotAllowedError, TooManyEventsError, BodyTooLargeError, BodyRefusedError,
-            CommandConflictError: as they say; nothing was appended.
-            TransientStoreError: no answer within the time; the append may have committed.
+            FencedWriterError: The lease was lost.
+            SettlePeriodError: ``in_flight`` was set during a settle period.
+            EventConflictError, DuplicateFactError: An event conflicts with the log.
+            InvalidCallError, BodyTooLargeError, BodyRefusedError, CommandConflictError: The arguments are invalid.
+            TransientStoreError: The result is unknown. After any other error, nothing was appended.
         """
-        mark = in_flight if isinstance(in_flight, InFlight) else None
-        lease_of = (lease.binding_id, lease.owner, lease.epoch)
-        if mark is not None and _is_one_success(events) and not close_commands and settle is None is expected_head:
-            row = await self._row("applied_and_next", *lease_of, *_success(events[0], mark), meanwhile=meanwhile)
+        marker = in_flight if isinstance(in_flight, InFlight) else None
+        lease_arguments = (lease.binding_id, lease.owner, lease.epoch)
+        if marker is not None and _is_single_success(events) and not close_commands and settle is None is expected_head:
+            row = await self._fetch_one(
+                "applied_and_next", *lease_arguments, *_build_success_arguments(events[0], marker), meanwhile=meanwhile
+            )
             return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
-        row = await self._row(
+        row = await self._fetch_one(
             "append",
-            *lease_of,
-            *_columns(events),
+            *lease_arguments,
+            *_to_columns(events),
             expected_head,
-            "set" if mark else ("clear" if in_flight is None else "keep"),
-            mark.run_id if mark else None,
-            mark.ordinal if mark else None,
-            mark.attempt if mark else None,
+            "set" if marker else ("clear" if in_flight is None else "keep"),
+            marker.run_id if marker else None,
+            marker.ordinal if marker else None,
+            marker.attempt if marker else None,
             settle,
             [inbox_id for inbox_id, _ in close_commands],
             [state for _, state in close_commands],
@@ -203,128 +180,126 @@ class WriterStore:
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
     async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
-        """Close an inbox row that has no event of its own.
+        """Close a command without appending an event.
 
         Raises:
-            FencedWriterError: the lease is another process's now.
-            CommandConflictError: no such order, or it was closed in another way.
+            FencedWriterError: The lease was lost.
+            CommandConflictError: The command does not exist or was closed with a different state.
         """
-        await self._value("close_command", lease.binding_id, lease.owner, lease.epoch, inbox_id, state)
+        await self._fetch_value("close_command", lease.binding_id, lease.owner, lease.epoch, inbox_id, state)
 
     async def _claim_once(
         self, binding_id: int, owner: str, ttl: float, settle: float, host: str, process_id: str
     ) -> Lease:
-        known = await self._row("claimable", binding_id)
-        if known is None:
+        binding = await self._fetch_one("claimable", binding_id)
+        if binding is None:
             raise UnknownBindingError(
+                f"Binding {binding_id} does not exist.",
                 checked="the binding to claim",
                 expected="a registered binding",
                 found=f"id {binding_id}",
                 next_action="commit a plan for this destination first",
             )
-        epoch = known["writer_epoch"] + 1
+        epoch = binding["writer_epoch"] + 1
         event = new_event(
             "writer.opened",
-            WriterOpened(epoch=epoch, process_id=process_id, host=host, role=known["role"]),
-            url=known["url"],
-            branch=known["branch"],
+            WriterOpened(epoch=epoch, process_id=process_id, host=host, role=binding["role"]),
+            url=binding["url"],
+            branch=binding["branch"],
             n=epoch,
         )
-        row = await self._row(
+        row = await self._fetch_one(
             "claim",
             binding_id,
             owner,
             ttl,
             settle,
             host,
-            known["writer_epoch"],
+            binding["writer_epoch"],
             event.event_id,
             SCHEMA_VERSION,
             event.body.decode(),
         )
         return Lease(
             binding_id=binding_id,
-            url=known["url"],
-            branch=known["branch"],
+            url=binding["url"],
+            branch=binding["branch"],
             epoch=row["epoch"],
             owner=owner,
             ttl=ttl,
-            in_flight=in_flight_of(row),
+            in_flight=parse_in_flight(row),
             settle_for=row["settle_for"],
         )
 
-    async def _row(self, name: str, *arguments: Any, meanwhile: Callable[[], None] | None = None) -> Any:
-        return await _to_its_end(self._ask(name, "fetchrow", arguments, meanwhile=meanwhile))
+    async def _fetch_one(self, name: str, *arguments: Any, meanwhile: Callable[[], None] | None = None) -> Any:
+        return await _defer_cancellation(self._execute(name, "fetchrow", arguments, meanwhile=meanwhile))
 
-    async def _value(self, name: str, *arguments: Any) -> Any:
-        return await _to_its_end(self._ask(name, "fetchval", arguments))
+    async def _fetch_value(self, name: str, *arguments: Any) -> Any:
+        return await _defer_cancellation(self._execute(name, "fetchval", arguments))
 
-    async def _ask(
+    async def _execute(
         self,
         name: str,
         method: str,
         arguments: Sequence[Any],
         *,
-        at_most: float = math.inf,
+        max_retry_seconds: float = math.inf,
         meanwhile: Callable[[], None] | None = None,
     ) -> Any:
-        seconds = min(self._ask_again_for, at_most)
-        with store_errors(words_of(name)):
+        seconds = min(self._retry_for, max_retry_seconds)
+        with translate_errors(describe_query(name)):
             async with self._lock:
-                return await ask_again(seconds, self._once, method, query(name), arguments, meanwhile)
+                return await retry_transient(seconds, self._execute_once, method, get_query(name), arguments, meanwhile)
 
-    async def _once(
+    async def _execute_once(
         self, method: str, text: str, arguments: Sequence[Any], meanwhile: Callable[[], None] | None
     ) -> Any:
-        """Ask once, within a task that nobody cancels; without an answer in time the connection is ended."""
-        connection = await self._connected()
+        """Run a statement once, terminating the connection on a timeout. The task must not be cancelled."""
+        connection = await self._ensure_connection()
         loop = asyncio.get_running_loop()
-        limit = loop.call_later(self._limits.command, connection.terminate)
+        timer = loop.call_later(self._timeouts.command, connection.terminate)
         if meanwhile is not None:
-            loop.call_soon(meanwhile)  # the driver sends without giving way first, so its turn comes when that is done
+            loop.call_soon(meanwhile)  # Runs after the send, because the driver does not yield before it.
         try:
             return await getattr(connection, method)(text, *arguments)
         finally:
-            limit.cancel()
+            timer.cancel()
 
-    async def _connected(self) -> Any:
+    async def _ensure_connection(self) -> Any:
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
-        connection = await open_connection(self._dsn, application_name=self._application_name, limits=self._limits)
+        connection = await open_connection(self._dsn, application_name=self._application_name, timeouts=self._timeouts)
         try:
-            await self._looked_at(connection)
-        except BaseException:  # whatever it was, the connection must not stay open
+            await self._check_server(connection)
+        except BaseException:
             connection.terminate()
             raise
         self._connection = connection
         return connection
 
-    async def _looked_at(self, connection: Any) -> None:
-        """Check the server. A task of its own: who opens a store may be cancelled, and the driver must not see that."""
+    async def _check_server(self, connection: Any) -> None:
+        """Check the server in a separate task, so that a cancellation does not reach the driver."""
         task = asyncio.ensure_future(check_server(connection, allow_unsafe_fsync=self._allow_unsafe_fsync))
-        done, _ = await asyncio.wait({task}, timeout=self._limits.command)
+        done, _ = await asyncio.wait({task}, timeout=self._timeouts.command)
         if not done:
             connection.terminate()
         await task
 
 
-async def _to_its_end(work: Coroutine[Any, Any, T]) -> T:
-    """Run ``work`` to its end in a task of its own; a cancellation of the caller is raised when it is over.
-
-    What ``work`` raised is then the cause of the cancellation, so that neither hides the other.
-    """
-    outcome = await run_shielded(work)
+async def _defer_cancellation(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Finish ``coroutine`` before raising any cancellation, with the coroutine's error as its cause."""
+    outcome = await run_shielded(coroutine)
     if outcome.cancelled is not None:
         raise outcome.cancelled from outcome.error
     return outcome.result()
 
 
-def _is_one_success(events: Sequence[NewEvent]) -> bool:
-    """What a writer appends nearly always, together with the next mark: the database has a function for just that."""
+def _is_single_success(events: Sequence[NewEvent]) -> bool:
+    """Return whether the events qualify for ``applied_and_next_v1``, the fast path."""
     return len(events) == 1 and events[0].kind == "operation.applied"
 
 
-def _success(event: NewEvent, mark: InFlight) -> tuple[Any, ...]:
+def _build_success_arguments(event: NewEvent, marker: InFlight) -> tuple[Any, ...]:
     return (
         event.event_id,
         event.schema_version,
@@ -333,13 +308,13 @@ def _success(event: NewEvent, mark: InFlight) -> tuple[Any, ...]:
         event.ordinal,
         event.attempt,
         event.body.decode(),
-        mark.run_id,
-        mark.ordinal,
-        mark.attempt,
+        marker.run_id,
+        marker.ordinal,
+        marker.attempt,
     )
 
 
-def _columns(events: Sequence[NewEvent]) -> tuple[list[Any], ...]:
+def _to_columns(events: Sequence[NewEvent]) -> tuple[list[Any], ...]:
     return (
         [event.event_id for event in events],
         [event.kind for event in events],

@@ -9,7 +9,7 @@ import sys
 
 from ledger.metrics.catalog import METRICS
 from ledger.metrics.declarations import Label, Metric
-from ledger.metrics.ledger_state import ASK_EVERY, ASK_WITHIN
+from ledger.metrics.ledger_state import REFRESH_INTERVAL, REFRESH_TIMEOUT
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/metrics.md"
@@ -22,7 +22,7 @@ INTRODUCTION = (
     " `apply-ledger serve` has the same paths on the port of the API; there `/metrics` needs a token of any role (a"
     " scrape configuration takes it as `authorization: {credentials_file: …}`), except with `--local`.",
     "The state of the ledger (`apply_ledger_database_up` down to `apply_ledger_projection_lag_events`) is read from the"
-    f" database when it is scraped, at most once in {ASK_EVERY:g} s in each process and for at most {ASK_WITHIN:g} s."
+    f" database when it is scraped, at most once in {REFRESH_INTERVAL:g} s in each process and for at most {REFRESH_TIMEOUT:g} s."
     " The queries read the destinations, the open orders and at most one event for each destination; their cost does"
     " not grow with the log. If the database gives no answer, `apply_ledger_database_up` is 0 and the other series of"
     " the state are absent. Every process shows the same state, so aggregate with `max by (url, branch)`. All other"
@@ -55,8 +55,8 @@ def render() -> str:
 
 def _row(metric: Metric) -> str:
     labels = ", ".join(f"`{name}`" for name in metric.label_names)
-    processes = ", ".join(f"`{process}`" for process in metric.shown_by)
-    return f"| `{metric.shown_name}` | {metric.kind} | {labels} | {processes} | {metric.help} |"
+    processes = ", ".join(f"`{process}`" for process in metric.exposed_by)
+    return f"| `{metric.exposed_name}` | {metric.kind} | {labels} | {processes} | {metric.help} |"
 
 
 def _labels() -> list[Label]:
@@ -66,7 +66,7 @@ def _labels() -> list[Label]:
 
 def _label_row(label: Label) -> str:
     values = f": {', '.join(f'`{value}`' for value in label.values)}" if label.values else ""
-    return f"| `{label.name}` | {label.bound}{values} |"
+    return f"| `{label.name}` | {label.description}{values} |"
 
 
 if __name__ == "__main__":

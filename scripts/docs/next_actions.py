@@ -15,7 +15,7 @@ from pathlib import Path
 
 from consumers.infrahub.client.classification import TABLE
 from ledger.core.errors import ApplyLedgerError
-from ledger.store.db.sqlstates import OWN_STATES, STANDARD_STATES
+from ledger.store.db.sqlstates import CUSTOM_STATES, STANDARD_STATES
 from scripts.paths import ROOT
 
 BY_HAND = ROOT / "scripts/docs/errors.toml"
@@ -38,7 +38,7 @@ def next_actions() -> dict[str, list[str]]:
             for keyword in call.keywords:
                 if keyword.arg == "next_action":
                     found[name] += _texts(keyword.value, constants)
-    for meaning in (*OWN_STATES.values(), *STANDARD_STATES.values()):
+    for meaning in (*CUSTOM_STATES.values(), *STANDARD_STATES.values()):
         found[meaning.error.__name__].append(meaning.next_action)
     for row in TABLE:
         if row.error is not None:

@@ -26,7 +26,7 @@ _CHANGING = re.compile(r"\\(un)?restrict |-- Dumped |-- PostgreSQL database dump
 
 def dump(server: PostgresServer, database: str) -> str:
     """The file's text, from a migrated database of the embedded version."""
-    program = server.cluster.binaries.program("pg_dump")
+    program = server.cluster.binaries.get_path("pg_dump")
     options = ("--schema-only", "--schema=ledger", "--no-password", "--dbname")
     done = subprocess.run(
         [program, *options, server.dsn(database)], check=False, capture_output=True, text=True, timeout=60

@@ -1,10 +1,9 @@
--- Pages of lists. Each begins behind a key that its index has, never behind a number of rows: the first page and the
--- last one cost the same. A value instead of NULL stands for "from the start", because a condition that may be NULL is
--- none that an index could begin with. Lists by time name their columns as the indexes of 0018 and 0019 do.
+-- Keyset pagination: every page costs the same. The first page passes a sentinel instead of NULL, because a nullable
+-- condition cannot start an index scan. Expressions such as "+ 0" match the expression indexes.
 
 -- name: runs_page
--- Committed runs of all bindings, newest first, behind ($1, $2, $3); $4 candidates. The kind is asked for in a way that
--- no index over commits alone has: each of them would have to be sorted.
+-- Up to $4 runs before the key ($1, $2, $3), newest first. "kind || ''" rules out the partial indexes on commits, which
+-- would need a sort.
 select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.reason, d.document
 from (
     select c.binding_id, c.inbox_id, c.run_id, c.source, c.received_at, c.state,
@@ -21,7 +20,7 @@ left join lateral (
 order by i.received_at desc, i.binding_id + 0 desc, i.inbox_id + 0 desc;
 
 -- name: runs_page_of_binding
--- The same for binding $1, behind inbox row $2; $3 candidates.
+-- Up to $3 runs of binding $1 before inbox ID $2.
 select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.reason, d.document
 from (
     select c.binding_id, c.inbox_id, c.run_id, c.source, c.received_at, c.state,
@@ -38,7 +37,7 @@ left join lateral (
 order by i.binding_id desc, i.inbox_id desc;
 
 -- name: run_row
--- One run of a binding: its commit in the inbox, and what is known of it.
+-- A run's commit and its projected list entry.
 select i.binding_id, i.inbox_id, i.run_id, i.source, i.received_at, i.state, i.body,
        left(i.body::jsonb ->> 'reason', 300) as reason, d.document
 from ledger.inbox i
@@ -52,7 +51,7 @@ where (i.binding_id, i.run_id) >= ($1, $2) and (i.binding_id, i.run_id) <= ($1, 
 order by i.binding_id, i.run_id limit 1;
 
 -- name: run_document
--- What the projection of runs says of one run, without its operations.
+-- A run's projected state, without its operations.
 select document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and subject = $4 and item = '';
 
@@ -65,8 +64,8 @@ where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted')
 order by run_id desc, position desc limit 1;
 
--- name: newest_run_marks
--- What was recorded of a run as a whole, newest first.
+-- name: newest_lifecycle_events
+-- A run's lifecycle events, newest first.
 select position, kind, recorded_at, body, writer_epoch from ledger.event
 where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
@@ -74,13 +73,13 @@ where binding_id = $1 and run_id between $2 and $2
 order by run_id desc, position desc limit $3;
 
 -- name: succeeded_operations
--- The operations of a run that were applied or skipped, in the order in which they were.
+-- A run's applied and skipped operations, in log order.
 select operation_id, kind from ledger.event
 where binding_id = $1 and run_id between $2 and $2 and kind in ('operation.applied', 'operation.skipped')
 order by position;
 
 -- name: operations_page
--- Operations of plan $1 behind ordinal $2, $3 of them, with what became of them in run $7 of binding $6.
+-- Up to $3 operations of plan $1 after ordinal $2, with their state in run $7 of binding $6.
 select o.ordinal, o.operation_id, o.line, d.document
 from (
     select q.ordinal, q.operation_id, q.line from ledger.plan_operation q
@@ -96,7 +95,7 @@ left join lateral (
 order by o.ordinal;
 
 -- name: operations_at
--- The same for the operations at these ordinals ($2).
+-- Like operations_page, for the ordinals in $2.
 select o.ordinal, o.operation_id, o.line, d.document
 from unnest($2::bigint[]) as n (ordinal)
 cross join lateral (
@@ -113,7 +112,7 @@ left join lateral (
 order by o.ordinal;
 
 -- name: events_of_operation
--- The events of one operation of a run, behind position $2, up to $3.
+-- The outcomes of one operation at positions ($2, $3].
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
@@ -123,8 +122,7 @@ where e.binding_id = $1 and e.run_id = $5 and e.operation_id = $6
 order by e.position limit $4;
 
 -- name: events_of_kind
--- The events of binding $1 of one kind ($2) in front of position $3, newest first; of no kind that event_by_kind leaves
--- out. The range instead of "=" keeps the order one of that index alone.
+-- Events of kind $2 before position $3, newest first. A range instead of "=" forces the event_by_kind index.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id
@@ -133,8 +131,7 @@ where e.binding_id = $1 and e.kind between $2 and $2 and e.position < $3
 order by e.kind desc, e.position desc limit $4;
 
 -- name: attempted_ordinals
--- The operations of run $3 of binding $1 with an attempt of this kind of outcome ($2), each once for each such attempt;
--- those behind ordinal $6, of the newest $7 events of the kind behind position $4 and up to $5.
+-- The ordinals above $6 of run $3, among the newest $7 events of kind $2 at positions ($4, $5].
 select ordinal from (
     select e.ordinal, e.run_id from ledger.event e
     where e.binding_id = $1 and e.kind between $2 and $2 and e.position > $4 and e.position <= $5
@@ -144,13 +141,13 @@ select ordinal from (
 where run_id = $3 and ordinal > $6;
 
 -- name: refusals_page
--- Refusals of plans, newest first, behind ($1, $2, $3): every one that was ever recorded, whatever became of its run.
+-- Plan refusals before the key ($1, $2, $3), newest first.
 select binding_id, run_id, position, recorded_at, body from ledger.event
 where kind = 'plan.refused' and (recorded_at, binding_id + 0, position + 0) < ($1, $2, $3)
 order by recorded_at desc, binding_id + 0 desc, position + 0 desc limit $4;
 
 -- name: writer_openings
--- Who claimed each of these bindings ($1) under the epoch at the same place of $2.
+-- The writer.opened event of each pair of binding ($1) and epoch ($2).
 select e.binding_id, e.writer_epoch, e.position, e.recorded_at, e.body
 from unnest($1::bigint[], $2::bigint[]) as n (id, epoch)
 cross join lateral (
@@ -160,14 +157,14 @@ cross join lateral (
 ) e
 order by e.binding_id, e.writer_epoch;
 
--- name: orders_of_run
--- What was ordered for run $2 of binding $1, newest first.
+-- name: run_commands
+-- The commands of run $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at from ledger.inbox
 where binding_id + 0 = $1 and run_id || '' between $2 and $2
 order by binding_id + 0 desc, run_id || '' desc, inbox_id + 0 desc limit $3;
 
 -- name: lines_of_runs
--- What is known of each of these runs: binding ($1) and run id ($2) at the same place.
+-- The projected list entry of each pair of binding ($1) and run ($2).
 select n.id as binding_id, n.run_id, d.document
 from unnest($1::bigint[], $2::text[]) as n (id, run_id)
 cross join lateral (
@@ -178,38 +175,38 @@ cross join lateral (
 ) d;
 
 -- name: binding_heads
--- Where the logs of these bindings ($1) end.
+-- The head position of each binding in $1.
 select id, head_position from ledger.binding where id = any ($1);
 
--- name: waiting_orders
--- How many orders wait on each binding, and since when the oldest one does.
-select binding_id, count(*) as orders, min(received_at) as since from ledger.inbox
+-- name: command_backlogs
+-- The number of open commands of each binding, and the arrival time of the oldest.
+select binding_id, count(*) as commands, min(received_at) as since from ledger.inbox
 where state = 'open' group by binding_id;
 
--- name: orders_page
--- Orders for the writer of a binding, newest first, behind inbox row $2.
+-- name: commands_page
+-- A binding's commands before inbox ID $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at
 from ledger.inbox where binding_id between $1 and $1 and inbox_id < $2
 order by binding_id desc, inbox_id desc limit $3;
 
 -- name: refused_messages_page
--- Messages that could not become an order, newest first, behind ($1, $2, $3, $4).
+-- Refused Kafka messages before the key ($1, $2, $3, $4), newest first.
 select topic, partition, "offset", digest, reason, recorded_at from ledger.intake_refusal
 where (recorded_at, topic || '', partition + 0, "offset" + 0) < ($1, $2, $3::bigint, $4)
 order by recorded_at desc, topic || '' desc, partition + 0 desc, "offset" + 0 desc limit $5;
 
 -- name: live_workers
--- Processes that said lately that they serve bindings.
+-- Workers with a current heartbeat.
 select worker_id, host, serves, held, extract(epoch from expires_at - clock_timestamp())::float8 as expires_in
 from ledger.worker where expires_at >= clock_timestamp() order by worker_id;
 
 -- name: projection_positions
--- How far a projection has come on each binding.
+-- A projection's position on each binding.
 select binding_id, position from ledger.projection_cursor
 where projection = $1 and version = $2 and slot = 'live';
 
 -- name: projections_behind
--- Whether any of these projections ($1, $2) has events to take.
+-- Whether any of the projections ($1, $2) has unprocessed events.
 select exists (
     select from ledger.binding b
     cross join unnest($1::text[], $2::integer[]) as n (projection, version)
@@ -218,25 +215,25 @@ select exists (
     where coalesce(c.position, 0) < b.head_position);
 
 -- name: create_api_token
--- Make a token; returns until when it works.
+-- Create a token and return its expiry time.
 select ledger.create_api_token_v1($1, $2, $3, $4, $5);
 
 -- name: revoke_api_token
--- End a token; false where there is none.
+-- Revoke a token and return whether it exists.
 select ledger.revoke_api_token_v1($1);
 
 -- name: use_api_token
--- Note that a token was used.
+-- Update a token's last-used time.
 select ledger.use_api_token_v1($1);
 
 -- name: api_token
--- A token by its id, and whether it works now.
+-- One token by ID.
 select token_id, name, role, digest, created_at, created_by, expires_at, revoked_at, last_used_at,
-       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as works
+       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
 from ledger.api_token where token_id = $1;
 
 -- name: api_tokens
 -- All tokens, oldest first.
 select token_id, name, role, digest, created_at, created_by, expires_at, revoked_at, last_used_at,
-       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as works
+       revoked_at is null and (expires_at is null or expires_at > clock_timestamp()) as active
 from ledger.api_token order by created_at, token_id;

@@ -1,8 +1,7 @@
 -- name: unguarded_tables
--- Tables whose triggers do not refuse changes in every session, as they must (ENABLE ALWAYS); none is right. A trigger
--- is the function that it calls and what it is called for: before update and delete of each row (27), before truncate (34),
--- without a condition and without a list of columns. And every table of the schema of which any trigger is off: whoever
--- switches all of them off to edit a row has those of the foreign keys off as well, and may forget to switch them on.
+-- Tables whose append-only protection was altered. Each needs two unconditional ENABLE ALWAYS triggers that call the
+-- right function: before update or delete of a row (type 27) and before truncate (34). Any disabled trigger counts too,
+-- since DISABLE TRIGGER ALL also turns off foreign keys.
 select t.name
 from (values
     ('event', 'refuse_change'), ('binding', 'refuse_binding_change'), ('inbox', 'refuse_command_change'),
@@ -19,8 +18,7 @@ union
 select t.relname from pg_trigger g join pg_class t on t.oid = g.tgrelid
 where t.relnamespace = to_regnamespace('ledger') and g.tgenabled not in ('O', 'A')
 union
--- What changes a row on its way in, or hides it: a trigger or a rule of somebody else's, a policy for rows, a table
--- that inherits.
+-- Additions that can alter or hide rows: extra triggers, rules, row security and inheritance.
 select t.relname from pg_trigger g join pg_class t on t.oid = g.tgrelid
 where t.relnamespace = to_regnamespace('ledger') and not g.tgisinternal
   and g.tgname not in ('refuse_row_change', 'refuse_truncate')
@@ -32,7 +30,7 @@ where t.relnamespace = to_regnamespace('ledger') and t.relkind in ('r', 'p', 'v'
        or exists (select from pg_policy p where p.polrelid = t.oid)
        or exists (select from pg_inherits h where t.oid in (h.inhrelid, h.inhparent)))
 union
--- A foreign key that is gone, or that was never checked.
+-- Missing or unvalidated foreign keys.
 select k.name
 from (values
     ('artifact', 'FOREIGN KEY (binding_id) REFERENCES ledger.binding(id)'),
@@ -49,26 +47,26 @@ where not exists (
       and pg_get_constraintdef(c.oid) = k.definition)
 order by 1;
 
--- name: rows_of_no_binding
--- Tables with rows of a binding that is not registered: no verification of a binding reads them. One look-up for each id.
+-- name: orphaned_rows
+-- Rows of unregistered bindings, which per-binding verification would miss. Uses one index lookup per binding ID.
 with recursive
-    event_of (id) as (
+    event_binding (id) as (
         (select binding_id from ledger.event order by binding_id limit 1)
         union all
         select (select e.binding_id from ledger.event e where e.binding_id > o.id order by e.binding_id limit 1)
-        from event_of o where o.id is not null),
-    order_of (id) as (
+        from event_binding o where o.id is not null),
+    inbox_binding (id) as (
         (select binding_id from ledger.inbox order by binding_id limit 1)
         union all
         select (select i.binding_id from ledger.inbox i where i.binding_id > o.id order by i.binding_id limit 1)
-        from order_of o where o.id is not null)
-select 'event' as name, id from event_of where id is not null and id not in (select b.id from ledger.binding b)
+        from inbox_binding o where o.id is not null)
+select 'event' as name, id from event_binding where id is not null and id not in (select b.id from ledger.binding b)
 union all
-select 'inbox', id from order_of where id is not null and id not in (select b.id from ledger.binding b)
+select 'inbox', id from inbox_binding where id is not null and id not in (select b.id from ledger.binding b)
 order by name, id;
 
 -- name: stored_functions
--- Every function of the schema: its body, its language, whose rights it has, and its own settings.
+-- The definition of every function in the schema.
 select f.proname as name, f.prosrc as body, l.lanname as language, f.prosecdef as security_definer,
        coalesce(f.proconfig, '{}') as settings
 from pg_proc f join pg_language l on l.oid = f.prolang
@@ -76,8 +74,7 @@ where f.pronamespace = to_regnamespace('ledger')
 order by f.proname, f.oid;
 
 -- name: missing_keys
--- Keys that no index keeps, of all that this schema has: where one is gone, a second row can stand in the place of a row,
--- and a writer may read that one. An index that only has the name of the key is none.
+-- Unique keys without a valid index. Indexes are matched by definition, not by name.
 select k.name, k.columns
 from (values
     ('event', '(binding_id, "position")'),
@@ -119,44 +116,42 @@ where not exists (
 order by k.name, k.columns;
 
 -- name: count_events
--- How many rows stand at some positions, those in the place of another one as well.
+-- The number of rows at positions ($2, $3], including duplicates.
 select count(*) from ledger.event where binding_id = $1 and position > $2 and position <= $3;
 
 -- name: count_misplaced_events
--- How many stand in front of the first position, or at none, which no append has made. Two conditions, not one with
--- "or": each is a look-up in the key.
+-- The number of rows with an invalid position. Two subqueries instead of "or" let both use the primary key.
 select (select count(*) from ledger.event where binding_id = $1 and position <= 0)
      + (select count(*) from ledger.event where binding_id = $1 and position is null);
 
 -- name: count_live_documents
--- How many live documents a projection has.
+-- The number of live documents of a projection.
 select count(*) from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = $3;
 
 -- name: plan_rows
--- How many rows a plan's lines and its coverage have, and how many stand at another ordinal than their turn. Pages cannot
--- tell: a line that only moved is read in the same order, and where the key is gone a page may end between two rows of
--- one place.
+-- The numbers of operation and coverage rows, and of rows whose ordinal differs from their rank. Pagination alone would
+-- miss a renumbered row, or a duplicate at a page boundary.
 select o.stored as operations, o.misplaced as operations_misplaced,
        c.stored as coverage, c.misplaced as coverage_misplaced
-from (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.turn) as misplaced
-      from (select ordinal, row_number() over (order by ordinal) - 1 as turn
+from (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.row_number) as misplaced
+      from (select ordinal, row_number() over (order by ordinal) - 1 as row_number
             from ledger.plan_operation where plan_checksum = $1) r) o
-cross join (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.turn) as misplaced
-            from (select ordinal, row_number() over (order by ordinal) - 1 as turn
+cross join (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.row_number) as misplaced
+            from (select ordinal, row_number() over (order by ordinal) - 1 as row_number
                   from ledger.plan_coverage where plan_checksum = $1) r) c;
 
--- name: audited_orders
--- One page of a binding's orders behind number $2, each with what the log says of its run between this order and the next
--- one to resume it: in one snapshot, because a writer closes an order in the transaction that ends the run. The body is
--- given where something is judged by it; the window is over all orders of the binding, whose bodies are no part of it.
-select i.inbox_id, i.turn, i.kind, i.run_id, i.state, i.position, c.position as committed_at,
+-- name: audited_commands
+-- Commands after inbox ID $2, each with its run's lifecycle events up to the next resume. This needs one snapshot,
+-- because a writer closes a command in the transaction that ends the run. Bodies are read only where the audit needs
+-- them.
+select i.inbox_id, i.row_number, i.kind, i.run_id, i.state, i.position, c.position as committed_at,
        case when i.kind = 'resume' or b.kind = 'operation.unknown' then
            (select o.body from ledger.inbox o where o.binding_id = $1 and o.inbox_id = i.inbox_id limit 1) end as body,
-       f.kind as began, case i.kind when 'resume' then f.body end as began_with, l.kind as ended,
-       case b.kind when 'operation.unknown' then b.body end as ended_with
+       f.kind as first_kind, case i.kind when 'resume' then f.body end as first_body, l.kind as end_kind,
+       case b.kind when 'operation.unknown' then b.body end as unknown_body
 from (select o.inbox_id, o.kind, o.run_id, o.state, o.position,
-             row_number() over (order by o.inbox_id) as turn,
+             row_number() over (order by o.inbox_id) as row_number,
              min(o.position) filter (where o.kind = 'resume') over (
                  partition by o.run_id order by o.inbox_id rows between 1 following and unbounded following) as until
       from ledger.inbox o where o.binding_id = $1) i
@@ -181,9 +176,9 @@ left join lateral (
     where e.binding_id = $1 and e.position = l.position - 1 limit 1) b on true
 where i.inbox_id > $2 order by i.inbox_id limit $3;
 
--- name: unordered_marks
--- Commits that no order of the inbox brought, and what began, or was refused, behind an end of its run without an order
--- to resume it since that end: in an untouched ledger only what a writer carried on by itself. Nearly never a row.
+-- name: unmatched_events
+-- Commits without an inbox row, and starts or refusals that follow the end of a run without a resume command. In an
+-- intact ledger these are only the writer's automatic resumptions.
 select e.position, e.kind, e.run_id, e.body
 from ledger.event e
 left join lateral (
@@ -206,18 +201,16 @@ where e.binding_id = $1
 order by e.position;
 
 -- name: recorded_at
--- When one event was recorded.
+-- The timestamp of one event.
 select recorded_at from ledger.event where binding_id = $1 and position = $2;
 
 -- name: outcomes_page
--- One page of events after position $2, up to $3, with what a state is folded from. All kinds, so that a page is full.
+-- Events at positions ($2, $3], with the columns needed to reconstruct object state.
 select position, kind, run_id, ordinal, recorded_at, body from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
 
 -- name: outcome_heads
--- The same page with what the state of an object needs of an event as one value, and none for an event that says nothing
--- about an object: a letter for the kind, microseconds since 1970, the run, the body of one that was applied; the last
--- two with their lengths.
+-- Like outcomes_page, with the columns packed into one value. OutcomeHeads describes the format.
 select position, run_id, ordinal,
     case when kind in ('operation.applied', 'operation.unknown', 'operation.skipped') and ordinal is not null then
         case kind when 'operation.applied' then '\x61'::bytea when 'operation.unknown' then '\x75' else '\x64' end
@@ -230,14 +223,14 @@ from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
 
 -- name: live_documents_page
--- One page of the live documents of a projection: from the first one on, or behind the key ($4, $5).
+-- A projection's live documents after the key ($4, $5), or from the start if it is null.
 select subject, item, document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = $3
   and ($4::text is null or (subject, item) > ($4, $5::text))
 order by subject, item limit $6;
 
 -- name: hashed_documents_page
--- The same as the bytes that a document's hash is taken over: subject, item and text, each with its length before it.
+-- Like live_documents_page, encoded for hashing: length-prefixed subject, item and text.
 select int8send(octet_length(subject)) || textsend(subject) || int8send(octet_length(item)) || textsend(item)
     || int8send(octet_length(document)) || textsend(document)
 from ledger.projection_document

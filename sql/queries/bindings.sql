@@ -1,9 +1,9 @@
 -- name: register_binding
--- The id of a binding, made at its first use.
+-- Return a binding's ID, registering it on first use.
 select ledger.register_binding_v1($1, $2);
 
 -- name: bindings
--- Every binding, or the one of this url ($1) and branch ($2), or of this id ($3). Seconds are counted by this server's clock.
+-- All bindings, optionally filtered by URL ($1) and branch ($2), or by ID ($3).
 select id, url, branch, head_position, head_hash, writer_epoch, lease_owner, lease_host, lease_taken_at,
        extract(epoch from lease_expires_at - clock_timestamp())::float8 as lease_expires_in,
        in_flight_run, in_flight_ordinal, in_flight_attempt,
@@ -21,10 +21,9 @@ where e.binding_id = $1 and e.position > $2 and ($3::bigint is null or e.positio
 order by e.position limit $4;
 
 -- name: hashed_events
--- The same page as the bytes that each event's hash is taken over, with that hash: two values instead of fifteen. What
--- they are is spelled out here, apart from the function that appends; whoever reads them hashes them and reads the
--- fields in them, so that this text is trusted with nothing. Times are sent as microseconds since 2000; 262,968 hours
--- before that is 1970. One beyond every calendar has the largest number.
+-- Like events, as the hash encoding and the stored hash. The reader hashes and decodes these bytes itself, so the query
+-- need not be trusted. Adding 262,968 hours converts from PostgreSQL's epoch (2000) to the Unix epoch. An out-of-range
+-- timestamp is sent as the largest value.
 select '\x01'::bytea || e.prev_hash
     || int8send(octet_length(b.url)) || textsend(b.url) || int8send(octet_length(b.branch)) || textsend(b.branch)
     || '\x0000000000000008'::bytea || int8send(e.position)
@@ -46,7 +45,7 @@ where e.binding_id = $1 and e.position > $2 and ($3::bigint is null or e.positio
 order by e.position limit $4;
 
 -- name: events_of_run
--- The same for the events of one run. The range instead of "=" keeps the order one of the run's own index.
+-- Like events, for one run. A range instead of "=" forces the run index.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
        e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
 from ledger.event e join ledger.binding b on b.id = e.binding_id

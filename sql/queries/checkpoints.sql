@@ -1,8 +1,8 @@
 -- name: append_control
--- Append control events, for everybody but a writer.
+-- Append control events, which need no lease.
 select first_position, last_position, head_hash from ledger.append_control_v1($1, $2, $3, $4, $5, $6, $7);
 
--- name: checkpoint_marks
+-- name: checkpoint_events
 -- The seals and checkpoints of a binding, in order.
 select position, event_id, kind, recorded_at, body from ledger.event
 where binding_id = $1 and kind in ('plan.sealed', 'checkpoint.published') and position > $2 and position <= $3
@@ -32,7 +32,7 @@ where binding_id = $1 and kind in ('plan.sealed', 'checkpoint.published') and ki
 order by binding_id desc, position desc limit $3;
 
 -- name: event_hashes
--- One page of the hashes of a binding's events, without anything else of them.
+-- The hashes of the events at positions ($2, $3].
 select position, hash from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
 

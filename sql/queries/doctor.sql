@@ -1,9 +1,9 @@
 -- name: database_clock
--- The clock that decides about leases and stamps events.
+-- The clock used for leases and event timestamps.
 select clock_timestamp();
 
--- name: login_rights
--- What the login of the service is: members of the ledger's roles, and what it should better not be.
+-- name: login_privileges
+-- The role memberships of the current login.
 select session_user::text as login,
        pg_has_role(session_user, 'ledger_writer', 'usage') as writer,
        pg_has_role(session_user, 'ledger_projector', 'usage') as projector,

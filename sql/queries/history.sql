@@ -1,11 +1,9 @@
--- Who wrote which object. The shape of these queries is fixed on purpose: each lateral part is one look-up in one
--- index, whatever the planner believes. Where a table is young its statistics are missing or those of an empty table,
--- every index looks alike, and flat joins read all events of a run for each line: minutes instead of milliseconds. So
--- an order is asked for that only the right index has, and a value that is looked up is written as a range, because an
--- order by something that is equal to a value would be no order.
+-- Object history. Without statistics, the planner turns plain joins into scans that take minutes. Each lateral subquery
+-- therefore forces one index by sorting in that index's order. Lookups are written as ranges because the planner drops
+-- a sort column that is compared with "=".
 
 -- name: foreign_writes
--- Which of these objects ($4) other sources than $2 wrote on binding $1 after position $3.
+-- Writes to the objects in $4 after position $3 by sources other than $2.
 with foreign_run as materialized (
     select i.run_id, i.plan_checksum, i.source
     from ledger.inbox i
@@ -35,7 +33,7 @@ where e.operation_id = o.operation_id and e.kind = 'operation.applied' and e.pos
 order by e.position;
 
 -- name: last_writers
--- Who wrote each of these objects ($2) last on binding $1, whatever the source.
+-- The last write to each object in $2.
 select distinct on (k.object_key) k.object_key, i.source, i.run_id, e.position
 from unnest($2::bytea[]) k (object_key)
 cross join lateral (
@@ -56,7 +54,7 @@ where e.operation_id = o.operation_id and e.kind = 'operation.applied'
 order by k.object_key, e.position desc;
 
 -- name: all_last_writers
--- The same for every object that was ever written on binding $1.
+-- The last write to every object of binding $1.
 select distinct on (o.object_key) o.object_key, i.source, i.run_id, e.position
 from ledger.inbox i
 cross join lateral (
@@ -72,7 +70,7 @@ where i.binding_id = $1 and i.kind = 'commit'
 order by o.object_key, e.position desc;
 
 -- name: newer_apply
--- The last position after $4 at which another run of source $2 than $3 applied something on binding $1.
+-- The latest write after position $4 by a run of source $2 other than $3.
 select last.position
 from ledger.inbox i
 cross join lateral (
@@ -85,7 +83,7 @@ where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and i.run_id <> 
 order by last.position desc limit 1;
 
 -- name: last_applied_manifest
--- The manifest of the last run of source $2 that was applied to its end on binding $1.
+-- The manifest of the last fully applied run of source $2.
 select a.manifest
 from ledger.inbox i
 cross join lateral (
@@ -101,8 +99,7 @@ where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
 order by last.position desc limit 1;
 
 -- name: object_history
--- Outcomes of operations on one object ($2) on binding $1, with the plan's line and the commit of its run: the newest
--- $4 before position $3, all of them where $4 is null; the newest first.
+-- Up to $4 outcomes for object $2 before position $3, newest first, with their plan lines and commits.
 select e.position, e.event_id, e.kind, e.recorded_at, e.run_id, e.operation_id, e.ordinal, e.attempt, e.writer_epoch,
        e.body, o.plan_checksum, o.line, i.body as commit_body
 from (select plan_checksum, operation_id, line from ledger.plan_operation
@@ -142,7 +139,7 @@ where e.kind in ('operation.applied', 'operation.skipped', 'operation.failed', '
 order by e.position desc;
 
 -- name: resumptions
--- Who may have had a run go on, and why: a start says it where the run had been refused before.
+-- A run's start and resume events. The start of a previously refused run also has an actor and a reason.
 select position, recorded_at, body from ledger.event
 where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',

@@ -1,8 +1,8 @@
--- Which kinds and objects a ledger knows, for whoever mistyped one. Bounded: the plans that were committed last, up to a
--- number of lines; a line is a canonical document, so a kind stands in it in one spelling.
+-- Suggestions for mistyped kinds and objects, from a limited number of lines of the newest plans. Text matching is
+-- enough because the lines are canonical JSON.
 
 -- name: known_kinds
--- The kinds in the first $2 lines of the plans of binding $1, those committed last first.
+-- The kinds in up to $2 plan lines.
 select distinct pg_catalog.substring(known.line, '"kind":"([^"]*)"') as kind
 from (
     select o.line
@@ -15,9 +15,8 @@ from (
 where known.line like '%"kind":"%'
 order by kind;
 
--- name: known_lines
--- Up to $3 lines in which each of the texts $2 stands, of the first $4 lines of the plans of binding $1, those committed
--- last first: what is not there would otherwise be looked for in every plan.
+-- name: search_plan_lines
+-- Up to $3 lines that contain every text in $2, scanning at most $4 lines.
 select known.line
 from (
     select o.line

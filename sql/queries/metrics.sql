@@ -1,11 +1,10 @@
 -- name: binding_states
--- What metrics say of each binding, in one look. Of the log at most one event is read for a binding, and orders that
--- were carried out are not looked at: the cost grows with the bindings and with what waits, not with the log.
-select b.url, b.branch, b.head_position, o.orders, o.oldest,
+-- The metrics of each binding. The cost depends on the numbers of bindings and open commands, not on the log's size.
+select b.url, b.branch, b.head_position, o.commands, o.oldest,
        coalesce(c.position, 0) as checkpoint_position, c.age as checkpoint_age
 from ledger.binding b
 cross join lateral (
-    select count(*) as orders,
+    select count(*) as commands,
            greatest(coalesce(extract(epoch from clock_timestamp() - min(i.received_at)), 0), 0)::float8 as oldest
     from ledger.inbox i where i.binding_id = b.id and i.state = 'open'
 ) o
@@ -18,7 +17,7 @@ left join lateral (
 order by b.id;
 
 -- name: projection_lags
--- How many events of each log each of these projections ($1, $2) has not taken.
+-- The number of unprocessed events for each binding and projection ($1, $2).
 select b.url, b.branch, n.projection, greatest(b.head_position - coalesce(c.position, 0), 0) as lag
 from ledger.binding b
 cross join unnest($1::text[], $2::integer[]) as n (projection, version)

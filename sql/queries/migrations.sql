@@ -3,21 +3,21 @@
 select to_regclass('ledger.schema_migration') is not null;
 
 -- name: applied_migrations
--- What was applied, oldest first.
+-- The applied migrations, oldest first.
 select version, checksum from ledger.schema_migration order by version;
 
 -- name: record_migration
--- One file was applied, in the transaction that applied it.
+-- Record a migration, in the transaction that applies it.
 insert into ledger.schema_migration (version, checksum, applied_by, applied_at, duration)
 values ($1, $2, session_user, clock_timestamp(), clock_timestamp() - transaction_timestamp());
 
 -- name: lock_migrations
--- One upgrader at a time, for as long as the transaction of this statement is open.
+-- Block other migrations until this transaction ends.
 select pg_advisory_xact_lock(hashtextextended('ledger.migrations', 0));
 
--- name: narrow_database
--- Rights that belong to the database and are not copied with a template: no temporary tables, nothing in public, and,
--- where a superuser migrates, no large objects: everybody may make those, and nobody would ever see them here.
+-- name: restrict_database
+-- Revoke PUBLIC's privileges to create schemas, temporary tables, objects in public and, if run by a superuser, large
+-- objects. This runs on every migrate because a template does not copy database-level privileges.
 do $$
 declare
     v_function regprocedure;
@@ -36,9 +36,8 @@ begin
 end
 $$;
 
--- name: restore_rights
--- What the roles have in the schema, as the migrations granted it. A role can give up its own part (DROP OWNED BY), and
--- then every process that shares it stands still; migrating again makes that good.
+-- name: restore_privileges
+-- Repeat the grants of the migrations, which a role can drop from itself with DROP OWNED BY.
 do $$
 declare
     v_table regclass;
@@ -71,7 +70,7 @@ $$;
 select format('alter role %I with login password %L', $1::text, $2::text);
 
 -- name: server_settings
--- What durability rests on, which texts the database can hold, and who we are.
+-- The server's durability settings, encoding and version.
 select current_setting('fsync') as fsync, current_setting('full_page_writes') as full_page_writes,
        current_setting('synchronous_commit') as synchronous_commit,
        current_setting('server_encoding') as server_encoding,

@@ -1,21 +1,21 @@
 -- name: open_plan
--- Begin to store a plan; false where it is stored already.
+-- Start storing a plan. Returns false if it already exists.
 select ledger.open_plan_v1($1, $2, $3, $4, $5);
 
 -- name: add_plan_lines
--- Some lines of the plan that is being stored.
+-- Add operation lines to an open plan.
 select ledger.add_plan_lines_v1($1, $2, $3, $4);
 
 -- name: add_plan_coverage
--- Some lines of its coverage.
+-- Add coverage lines to an open plan.
 select ledger.add_plan_coverage_v1($1, $2, $3);
 
 -- name: seal_plan
--- Count and hash what was added.
+-- Check the plan's counts and checksum, and close it.
 select ledger.seal_plan_v1($1);
 
 -- name: plan
--- The head of a stored plan, and how many rows say that it is whole.
+-- A plan's header and the number of its seals.
 select checksum, body, operations_count, coverage_count, coverage_digest,
        (select count(*) from ledger.plan_seal s where s.checksum = $1) as seals
 from ledger.plan where checksum = $1;
@@ -25,21 +25,21 @@ from ledger.plan where checksum = $1;
 select line from ledger.plan_operation where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
 -- name: plan_operations
--- The same with what stands beside each line to be looked up by.
+-- Like plan_lines, with the lookup columns.
 select line, operation_id, object_key
 from ledger.plan_operation where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
--- name: planned_page
--- The same as bytes.
+-- name: plan_batch
+-- Like plan_operations, as bytes.
 select textsend(line), textsend(operation_id), object_key
 from ledger.plan_operation where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
 -- name: coverage_lines
--- One page of its coverage from ordinal $2 on.
+-- One page of a plan's coverage lines, starting at ordinal $2.
 select line from ledger.plan_coverage where plan_checksum = $1 and ordinal >= $2 order by ordinal limit $3;
 
 -- name: store_artifact
--- The manifest that one run had.
+-- Store a run's manifest.
 select ledger.store_artifact_v1($1, $2, $3, $4, $5, $6);
 
 -- name: artifact
@@ -48,11 +48,11 @@ select run_id, plan_checksum, source, manifest, artifact_digest, stored_at
 from ledger.artifact where binding_id = $1 and run_id = $2;
 
 -- name: store_detail
--- A list that is too long for an event body.
+-- Store a list that is too long for an event body.
 select ledger.store_detail_v1($1);
 
 -- name: detail
--- Such a list by its sha256.
+-- A stored list by its SHA-256.
 select data from ledger.detail where sha256 = $1;
 
 -- name: coverage_line
@@ -64,7 +64,7 @@ select line from ledger.plan_coverage where plan_checksum = $1 and ordinal = $2;
 select ordinal, object_key, line from ledger.plan_operation
 where plan_checksum = $1 and ordinal between $2 and $3 order by ordinal;
 
--- name: planned_between
--- The same as bytes.
+-- name: plan_columns
+-- Like plan_lines_between, as bytes.
 select ordinal, object_key, textsend(line) from ledger.plan_operation
 where plan_checksum = $1 and ordinal between $2 and $3 order by ordinal;

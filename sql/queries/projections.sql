@@ -1,5 +1,5 @@
 -- name: ensure_projection_cursor
--- A cursor before the first event, unless there is one. It says nothing yet, so whose insert came first does not matter.
+-- Create a cursor at position 0 unless one exists.
 insert into ledger.projection_cursor (projection, version, slot, binding_id, position, hash)
 values ($1, $2, $3, $4, 0, decode(repeat('00', 32), 'hex'))
 on conflict do nothing;
@@ -14,14 +14,13 @@ where projection = $1 and version = $2 and slot = $3 and binding_id = $4
 for update;
 
 -- name: move_projection_cursor
--- Compare and set: no row where somebody else moved it.
+-- Compare-and-set. Returns no row if another process moved the cursor.
 update ledger.projection_cursor set position = $5, hash = $6
 where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and position = $7 and hash = $8
 returning position;
 
 -- name: projection_documents
--- Lateral, with offset 0: one look-up in the key for each wanted document. A join may be planned as a walk over all
--- documents for each wanted one, as long as the new table has no statistics.
+-- The lateral subquery with "offset 0" forces one key lookup per document, even without statistics.
 select d.subject, d.item, d.document
 from unnest($5::text[], $6::text[]) as n (subject, item)
 cross join lateral (
@@ -66,18 +65,18 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and
 order by item;
 
 -- name: documents_of_bindings
--- The one document of each of these bindings, of a projection that has one.
+-- The binding-level document of each binding in $3.
 select binding_id, document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = any($3::bigint[]) and subject = '';
 
 -- name: documents_without_item
--- The runs alone.
+-- The run documents, without operations.
 select subject, document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and item = ''
 order by subject;
 
 -- name: outcome_counts
--- For each run, how many operations have which outcome over all their attempts: a success decides, else an unknown one.
+-- Each run's operations by overall outcome. A success takes precedence, then an unknown attempt.
 select subject,
        count(*) filter (where outcomes @> '["applied"]') as applied,
        count(*) filter (where outcomes @> '["skipped"]') as skipped,

@@ -1,14 +1,14 @@
 -- name: send_heartbeat
--- Say that this worker is alive, and ask for the others.
+-- Record a heartbeat and return the other live workers.
 select worker_id, serves, held from ledger.worker_beat_v1($1, $2, $3, $4, $5);
 
 -- name: remove_worker
--- Say that it ends.
+-- Unregister a worker.
 select ledger.worker_gone_v1($1);
 
 -- name: other_sessions
--- Who else is connected to this database, by the names that programs give themselves, without those called $1. What
--- kind of process it is, a role without rights is not told; those of the server itself have no name.
+-- Connections by application name, excluding $1. Unprivileged roles cannot see backend_type, so background processes
+-- are recognized by their empty name.
 select application_name as name, count(*) as sessions
 from pg_stat_activity
 where datname = current_database() and application_name not in ('', $1)

@@ -112,12 +112,12 @@ class Callers:
         if "authorization" not in headers and self._session(scope, headers) is None:
             return False
         stored = await self.tokens.get_token(caller.token_id)
-        return stored is not None and stored.works
+        return stored is not None and stored.active
 
     async def _by_id(self, token_id: str | None) -> Caller | None:
         """The bearer of the token that a session began with, as long as that works."""
         stored = None if token_id is None or self.tokens is None else await self.tokens.get_token(token_id)
-        return await self._taken(stored) if stored is not None and stored.works else None
+        return await self._taken(stored) if stored is not None and stored.active else None
 
     async def _taken(self, stored: StoredToken) -> Caller:
         self.rates.take(stored.token_id)

@@ -57,7 +57,7 @@ class ObjectReader:
         return []
 
     async def _known(self, rows: Sequence[BindingRow], key: bytes) -> list[models.ObjectView]:
-        found = [(row, await self._ledger.list_object_outcomes(row.id, key, newest=1)) for row in rows]
+        found = [(row, await self._ledger.list_object_outcomes(row.id, key, limit=1)) for row in rows]
         return [_object(row, outcomes[0], key) for row, outcomes in found if outcomes]
 
     async def recent(self, binding_id: int, *, limit: int) -> list[models.ObjectView]:
@@ -68,7 +68,7 @@ class ObjectReader:
         """
         row = await self._reader.binding_row(binding_id)
         found: dict[bytes, models.ObjectView] = {}
-        for outcome in await self._ledger.list_recent_outcomes(row.id, among=RECENT):
+        for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT):
             if len(found) < limit and outcome.object_key not in found:
                 found[outcome.object_key] = _object(row, outcome, outcome.object_key)
         return list(found.values())

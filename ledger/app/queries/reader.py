@@ -98,17 +98,17 @@ class LedgerReader:
             place: PageKey | None = None if wanted.until is None else (wanted.until, 0, 0)
             if cursor is not None:
                 place = read_cursor(cursor, scope, (datetime, int, int))
-            rows = await self.ledger.list_runs(behind=place, limit=scan)
+            rows = await self.ledger.list_runs(before=place, limit=scan)
         else:
             behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-            rows = await self.ledger.list_binding_runs(wanted.binding_id, behind=behind, limit=scan)
+            rows = await self.ledger.list_binding_runs(wanted.binding_id, before=behind, limit=scan)
         shown = [row for row in rows if wanted.takes(row)][:limit]
         last = _last_seen(rows, shown, limit, scan)
         if last is not None and wanted.is_behind(rows[-1]) and not any(map(wanted.takes, _behind(rows, last))):
             last = None  # what follows is older still
         return models.Page(
             items=await load_run_views(self.ledger, shown),
-            next=new_cursor(scope, last.place if wanted.by_time else (last.inbox_id,)) if last else None,
+            next=new_cursor(scope, last.page_key if wanted.by_time else (last.inbox_id,)) if last else None,
         )
 
     async def get_run_detail(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.RunDetail:
@@ -140,7 +140,7 @@ class LedgerReader:
             rows = await self._unsettled(run, wanted.outcome, behind)
         else:
             rows = await self.ledger.list_operations(
-                binding_id, run_id, run.commit.plan_checksum, behind=behind, limit=scan
+                binding_id, run_id, run.commit.plan_checksum, after=behind, limit=scan
             )
         shown = [row for row in rows if wanted.takes(row)][:limit]
         last = _last_seen(rows, shown, limit, scan)
@@ -206,11 +206,11 @@ class LedgerReader:
         await self.binding_row(binding_id)
         scope = ["orders", binding_id]
         behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        rows = await self.ledger.list_commands(binding_id, behind=behind, limit=limit + 1)
+        rows = await self.ledger.list_commands(binding_id, before=behind, limit=limit + 1)
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
             items=[views.order_view(row) for row in rows[:limit]],
-            next=new_cursor(scope, (last.order.inbox_id,)) if last else None,
+            next=new_cursor(scope, (last.command.inbox_id,)) if last else None,
         )
 
     async def run_lines(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], RunLine]:
@@ -226,11 +226,11 @@ class LedgerReader:
         """Messages that could not become an order, newest first; raises InvalidCursorError."""
         scope = ["refused-messages"]
         place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, str, int, int))
-        rows = await self.ledger.list_refused_messages(behind=place, limit=limit + 1)
+        rows = await self.ledger.list_refused_messages(before=place, limit=limit + 1)
         last = _last_seen(rows, rows[:limit], limit, limit + 1)
         return models.Page(
             items=[views.refused_message_view(row) for row in rows[:limit]],
-            next=new_cursor(scope, last.place) if last else None,
+            next=new_cursor(scope, last.page_key) if last else None,
         )
 
     async def plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[run_models.PlanRefusalView]:
@@ -238,14 +238,14 @@ class LedgerReader:
         await self._fresh()
         scope = ["plan-refusals"]
         place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, int, int))
-        marks = await self.ledger.list_refusals(behind=place, limit=limit + 1)
+        marks = await self.ledger.list_refusals(before=place, limit=limit + 1)
         last = _last_seen(marks, marks[:limit], limit, limit + 1)
         committed = [await self.ledger.get_committed_run(mark.binding_id, mark.run_id) for mark in marks[:limit]]
         run_views = await load_run_views(self.ledger, [run.row for run in committed if run])
         runs = {(run.binding_id, run.run_id): run for run in run_views}
         return models.Page(
             items=[views.plan_refusal_view(mark, runs.get((mark.binding_id, mark.run_id))) for mark in marks[:limit]],
-            next=new_cursor(scope, last.place) if last else None,
+            next=new_cursor(scope, last.page_key) if last else None,
         )
 
     async def workers(self) -> list[models.WorkerView]:

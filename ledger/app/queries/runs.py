@@ -163,7 +163,7 @@ async def list_attempted_operations(
         return []
     since = line.commitment.position if line.commitment else 0
     ordinals = await ledger.list_attempted_ordinals(
-        row.binding_id, row.run_id, outcome, since=since, until=line.position, behind=after, limit=limit
+        row.binding_id, row.run_id, outcome, since=since, until=line.position, after=after, limit=limit
     )
     return await ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
 

@@ -51,7 +51,7 @@ def binding_view(
     return models.BindingView(
         **dict(build_binding_head(row)),
         projected_position=projected,
-        open_commands=waiting.orders if waiting else 0,
+        open_commands=waiting.commands if waiting else 0,
         oldest_open_command_at=waiting.since if waiting else None,
         last_commit=status.last_commit if status else None,
         last_start=status.last_start if status else None,
@@ -137,7 +137,7 @@ def _one_line(body: str) -> str:
 
 def order_view(row: CommandRow) -> models.OrderView:
     """An order."""
-    order = row.order
+    order = row.command
     return models.OrderView(
         inbox_id=order.inbox_id,
         command_id=str(order.command_id),

@@ -64,7 +64,9 @@ def _build_identity_error(found: str) -> UsageError:
 
 async def list_known_kinds(ledger: Ledger, rows: Sequence[BindingRow]) -> list[str]:
     """Return the sorted kinds in the most recent plans of these bindings."""
-    return sorted({kind for row in rows for kind in await ledger.list_known_kinds(row.id, among=_MAX_LINES_FOR_KINDS)})
+    return sorted(
+        {kind for row in rows for kind in await ledger.list_known_kinds(row.id, scan_limit=_MAX_LINES_FOR_KINDS)}
+    )
 
 
 async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: str) -> None:
@@ -95,7 +97,7 @@ async def find_partial_matches(
     texts = [value for value in identity.values() if isinstance(value, str)]
     matches: dict[str, dict[str, Any]] = {}
     for row in rows:
-        for line in await ledger.search_plan_lines(row.id, kind, most=_MAX_LINES_FOR_OBJECTS, holding=texts):
+        for line in await ledger.search_plan_lines(row.id, kind, limit=_MAX_LINES_FOR_OBJECTS, containing=texts):
             candidate = _extract_identity(line, kind)
             if candidate is not None and all(_matches(candidate, path, value) for path, value in identity.items()):
                 matches.setdefault(format_identity(kind, candidate), candidate)
@@ -135,7 +137,9 @@ async def describe_near_matches(
     kinds = await list_known_kinds(ledger, rows)
     if kind not in kinds:
         return f"no object of the kind {with_close_match(kind, kinds)}" if kinds else "none: no plan was committed"
-    lines = [line for row in rows for line in await ledger.search_plan_lines(row.id, kind, most=_MAX_LINES_FOR_OBJECTS)]
+    lines = [
+        line for row in rows for line in await ledger.search_plan_lines(row.id, kind, limit=_MAX_LINES_FOR_OBJECTS)
+    ]
     identities = [candidate for line in lines if (candidate := _extract_identity(line, kind)) is not None]
     similar = [candidate for candidate in identities if set(candidate) == set(identity)]
     if not similar and identities:

@@ -16,7 +16,7 @@ async def load_history_page(
     ledger: Ledger, row: BindingRow, key: bytes, *, before: int | None, limit: int
 ) -> ObjectHistory | None:
     """Return an object's last ``limit`` assertions before position ``before``, oldest first, or None if it has none."""
-    page = build_assertions(await ledger.list_object_outcomes(row.id, key, before=before, newest=limit))
+    page = build_assertions(await ledger.list_object_outcomes(row.id, key, before=before, limit=limit))
     if any(None in assertion.fields.values() for assertion in page):
         # An outcome on another page may show that a null field is a relationship, and so was not sent.
         positions = {assertion.outcome.position for assertion in page}

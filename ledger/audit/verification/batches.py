@@ -17,7 +17,7 @@ from itertools import repeat
 
 from ledger.events.catalog import SCHEMA_VERSION
 from ledger.events.chain import ChainVerifier
-from ledger.events.encoding import FORMAT, prefixed
+from ledger.events.encoding import FORMAT, encode_cached_text
 from ledger.projections.fold import AppliedBatch
 
 _BODY = re.compile(
@@ -28,7 +28,7 @@ _BODY = re.compile(
 _OPERATION_IDS = re.compile(rb"(?:op_[0-9a-f]{16})+")
 
 APPLIED = "operation.applied"
-_KIND_PREFIX = prefixed(APPLIED) + struct.pack(">Qi", 4, SCHEMA_VERSION) + struct.pack(">Q", 8)
+_KIND_PREFIX = encode_cached_text(APPLIED) + struct.pack(">Qi", 4, SCHEMA_VERSION) + struct.pack(">Q", 8)
 """The bytes after the event id: kind, schema version and the length prefix of the epoch."""
 _ID_SIZE = len("op_0123456789abcdef")
 _ID_LENGTH = struct.pack(">Q", _ID_SIZE)
@@ -50,7 +50,7 @@ class BatchParser:
     """Recognises batches in the encoded events of one binding."""
 
     def __init__(self, url: str, branch: str) -> None:
-        self._binding = prefixed(url) + prefixed(branch)
+        self._binding = encode_cached_text(url) + encode_cached_text(branch)
         self._kind_offset = 33 + len(self._binding) + 16 + 24
 
     def find_candidates(self, encoded: Sequence[bytes]) -> list[bool]:

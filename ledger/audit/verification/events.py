@@ -129,7 +129,7 @@ class EventPass:
         for projection in self.projections:
             projection.feed_batch(batch)
         self.checkpoints.advance(batch.hashes)
-        self.verifier.passed(len(batch.hashes), batch.last_position, batch.hashes[-1])
+        self.verifier.advance(len(batch.hashes), batch.last_position, batch.hashes[-1])
         trace.outcomes += len(batch.hashes)
         trace.outcome_digest.add_applied(batch.first_ordinal, batch.operation_ids)
         return True

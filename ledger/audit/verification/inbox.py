@@ -52,8 +52,8 @@ def report_missing_commands(events: Sequence[UnmatchedEvent], report: LevelRepor
 
 def _check_position(command: AuditedCommand, report: LevelReport) -> None:
     """Check that commands are numbered without gaps and that none precedes its run's commit."""
-    if command.inbox_id != command.turn:
-        _report_mismatch(command, report, "the number", str(command.turn), str(command.inbox_id))
+    if command.inbox_id != command.row_number:
+        _report_mismatch(command, report, "the number", str(command.row_number), str(command.inbox_id))
     commit, position = command.committed_at, command.position
     if commit is None or (position != commit if command.kind == "commit" else position < commit):
         expected = f"a commit at {position}" if command.kind == "commit" else f"a commit at or before {position}"
@@ -70,7 +70,7 @@ def _check_state(command: AuditedCommand, report: LevelReport) -> None:
 
 def _get_allowed_states(command: AuditedCommand) -> frozenset[str]:
     """Return the states of a command that are consistent with the log."""
-    end = command.ended
+    end = command.end_kind
     if command.kind == "stop":
         # If the run ended before the stop took effect, the command stays open until a writer closes it.
         return _OPEN if end is None else _OPEN | _DONE
@@ -80,7 +80,9 @@ def _get_allowed_states(command: AuditedCommand) -> frozenset[str]:
         return _REFUSED
     # After a crash, the in-flight operation's outcome is recorded together with the end of the run.
     return (
-        _get_states_after_crash(command) if str(_parse_body(command.ended_with).get("error")) in CRASH_ERRORS else _DONE
+        _get_states_after_crash(command)
+        if str(_parse_body(command.unknown_body).get("error")) in CRASH_ERRORS
+        else _DONE
     )
 
 
@@ -94,10 +96,10 @@ def _get_states_after_crash(command: AuditedCommand) -> frozenset[str]:
 
 def _check_content(command: AuditedCommand, report: LevelReport) -> None:
     """Check that a resume command's actor, reason and policy match the event that it caused."""
-    start_kind = command.began
+    start_kind = command.first_kind
     if command.kind != "resume" or start_kind not in ("run.started", "run.resumed"):
         return
-    requested, recorded = _parse_body(command.body), _parse_body(command.began_with)
+    requested, recorded = _parse_body(command.body), _parse_body(command.first_body)
     # run.started has an actor only if it resumed a refused run, and never in older logs.
     names = ("by", "reason") if start_kind == "run.resumed" or recorded.get("by") is not None else ()
     differing = [name for name in names if requested.get(name) != recorded.get(name)]

@@ -67,9 +67,9 @@ class RebuiltDocuments(SubjectStates):
         if key is None:
             return
         if not key.item:
-            self.put(key.subject, fold.take(self.get(key.subject), event))
+            self.put(key.subject, fold.apply(self.get(key.subject), event))
             return
-        self._open_items[key] = fold.take(self._open_items.pop(key, None), event)
+        self._open_items[key] = fold.apply(self._open_items.pop(key, None), event)
         if event.kind in _SUCCESSES:
             self._close_item(key)
         elif len(self._open_items) > _MAX_OPEN_ITEMS:

@@ -99,7 +99,7 @@ async def _serve(
                 stderr.print(f"the ledger at {address}/api/v1")
                 stderr.print(f"its pages at {address}/")
                 _warn_of_plain_http(host, settings, tls)
-                _say_who_may_ask(local=local, any_works=any(item.works for item in await ledger.list_tokens()))
+                _say_who_may_ask(local=local, any_works=any(item.active for item in await ledger.list_tokens()))
                 await serve_until(stop, app, service, listener, certificate=tls and Certificate(*tls))
     finally:
         listener.close()
@@ -227,11 +227,11 @@ async def _tokens(settings: Settings) -> list[StoredToken]:
 def _named(tokens: list[StoredToken], which: str) -> StoredToken | None:
     """By id, or by name: the one that works, where several had it."""
     found = [item for item in tokens if which in (item.token_id, item.name)]
-    return next((item for item in found if item.works), found[-1] if found else None)
+    return next((item for item in found if item.active), found[-1] if found else None)
 
 
 def _row(item: StoredToken) -> dict[str, object]:
-    state = "works" if item.works else "revoked" if item.revoked_at else "expired"
+    state = "works" if item.active else "revoked" if item.revoked_at else "expired"
     times = {name: getattr(item, name) for name in ("created_at", "expires_at", "last_used_at")}
     return {
         "token_id": item.token_id,

@@ -33,7 +33,8 @@ if TYPE_CHECKING:
     from ledger.audit.history.window import Bound
     from ledger.events.catalog import StoredEvent
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, Ledger
+    from ledger.store.ledger import Ledger
+    from ledger.store.queries.records import BindingRow
 
 EVENT_COLUMNS = ("position", "recorded_at", "kind", "run_id", "operation_id", "ordinal", "attempt", "writer_epoch",
                  "says")  # fmt: skip

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from consumers.simulation.restore_test import AppliedOperation, Drill
     from ledger.audit.history.window import Bound
     from ledger.settings.installation import Settings
-    from ledger.store.ledger import BindingRow, Ledger
+    from ledger.store.ledger import Ledger
+    from ledger.store.queries.records import BindingRow
 
 _RUN = "drill"
 

@@ -156,12 +156,12 @@ def migrate(
 
 async def _schema_status(settings: Settings) -> int:
     """Print where the schema of the user's own server is; any role that may read it is enough, nothing is applied."""
-    from ledger.store.db.migrate import schema_state
+    from ledger.store.db.migrate import get_schema_state
 
     dsn = settings.admin_dsn or settings.dsn
     if dsn is None:
         raise RuntimeError("called without a server")
-    state = await schema_state(dsn.get_secret_value())
+    state = await get_schema_state(dsn.get_secret_value())
     stderr.print(f"the database is at schema {state.applied[-1] if state.applied else 'none'}")
     for name in state.missing:
         stderr.print(f"missing: {name}")

@@ -1,4 +1,4 @@
-"""Refusals of the store. Which SQLSTATE becomes which class stands in :mod:`ledger.store.db.sqlstates`."""
+"""Store errors. :mod:`ledger.store.db.sqlstates` maps SQLSTATE codes to these classes."""
 
 from __future__ import annotations
 
@@ -10,179 +10,164 @@ from ledger.core.exit_codes import ExitCode
 
 
 class StoreError(ApplyLedgerError):
-    """Base of the store's refusals. ``facts`` holds what the database said, for programs."""
+    """A database request failed.
+
+    Attributes:
+        facts: Structured details reported by the database.
+        sqlstate: The SQLSTATE code, if the error came from the server.
+    """
 
     def __init__(
         self,
+        message: str = "",
         *,
         checked: str,
         expected: str,
         found: str,
         next_action: str,
         facts: Mapping[str, Any] | None = None,
+        sqlstate: str | None = None,
     ) -> None:
-        super().__init__(checked=checked, expected=expected, found=found, next_action=next_action)
+        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
         self.facts: Mapping[str, Any] = facts or {}
+        self.sqlstate = sqlstate
 
 
 class AlarmError(StoreError):
-    """Integrity alarm: cannot happen in normal operation; a person must investigate before the binding is used."""
+    """An integrity check failed, which does not happen in normal operation."""
 
 
 class UnreadableValueError(AlarmError):
-    """A stored value that no append can have written, such as a time after the year 9999."""
+    """The database contains a value that apply-ledger could not have written."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
 
 
-class UnreadableCommitError(AlarmError):
-    """A stored commit does not have the shape of a commit: nothing of this project writes such a one."""
-
-    exit_code: ClassVar[ExitCode] = ExitCode.TAMPERED
-
-
-# The writer's fence
+# Leases
 
 
 class FencedWriterError(StoreError):
-    """This writer no longer holds the binding; nothing was appended and nothing may be dispatched (G2)."""
+    """The writer has lost its lease."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
 class LeaseHeldError(StoreError):
-    """Another process holds the lease: who, since when, under which epoch, for how long still (FF32)."""
+    """Another process holds the lease."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
 class EpochMovedError(StoreError):
-    """Another claim came between reading the epoch and claiming; asking again is safe."""
+    """Another process claimed the lease first."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
 class SettlePeriodError(StoreError):
-    """An earlier request may still run in the destination; ``facts["seconds"]`` is what is left of the wait."""
+    """An earlier request may still be running in the destination.
+
+    ``facts["seconds"]`` is the remaining settle period.
+    """
+
+    code = "QuietPeriodError"
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
-# The log
+# Events
 
 
 class EventConflictError(AlarmError):
-    """A known event id was appended again with other content, or together with other events (G7)."""
+    """An event ID was reused with different content."""
 
 
 class DuplicateFactError(AlarmError):
-    """A unique key refused a second record of one fact: one success for an operation, one outcome for an attempt."""
-
-
-class HeadMismatchError(StoreError):
-    """The chain has another head than the caller believes."""
-
-
-class AppendOnlyError(AlarmError):
-    """An attempt to change or delete a record (G8)."""
+    """A unique constraint rejected a duplicate record."""
 
 
 class BodyTooLargeError(StoreError):
-    """An event body above 256 KiB; long lists belong into ``detail``."""
-
-
-class TooManyEventsError(StoreError):
-    """More than 500 events in one append."""
+    """An event body, actor or reason exceeds its size limit."""
 
 
 class BodyRefusedError(StoreError):
-    """A body that is no JSON object, or holds what no reader could use (U+0000, a lone surrogate, NaN)."""
+    """An event body is not a valid JSON object or contains unsupported characters."""
 
 
 class ConstraintRefusedError(StoreError):
-    """A value breaks a rule of the tables."""
-
-
-class KindNotAllowedError(StoreError):
-    """This kind of event is not appended by this function: outcomes and run starts need the lease."""
+    """A value violates a database constraint."""
 
 
 class UnknownBindingError(StoreError):
-    """No binding has this id."""
+    """The binding does not exist."""
 
 
 class InvalidCallError(StoreError):
-    """A function of the database was called in a way that cannot mean anything."""
+    """A database function was called with invalid arguments."""
 
 
-class DoubtDroppedError(StoreError):
-    """The in-flight mark would be moved without its outcome, or the outcome recorded without moving it (G4)."""
-
-
-class RunUnderWriterError(StoreError):
-    """Only the writer that holds the lease can end a committed run."""
-
-
-# Orders
+# Commands
 
 
 class CommitConflictError(StoreError):
-    """A commit that came before, with other content."""
+    """The commit was already submitted with different content."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class UnknownPositionError(StoreError):
-    """A commit whose plan was made at a ledger position that this ledger has not reached: it was another one's."""
+    """The plan refers to a position that this ledger has not reached."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class RunChecksumConflictError(StoreError):
-    """This run was committed with another plan."""
+    """The run was already committed with a different plan."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class PolicyConflictError(StoreError):
-    """An open run was committed again with another policy."""
+    """The run is open under a different policy."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class UnknownRunError(StoreError):
-    """No such run was committed on this binding."""
+    """The run was never committed to this binding."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class RunFinishedError(StoreError):
-    """The run has ended; there is nothing to resume or to stop."""
+    """The run has already ended."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class RunStillOpenError(StoreError):
-    """The run is open; its writer goes on by itself."""
+    """The run is still open."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
 class MessageConflictError(AlarmError):
-    """Another message was refused from the very same place of a topic; the broker's log is not what it was."""
+    """A different message was already refused at this topic offset."""
 
 
 class CommandConflictError(StoreError):
-    """Another order stands in its place, or the order is in another state."""
+    """The command conflicts with an existing command."""
+
+    code = "OrderConflictError"
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
-# Tokens of the HTTP API
+# API tokens
 
 
 class TokenNameTakenError(StoreError):
-    """Another token that works has this name."""
+    """An active token already has this name."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
@@ -190,83 +175,62 @@ class TokenNameTakenError(StoreError):
 # Plans
 
 
-class PlanConflictError(AlarmError):
-    """Another plan under this checksum, or lines that are not what the checksum names."""
-
-
-class ArtifactConflictError(AlarmError):
-    """Another artifact is stored for this run."""
-
-
 class PlanNotStoredError(StoreError):
-    """No plan with this checksum is stored."""
+    """The plan is not stored in the ledger."""
 
 
-# The server
+# Server
 
 
 class TransientStoreError(StoreError):
-    """Base of the trouble of the database or of the way to it: the same call can succeed later."""
+    """The database request failed, but may succeed if retried."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 
 class LedgerUnavailableError(TransientStoreError):
-    """The database cannot be reached, or did not answer in time; a statement under way may have committed (FF33)."""
+    """The database is unreachable or did not respond in time.
+
+    A statement that was in progress may have committed (FF33).
+    """
 
 
 class LedgerBusyError(TransientStoreError):
-    """A lock was not free in time; the statement was rolled back."""
+    """The statement was rolled back after a timeout or lock conflict."""
 
 
 class LedgerPermissionError(StoreError):
-    """The database role lacks the right to do this: a mistake in the setup, or an attack."""
+    """The database rejected the login, or the role lacks a privilege."""
 
 
 class UnsafeServerError(StoreError):
-    """The server would lose committed events at a crash (``fsync``, ``full_page_writes``, ``synchronous_commit``)."""
+    """The database server's version or settings are unsafe for the ledger."""
 
 
 class ExchangedSessionError(StoreError):
-    """What a session prepared is gone: a pooler in transaction mode gives each transaction another one (FF32)."""
+    """A connection pooler discarded the session's prepared statements."""
 
 
 class UnexpectedDatabaseError(StoreError):
-    """The database refused with a state that this program does not know."""
+    """The database returned an unexpected error."""
 
 
 # Migrations
 
 
 class MigrationError(StoreError):
-    """Base of what can keep a database from being brought to this program's schema."""
+    """The database could not be migrated."""
 
 
 class NotMigratedError(MigrationError):
-    """The schema is not there, or older than this program."""
+    """The database schema is missing or out of date."""
 
 
 class NewerDatabaseError(MigrationError):
-    """The database was migrated by a newer program."""
+    """The database was migrated by a newer version of apply-ledger."""
 
 
-class EditedMigrationError(MigrationError):
-    """A migration file was changed after it had been applied."""
-
-
-class MigrationFileError(MigrationError):
-    """A migration file has no usable name or header, or its number comes too late."""
-
-
-class MigrationFailedError(MigrationError):
-    """A migration file was refused by the database; it was rolled back whole."""
-
-
-class PasswordRefusedError(MigrationError):
-    """A password for a role that cannot be encoded without a choice of spelling."""
-
-
-# The relay
+# Relay
 
 
 class RelayHeldError(StoreError):
@@ -276,10 +240,6 @@ class RelayHeldError(StoreError):
 
 
 class RelayFencedError(StoreError):
-    """This relay was taken over; its cursor is not moved by it any more."""
+    """Another process has taken over the relay."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
-
-
-class RelayCursorError(AlarmError):
-    """A relay's cursor would go back, or onto an event that this log does not have."""

@@ -1,7 +1,7 @@
-"""Brings a database to this program's schema: plain SQL files, in order, each in one transaction, each recorded.
+"""Schema migrations.
 
-One upgrader at a time holds an advisory lock on a connection of its own. A file that was edited after it had been
-applied is a refusal, as is a database that a newer program migrated. There is no way back: events are never rewritten.
+Each SQL file is applied and recorded in one transaction, and an advisory lock serializes concurrent runs. There are no
+down migrations, because events are never rewritten.
 """
 
 from __future__ import annotations
@@ -16,57 +16,53 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from ledger.store.db.connect import HELD_LOCK_SECONDS, Limits, connect
+from ledger.store.db.connect import LOCK_IDLE_TIMEOUT, Timeouts, connect
 from ledger.store.db.errors import (
-    EditedMigrationError,
-    MigrationFailedError,
-    MigrationFileError,
+    MigrationError,
     NewerDatabaseError,
-    PasswordRefusedError,
 )
-from ledger.store.db.pool import store_errors, transaction
-from ledger.store.db.sql_files import Migration, migrations, query
+from ledger.store.db.pool import transaction, translate_errors
+from ledger.store.db.sql_files import Migration, get_query, load_migrations
 from ledger.store.db.sqlstates import DRIVER_ERRORS
 
 ROLES = ("ledger_owner", "ledger_writer", "ledger_projector", "ledger_reader")
 LOGIN_ROLES = ROLES[1:]
-_LIMITS = Limits(lock=60.0, statement=600.0, idle_in_transaction=600.0)
+_TIMEOUTS = Timeouts(lock=60.0, statement=600.0, idle_in_transaction=600.0)
 _SCRAM_ITERATIONS = 4096
 
 
 async def migrate(admin_dsn: str, *, folder: Path | None = None) -> list[str]:
-    """Apply what is missing and return the versions applied, oldest first; an empty list where nothing was.
+    """Apply pending migrations and return their versions, oldest first.
 
     Args:
-        admin_dsn: an administrator's connection: may create roles and a schema.
-        folder: where the files are; this program's own by default.
+        admin_dsn: The DSN of a role that can create roles and schemas.
+        folder: The migration directory. Defaults to the bundled migrations.
 
     Raises:
-        EditedMigrationError, NewerDatabaseError, MigrationFileError, MigrationFailedError: nothing of the file that
-            failed is left; earlier files stay applied.
-        LedgerUnavailableError, LedgerPermissionError, LedgerBusyError: the server, the role, another upgrader.
+        MigrationError: A migration is invalid, was edited or failed. Earlier migrations stay applied.
+        StoreError: The database is unreachable, denies access or is being migrated by another process.
     """
-    files = migrations(folder)
-    async with _alone(admin_dsn), _admin(admin_dsn) as connection:
-        with store_errors("the migrations of the ledger's database"):
-            applied = await _applied(connection)
-        missing = _missing(files, applied)
+    files = load_migrations(folder)
+    async with _hold_migration_lock(admin_dsn), _connect_as_admin(admin_dsn) as connection:
+        with translate_errors("read the applied migrations"):
+            applied = await _fetch_applied(connection)
+        missing = _find_pending(files, applied)
         for migration in missing:
             await _apply(connection, migration)
-        with store_errors("the rights on the ledger's database"):
-            await connection.execute(query("narrow_database"))
-            await connection.execute(query("restore_rights"))
+        with translate_errors("set the database privileges"):
+            await connection.execute(get_query("restrict_database"))
+            await connection.execute(get_query("restore_privileges"))
     return [migration.version for migration in missing]
 
 
 @dataclass(frozen=True, slots=True)
 class SchemaState:
-    """The migrations of a database beside those of this program, each in order.
+    """The migration status of a database.
 
     Attributes:
-        applied: what the database has.
-        missing: what this program has and the database lacks.
-        unknown: what the database has and this program does not know.
+        applied: Versions recorded in the database.
+        missing: Bundled versions that have not been applied.
+        unknown: Applied versions that are not bundled.
     """
 
     applied: tuple[str, ...]
@@ -74,89 +70,84 @@ class SchemaState:
     unknown: tuple[str, ...]
 
 
-async def schema_state(dsn: str) -> SchemaState:
-    """Compare a database with this program; nothing is changed.
-
-    Args:
-        dsn: of any role that may read the schema, or of an administrator.
-
-    Raises:
-        LedgerUnavailableError, LedgerPermissionError: the server, the role.
-    """
-    known = [migration.version for migration in migrations()]
-    async with _admin(dsn) as connection:
-        with store_errors("the migrations of the ledger's database"):
-            applied = await _applied(connection)
+async def get_schema_state(dsn: str) -> SchemaState:
+    """Return the migration status. This needs only read access."""
+    known = [migration.version for migration in load_migrations()]
+    async with _connect_as_admin(dsn) as connection:
+        with translate_errors("read the applied migrations"):
+            applied = await _fetch_applied(connection)
     missing = tuple(version for version in known if version not in applied)
     return SchemaState(tuple(sorted(applied)), missing, tuple(sorted(set(applied) - set(known))))
 
 
 async def set_role_passwords(admin_dsn: str, passwords: Mapping[str, str]) -> None:
-    """Let roles log in. The server is sent SCRAM verifiers, so no password reaches it or its log (G12).
+    """Enable login for the roles in ``passwords``, which maps role names to passwords.
 
-    Args:
-        admin_dsn: an administrator's connection.
-        passwords: password by role name; the owner cannot log in.
+    Only SCRAM verifiers are sent, so no password reaches the server or its log (G12).
 
     Raises:
-        PasswordRefusedError: not a login role, or a password that is empty or not printable ASCII.
-        LedgerUnavailableError, LedgerPermissionError: the server, the role.
+        MigrationError: A role is not a login role, or a password is empty or not printable ASCII.
     """
-    verifiers = {role: _verifier(role, password) for role, password in passwords.items()}
-    async with _admin(admin_dsn) as connection:
-        with store_errors("the passwords of the ledger's roles"):
+    verifiers = {role: _build_scram_verifier(role, password) for role, password in passwords.items()}
+    async with _connect_as_admin(admin_dsn) as connection:
+        with translate_errors("set the role passwords"):
             for role, verifier in verifiers.items():
-                await connection.execute(await connection.fetchval(query("role_password_statement"), role, verifier))
+                await connection.execute(
+                    await connection.fetchval(get_query("role_password_statement"), role, verifier)
+                )
 
 
 @asynccontextmanager
-async def _alone(dsn: str) -> AsyncIterator[None]:
-    """Hold the lock of upgraders in a transaction of its own; it goes with the connection, whatever happens."""
-    async with _admin(dsn, idle_in_transaction=HELD_LOCK_SECONDS) as connection:
-        with store_errors("the migration lock"):
+async def _hold_migration_lock(dsn: str) -> AsyncIterator[None]:
+    """Hold the migration lock on a separate connection. Closing the connection releases it."""
+    async with _connect_as_admin(dsn, idle_in_transaction=LOCK_IDLE_TIMEOUT) as connection:
+        with translate_errors("acquire the migration lock"):
             await connection.transaction().start()
-            await connection.execute(query("lock_migrations"))
+            await connection.execute(get_query("lock_migrations"))
         yield
 
 
 @asynccontextmanager
-async def _admin(dsn: str, **limits: float) -> AsyncIterator[Any]:
-    connection = await connect(dsn, application_name="apply-ledger migrate", limits=replace(_LIMITS, **limits))
+async def _connect_as_admin(dsn: str, **timeouts: float) -> AsyncIterator[Any]:
+    connection = await connect(dsn, application_name="apply-ledger migrate", timeouts=replace(_TIMEOUTS, **timeouts))
     try:
         yield connection
     finally:
-        await connection.close(timeout=_LIMITS.connect)
+        await connection.close(timeout=_TIMEOUTS.connect)
 
 
-async def _applied(connection: Any) -> dict[str, bytes]:
-    if not await connection.fetchval(query("has_migrations")):
+async def _fetch_applied(connection: Any) -> dict[str, bytes]:
+    if not await connection.fetchval(get_query("has_migrations")):
         return {}
-    return {row["version"]: row["checksum"] for row in await connection.fetch(query("applied_migrations"))}
+    return {row["version"]: row["checksum"] for row in await connection.fetch(get_query("applied_migrations"))}
 
 
-def _missing(files: tuple[Migration, ...], applied: Mapping[str, bytes]) -> list[Migration]:
+def _find_pending(files: tuple[Migration, ...], applied: Mapping[str, bytes]) -> list[Migration]:
     known = {migration.version for migration in files}
     if newer := sorted(set(applied) - known):
         raise NewerDatabaseError(
-            checked="the migrations of the ledger's database",
+            f"The database has migrations from a newer version of apply-ledger: {', '.join(newer)}.",
+            checked="the database migrations",
             expected=f"none after {files[-1].version}",
             found=", ".join(newer),
-            next_action="install the newer program; the schema cannot be downgraded",
+            next_action="upgrade apply-ledger; the schema cannot be downgraded",
         )
     for migration in files:
         if applied.get(migration.version, migration.checksum) != migration.checksum:
-            raise EditedMigrationError(
+            raise MigrationError(
+                f"Migration {migration.version} was edited after it was applied.",
                 checked=f"the migration file {migration.version}",
-                expected=f"the bytes that were applied, sha256 {applied[migration.version].hex()}",
+                expected=f"sha256 {applied[migration.version].hex()}",
                 found=f"sha256 {migration.checksum.hex()}",
-                next_action="restore the file as it was and put the change into a new one",
+                next_action="restore the file and put the change in a new migration",
             )
     missing = [migration for migration in files if migration.version not in applied]
     if missing and applied and missing[0].version < max(applied):
-        raise MigrationFileError(
+        raise MigrationError(
+            f"Migration {missing[0].version} is numbered before {max(applied)}, which is already applied.",
             checked=f"the migration file {missing[0].version}",
-            expected=f"a number above {max(applied)}, which is applied already",
-            found="a number below it",
+            expected=f"a number above {max(applied)}",
+            found=missing[0].version,
             next_action="give the new file the next free number",
         )
     return missing
@@ -166,24 +157,29 @@ async def _apply(connection: Any, migration: Migration) -> None:
     try:
         async with transaction(connection):
             await connection.execute(migration.text)
-            await connection.execute(query("record_migration"), migration.version, migration.checksum)
+            await connection.execute(get_query("record_migration"), migration.version, migration.checksum)
     except DRIVER_ERRORS as exc:
-        raise MigrationFailedError(
+        raise MigrationError(
+            f"Migration {migration.version} failed and was rolled back.",
             checked=f"the migration {migration.version}",
-            expected="that the database accepts it",
+            expected="success",
             found=f"{exc} [{getattr(exc, 'sqlstate', None) or type(exc).__name__}]",
-            next_action="nothing of this file was kept; correct the cause and migrate again",
+            next_action="fix the cause and migrate again",
         ) from exc
 
 
-def _verifier(role: str, password: str) -> str:
-    """SCRAM-SHA-256 as PostgreSQL stores it (RFC 5803). ASCII alone, because SASLprep would choose a spelling."""
+def _build_scram_verifier(role: str, password: str) -> str:
+    """Return a SCRAM-SHA-256 verifier (RFC 5803). Requiring ASCII avoids SASLprep normalization."""
     if role not in LOGIN_ROLES or not password or not (password.isascii() and password.isprintable()):
-        raise PasswordRefusedError(
+        problem = (
+            "it is not a login role" if role not in LOGIN_ROLES else "the password is empty or not printable ASCII"
+        )
+        raise MigrationError(
+            f"Cannot set the password of role {role}: {problem}.",
             checked=f"the password of the role {role}",
-            expected=f"one of {', '.join(LOGIN_ROLES)} with a password of printable ASCII",
-            found="another role" if role not in LOGIN_ROLES else "an empty password, or other characters",
-            next_action="choose another password",
+            expected="a login role and a printable ASCII password",
+            found="an invalid role or password",
+            next_action=f"use a printable ASCII password and one of {', '.join(LOGIN_ROLES)}",
         )
     salt = os.urandom(16)
     salted = hashlib.pbkdf2_hmac("sha256", password.encode("ascii"), salt, _SCRAM_ITERATIONS)

@@ -1,8 +1,7 @@
-"""A hint that something was ordered, so that an idle writer looks at once: NOTIFY behind the commit, never in it.
+"""Notifications that wake idle writers when a command arrives.
 
-A commit that notifies takes a lock of the whole server, and the inbox is filled together with the log; so the hint is
-sent by a statement of its own afterwards, at most ten times a second, and may get lost. Nothing depends on it:
-writers look at the inbox from time to time as well.
+NOTIFY takes a server-wide lock at commit, so it is sent after the command's transaction and at most ten times a second.
+A lost notification is harmless because writers also poll the inbox.
 """
 
 from __future__ import annotations
@@ -15,97 +14,96 @@ from typing import Any
 import structlog
 
 from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.connect import Limits, open_connection
+from ledger.store.db.connect import Timeouts, open_connection
 from ledger.store.db.errors import StoreError
 from ledger.store.db.sqlstates import DRIVER_ERRORS
 
 _log = structlog.get_logger(__name__)
 
 CHANNEL = "apply_ledger_commands"
-_REST = 0.1
-_CLOSE_WITHIN = 2.0
+_MIN_INTERVAL = 0.1
+_CLOSE_TIMEOUT = 2.0
 
 
 class CommandNotifier:
-    """Sends hints in the background, several at once where they come quickly."""
+    """Send notifications in the background, batching bursts."""
 
     def __init__(self, send: Callable[[list[int]], Awaitable[object]]) -> None:
-        """``send`` notifies of these bindings; what it raises of the store's errors is the hint's loss."""
+        """Use ``send`` to notify a list of binding IDs. Its errors are logged and ignored."""
         self._send = send
-        self._waiting: set[int] = set()
+        self._pending: set[int] = set()
         self._task: asyncio.Task[None] | None = None
-        self._resting = asyncio.Event()
+        self._closing = asyncio.Event()
 
-    def ring(self, binding_id: int) -> None:
-        """Something was ordered on a binding."""
-        self._waiting.add(binding_id)
+    def notify(self, binding_id: int) -> None:
+        """Queue a notification for a binding."""
+        self._pending.add(binding_id)
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._run(), name="doorbell: ring")
+            self._task = asyncio.create_task(self._run(), name="command notifier")
 
     async def close(self) -> None:
-        """Send what waits, and end."""
-        self._resting.set()
+        """Send the pending notifications and stop."""
+        self._closing.set()
         if self._task is not None:
             with suppress(TimeoutError):
-                async with asyncio.timeout(_CLOSE_WITHIN):
-                    await asyncio.gather(self._task, return_exceptions=True)  # its cancellation is not ours
+                async with asyncio.timeout(_CLOSE_TIMEOUT):
+                    await asyncio.gather(self._task, return_exceptions=True)  # Ignore the task's cancellation.
 
     async def _run(self) -> None:
-        while self._waiting:
-            bindings, self._waiting = sorted(self._waiting), set()
+        while self._pending:
+            bindings, self._pending = sorted(self._pending), set()
             try:
                 await self._send(bindings)
             except StoreError as exc:
-                _log.info("writers were not told of an order, they find it by themselves", error=str(exc))
-            except Exception:  # noqa: BLE001 - a hint must not keep whoever orders from closing; the defect is logged whole
-                _log.exception("writers were not told of an order because of a defect, they find it by themselves")
+                _log.info("could not notify writers, relying on polling", error=str(exc))
+            except Exception:  # noqa: BLE001 - a failed notification must not fail the command
+                _log.exception("unexpected error while notifying writers, relying on polling")
             with suppress(TimeoutError):
-                async with asyncio.timeout(_REST):
-                    await self._resting.wait()
+                async with asyncio.timeout(_MIN_INTERVAL):
+                    await self._closing.wait()
 
 
 class CommandListener:
-    """Listens for hints on a connection of its own, and hands them to the writers of this process."""
+    """Listen on a dedicated connection and wake the writers of this process."""
 
-    def __init__(self, dsn: str, *, look_every: float = 5.0, limits: Limits | None = None) -> None:
-        """``look_every``: seconds between two looks whether the connection still works, and before a new one."""
+    def __init__(self, dsn: str, *, check_interval: float = 5.0, timeouts: Timeouts | None = None) -> None:
+        """Check the connection, or reconnect, every ``check_interval`` seconds."""
         self._dsn = dsn
-        self._look_every = look_every
-        self._limits = limits or Limits()
+        self._check_interval = check_interval
+        self._timeouts = timeouts or Timeouts()
         self._events: dict[str, asyncio.Event] = {}
         self.is_listening = False
-        """Whether it listens now."""
 
-    def of(self, binding_id: int) -> asyncio.Event:
-        """Set when something is ordered on the binding; whoever waits for it clears it before looking."""
+    def subscribe(self, binding_id: int) -> asyncio.Event:
+        """Return an event that is set when the binding gets a command. Clear it before reading the inbox."""
         return self._events.setdefault(str(binding_id), asyncio.Event())
 
     async def run_until(self, stop: asyncio.Event) -> None:
-        """Listen until ``stop`` is set; a database that is unreachable is tried again."""
+        """Listen until ``stop`` is set, reconnecting as needed."""
         while not stop.is_set():
             try:
                 await self._listen(stop)
             except DRIVER_ERRORS as exc:
-                _log.info("hints of orders cannot be heard now, writers look by themselves", why=type(exc).__name__)
+                _log.info("cannot listen for commands, relying on polling", error=type(exc).__name__)
             self.is_listening = False
-            await wait_unless_stopped(stop, self._look_every)
+            await wait_unless_stopped(stop, self._check_interval)
 
     async def _listen(self, stop: asyncio.Event) -> None:
-        connection = await open_connection(self._dsn, application_name="apply-ledger doorbell", limits=self._limits)
+        connection = await open_connection(self._dsn, application_name="apply-ledger listener", timeouts=self._timeouts)
         try:
-            async with asyncio.timeout(self._limits.command):  # the driver gives this statement no limit
-                await connection.add_listener(CHANNEL, self._heard)
+            async with asyncio.timeout(self._timeouts.command):  # add_listener() has no timeout.
+                await connection.add_listener(CHANNEL, self._handle_notification)
             self.is_listening = True
-            for event in self._events.values():  # what was ordered while nobody listened
+            for event in self._events.values():  # Commands may have arrived while disconnected.
                 event.set()
             while not stop.is_set():
-                await wait_unless_stopped(stop, self._look_every)
-                await connection.execute("select 1", timeout=self._look_every)
+                await wait_unless_stopped(stop, self._check_interval)
+                await connection.execute("select 1", timeout=self._check_interval)
         finally:
             connection.terminate()
 
-    def _heard(self, _connection: Any, _process: int, _channel: str, payload: str) -> None:
-        """Every role of the database may notify, of anything: what nobody here waits for is left alone."""
+    def _handle_notification(self, _connection: Any, _process: int, _channel: str, payload: str) -> None:
+        """Wake the binding's subscriber. Any role can send any payload, so ignore unknown ones."""
         event = self._events.get(payload)
         if event is not None:
             event.set()

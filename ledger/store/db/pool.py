@@ -1,8 +1,7 @@
-"""A small pool on which the named queries run, each call bounded in time and asked again where that helps.
+"""A connection pool that runs named queries with timeouts and retries.
 
-Every call that goes through here is either a read or names what it records by an id or a digest, so asking again after
-a lost connection changes nothing. Session state (settings, locks, LISTEN, cursors) never goes through a pool: giving a
-connection back does not clear it.
+Every query is a read or an idempotent write, so it is safe to retry after a lost connection. Connections are not reset
+on release: do not use the pool for session settings, session locks or LISTEN.
 """
 
 from __future__ import annotations
@@ -16,126 +15,126 @@ from typing import Any, Self, TypeVar
 import asyncpg
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_delay, wait_random_exponential
 
-from ledger.store.db.connect import Limits, check_server, server_settings, validate_dsn
+from ledger.store.db.connect import Timeouts, build_session_settings, check_server, validate_dsn
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.notifications import CommandNotifier
-from ledger.store.db.sql_files import query
-from ledger.store.db.sqlstates import DRIVER_ERRORS, is_transient, translated
+from ledger.store.db.sql_files import get_query
+from ledger.store.db.sqlstates import DRIVER_ERRORS, is_transient, translate_error
 
-ASKED: Mapping[str, str] = {
-    "append": "what the writer recorded",
-    "applied_and_next": "what the writer recorded",
-    "append_control": "what was recorded beside the writer",
-    "add_plan_coverage": "storing the plan",
-    "add_plan_lines": "storing the plan",
-    "open_plan": "storing the plan",
-    "seal_plan": "storing the plan",
-    "store_artifact": "storing the plan's manifest",
-    "store_detail": "storing the whole list of an event",
-    "register_binding": "the destination's place in the ledger",
-    "submit_commit": "the commit",
-    "submit_commits": "the commits",
-    "submit_order": "the order",
-    "close_command": "the end of an order",
-    "refuse_message": "the refusal of a message",
-    "claim": "the claim to be the writer of the destination",
-    "renew": "the writer's hold on the destination",
-    "release": "the end of the writer's hold on the destination",
-    "claim_relay": "the claim to relay events",
-    "advance_relay": "how far events were relayed",
-    "release_relay": "the end of a relay",
-    "send_heartbeat": "what a worker says of itself",
-    "remove_worker": "the end of a worker",
-    "create_api_token": "the new token",
-    "revoke_api_token": "the end of a token",
-    "use_api_token": "the use of a token",
-    "ring": "telling writers that something was ordered",
+QUERY_ACTIONS: Mapping[str, str] = {
+    "append": "append events",
+    "applied_and_next": "append events",
+    "append_control": "append control events",
+    "add_plan_coverage": "store the plan",
+    "add_plan_lines": "store the plan",
+    "open_plan": "store the plan",
+    "seal_plan": "store the plan",
+    "store_artifact": "store the manifest",
+    "store_detail": "store the event details",
+    "register_binding": "register the destination",
+    "submit_commit": "submit the commit",
+    "submit_commits": "submit the commits",
+    "submit_command": "submit the command",
+    "close_command": "close the command",
+    "refuse_message": "record the refused message",
+    "claim": "claim the writer lease",
+    "renew": "renew the writer lease",
+    "release": "release the writer lease",
+    "claim_relay": "claim the relay",
+    "advance_relay": "advance the relay cursor",
+    "release_relay": "release the relay",
+    "send_heartbeat": "send the worker heartbeat",
+    "remove_worker": "unregister the worker",
+    "create_api_token": "create the token",
+    "revoke_api_token": "revoke the token",
+    "use_api_token": "record the token's last use",
+    "notify_writers": "notify the writers",
 }
-"""By query: every one that calls a function of the ledger, which may refuse with a state of its own."""
+"""Descriptions of the queries that write, for error messages."""
 
 
-def words_of(name: str) -> str:
-    """What was asked by a named query; one that only reads says what it reads."""
-    return ASKED.get(name) or f"reading the ledger ({name.replace('_', ' ')})"
+def describe_query(name: str) -> str:
+    """Return a verb phrase that describes a named query."""
+    return QUERY_ACTIONS.get(name) or f"read the ledger ({name.replace('_', ' ')})"
 
 
 T = TypeVar("T")
-_CLOSE_WITHIN = 5.0
+_CLOSE_TIMEOUT = 5.0
 
 
-async def ask_again(seconds: float, work: Callable[..., Awaitable[T]], *arguments: Any) -> T:
-    """Repeat what failed for transient reasons, for at most ``seconds``; the first other error is raised as it is.
+async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    """Call ``func``, retrying transient errors for up to ``seconds``.
 
-    The first attempt bypasses tenacity: it nearly always succeeds, and it runs once for every operation.
+    The first attempt bypasses tenacity because it is on the path of every write and nearly always succeeds.
     """
-    began = time.monotonic()
+    started = time.monotonic()
     try:
-        return await work(*arguments)
-    except Exception as exc:  # raised again where it is no transient one of the driver's
+        return await func(*arguments)
+    except Exception as exc:
         if not is_transient(exc):
             raise
-        first: list[Exception] = [exc]
+        first_error: list[Exception] = [exc]
 
-    async def again() -> T:
-        if first:
-            raise first.pop()
-        return await work(*arguments)
+    async def attempt() -> T:
+        if first_error:
+            raise first_error.pop()
+        return await func(*arguments)
 
     retrying = AsyncRetrying(
         retry=retry_if_exception(is_transient),
-        stop=stop_after_delay(seconds - (time.monotonic() - began)),
+        stop=stop_after_delay(seconds - (time.monotonic() - started)),
         wait=wait_random_exponential(multiplier=0.02, max=1.0),
         reraise=True,
     )
-    return await retrying(again)
+    return await retrying(attempt)
 
 
 @contextmanager
-def store_errors(doing: str) -> Iterator[None]:
-    """Turn the driver's errors into the store's. A value of the wrong Python type is a defect and passes."""
+def translate_errors(action: str) -> Iterator[None]:
+    """Translate driver errors to store errors. ``action`` completes the sentence "Could not ..."."""
     try:
         yield
     except DRIVER_ERRORS as exc:
-        # The driver raises this very class for a parameter it cannot encode; the server's own are subclasses of it.
+        # A plain DataError means that a parameter has the wrong type, which is a bug. Server errors are subclasses.
         if type(exc) is asyncpg.DataError:
             raise
-        raise translated(exc, doing=doing) from exc
-    except OverflowError as exc:  # the driver decodes what a superuser may have stored
+        raise translate_error(exc, action=action) from exc
+    except OverflowError as exc:  # For example, a timestamp after the year 9999.
         raise UnreadableValueError(
-            checked=doing,
-            expected="values that an append can have stored",
+            f"Could not {action}: a stored value is out of range.",
+            checked=f"the request to {action}",
+            expected="values written by apply-ledger",
             found=f"{type(exc).__name__}: {exc}",
-            next_action="run 'apply-ledger verify': the log was edited",
+            next_action="run 'apply-ledger verify' to find the edited rows",
         ) from exc
 
 
 @asynccontextmanager
 async def transaction(connection: Any) -> AsyncIterator[None]:
-    """One transaction whose first error is the one that is raised.
+    """Run a transaction, preserving the original error if the rollback fails too.
 
-    The driver's own context manager rolls back on a lost connection too, and that error would hide the cause (FF26).
+    The driver's context manager would replace it with the rollback's error on a lost connection (FF26).
     """
-    work = connection.transaction()
-    await work.start()
+    tx = connection.transaction()
+    await tx.start()
     try:
         yield
-    except BaseException:  # a cancellation too must roll back before it goes on
+    except BaseException:  # Roll back on cancellation too.
         if not connection.is_closed():
             with suppress(*DRIVER_ERRORS):
-                await work.rollback()
+                await tx.rollback()
         raise
-    await work.commit()
+    await tx.commit()
 
 
 class Session:
-    """Runs named queries through a pool."""
+    """A connection pool for named queries."""
 
-    def __init__(self, pool: Any, limits: Limits, retry_for: float) -> None:
+    def __init__(self, pool: Any, timeouts: Timeouts, retry_for: float) -> None:
         self._pool = pool
-        self._limits = limits
-        self._ask_again_for = retry_for
-        self.notifier = CommandNotifier(lambda bindings: self.rows("ring", bindings))
-        """Tells writers that something was ordered."""
+        self._timeouts = timeouts
+        self._retry_for = retry_for
+        self.notifier = CommandNotifier(lambda bindings: self.fetch_all("notify_writers", bindings))
 
     @classmethod
     async def open(
@@ -143,132 +142,122 @@ class Session:
         dsn: str,
         *,
         application_name: str,
-        limits: Limits,
+        timeouts: Timeouts,
         connections: int,
         retry_for: float,
         allow_unsafe_fsync: bool,
     ) -> Self:
-        """Open the pool and look at the server once.
-
-        Raises:
-            LedgerUnavailableError, LedgerPermissionError, UnsafeServerError, NotMigratedError, NewerDatabaseError:
-                as they say.
-        """
+        """Open the pool and check the server. See ``Ledger.open`` for the errors."""
         pool = asyncpg.create_pool(
             validate_dsn(dsn),
             min_size=0,
             max_size=connections,
-            timeout=limits.connect,
-            command_timeout=limits.command,
-            server_settings=server_settings(application_name, limits),
-            # A transaction that is still open is rolled back all the same. Beyond that no call of ours leaves anything
-            # behind in its session, and clearing it would be a round trip more for each.
-            reset=_nothing_to_clear,
+            timeout=timeouts.connect,
+            command_timeout=timeouts.command,
+            server_settings=build_session_settings(application_name, timeouts),
+            # Queries leave no session state, so save the round trip. Open transactions are still rolled back.
+            reset=_skip_reset,
         )
-        with store_errors("the connection to the ledger's database"):
+        with translate_errors("connect to the ledger database"):
             await pool
         try:
-            # Somebody waits in front of this: a server that is away is told soon, not after all of retry_for.
-            await cls(pool, limits, min(retry_for, limits.open)).run(
+            # Report an unreachable server quickly, since a user may be waiting.
+            await cls(pool, timeouts, min(retry_for, timeouts.open)).run(
                 lambda connection: check_server(connection, allow_unsafe_fsync=allow_unsafe_fsync),
-                doing="the connection to the ledger's database",
+                action="connect to the ledger database",
             )
-        except BaseException:  # whatever it was, the pool must not stay open
+        except BaseException:
             pool.terminate()
             raise
-        return cls(pool, limits, retry_for)
+        return cls(pool, timeouts, retry_for)
 
     async def close(self) -> None:
-        """Close the pool; after a few seconds without asking for the connections back."""
+        """Close the pool, terminating connections that are still busy after a few seconds."""
         try:
             await self.notifier.close()
-        finally:  # also where the wait for the last hint was cancelled
+        finally:
             await self._close_pool()
 
     async def _close_pool(self) -> None:
         try:
-            async with asyncio.timeout(_CLOSE_WITHIN):
+            async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await self._pool.close()
         except TimeoutError:
             self._pool.terminate()
 
-    async def run(self, work: Callable[[Any], Awaitable[T]], *, doing: str) -> T:
-        """Run ``work`` with one connection, again where the connection failed.
+    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+        """Call ``func`` with a connection. Retry transient errors and raise others as ``StoreError``."""
+        with translate_errors(action):
+            return await retry_transient(self._retry_for, self._run_once, func)
 
-        Raises:
-            StoreError: by SQLSTATE.
-        """
-        with store_errors(doing):
-            return await ask_again(self._ask_again_for, self._once, work)
+    async def fetch_all(self, name: str, *arguments: Any, action: str | None = None) -> list[Any]:
+        """Return all rows of a named query. ``action`` overrides its description in errors."""
+        text, description = get_query(name), action or describe_query(name)
+        return await self.run(lambda connection: connection.fetch(text, *arguments), action=description)
 
-    async def rows(self, name: str, *arguments: Any, doing: str | None = None) -> list[Any]:
-        """All rows of a named query; ``doing`` names what was asked better than the query does."""
-        text, asked = query(name), doing or words_of(name)
-        return await self.run(lambda connection: connection.fetch(text, *arguments), doing=asked)
+    async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Any:
+        """Return the first row of a named query, or None."""
+        text, description = get_query(name), action or describe_query(name)
+        return await self.run(lambda connection: connection.fetchrow(text, *arguments), action=description)
 
-    async def row(self, name: str, *arguments: Any, doing: str | None = None) -> Any:
-        """The first row of a named query, or None; ``doing`` as for :meth:`rows`."""
-        text, asked = query(name), doing or words_of(name)
-        return await self.run(lambda connection: connection.fetchrow(text, *arguments), doing=asked)
+    async def fetch_value(self, name: str, *arguments: Any) -> Any:
+        """Return the first column of the first row of a named query, or None."""
+        text = get_query(name)
+        return await self.run(lambda connection: connection.fetchval(text, *arguments), action=describe_query(name))
 
-    async def value(self, name: str, *arguments: Any) -> Any:
-        """The first value of a named query, or None."""
-        text = query(name)
-        return await self.run(lambda connection: connection.fetchval(text, *arguments), doing=words_of(name))
-
-    async def _once(self, work: Callable[[Any], Awaitable[T]]) -> T:
-        async with self._connection() as connection:
-            return await work(connection)
+    async def _run_once(self, func: Callable[[Any], Awaitable[T]]) -> T:
+        async with self._acquire() as connection:
+            return await func(connection)
 
     @asynccontextmanager
-    async def _connection(self) -> AsyncIterator[Any]:
+    async def _acquire(self) -> AsyncIterator[Any]:
         task = asyncio.current_task()
-        requests = 0 if task is None else task.cancelling()
-        connection = await self._pool.acquire(timeout=self._limits.acquire)
+        cancellations = 0 if task is None else task.cancelling()
+        connection = await self._pool.acquire(timeout=self._timeouts.acquire)
         try:
-            if task is not None and task.cancelling() > requests:
-                # the driver drops a cancellation that comes together with the connection that it waits for
+            if task is not None and task.cancelling() > cancellations:
+                # The driver swallows a cancellation that arrives at the same time as the connection.
                 raise asyncio.CancelledError
             yield connection
         finally:
-            await self._pool.release(connection, timeout=_CLOSE_WITHIN)
+            await self._pool.release(connection, timeout=_CLOSE_TIMEOUT)
 
 
-async def _nothing_to_clear(_connection: Any) -> None:
-    """See where the pool is made."""
+async def _skip_reset(_acquire: Any) -> None:
+    """Leave a released connection as it is."""
 
 
 K = TypeVar("K")
-PAGE = 5000
-_PIECE = 500
-"""Rows that are given at once. Between two pieces the connection is read: a server whose words nobody takes stops."""
+PAGE_SIZE = 5000
+_CHUNK_SIZE = 500
+"""Rows per chunk. The event loop drains the socket between chunks, so that the server keeps sending."""
 
 
 async def read_ahead(
-    page_after: Callable[[K], Awaitable[list[Any]]],
+    fetch_page: Callable[[K], Awaitable[list[Any]]],
     start: K,
-    last_of: Callable[[list[Any]], K],
+    get_last_key: Callable[[list[Any]], K],
     *,
-    piece: int = _PIECE,
+    chunk_size: int = _CHUNK_SIZE,
 ) -> AsyncGenerator[list[Any], None]:
-    """The rows of all pages, some at a time; the next page is asked for before the one at hand is given.
+    """Yield rows in chunks while prefetching the next page.
 
     Args:
-        page_after: asks for up to :data:`PAGE` rows behind a place; fewer are the last ones.
-        start: the place behind which the first page begins.
-        last_of: the place of the last of some rows.
-        piece: how many are given at once.
+        fetch_page: Returns up to :data:`PAGE_SIZE` rows after a key. A short page is the last.
+        start: The key before the first row.
+        get_last_key: Returns the key of a page's last row.
+        chunk_size: The number of rows per chunk.
     """
-    rows = await page_after(start)
+    rows = await fetch_page(start)
     while rows:
-        more = len(rows) == PAGE
-        following = asyncio.ensure_future(page_after(last_of(rows))) if more else None
+        has_more = len(rows) == PAGE_SIZE
+        next_page = asyncio.ensure_future(fetch_page(get_last_key(rows))) if has_more else None
         try:
-            for first in range(0, len(rows), piece):
+            for offset in range(0, len(rows), chunk_size):
                 await asyncio.sleep(0)
-                yield rows[first : first + piece]
-            rows = [] if following is None else await following
+                yield rows[offset : offset + chunk_size]
+            rows = [] if next_page is None else await next_page
         finally:
-            if following is not None:
-                following.cancel()
-                await asyncio.gather(following, return_exceptions=True)
+            if next_page is not None:
+                next_page.cancel()
+                await asyncio.gather(next_page, return_exceptions=True)

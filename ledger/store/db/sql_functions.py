@@ -1,8 +1,7 @@
-"""The functions that the migrations make: what the database must hold, word for word.
+"""Expected definitions of the database functions, parsed from the migrations.
 
-A trigger of the right name that calls another function, or a function of the right name with another body, refuses
-nothing. Functions whose body is one SQL statement (``begin atomic``) are kept by PostgreSQL as a tree that each version
-writes down otherwise; of them language and rights are compared, and what they compute is checked by whoever uses it.
+``verify`` compares them with the database to detect a replaced function. PostgreSQL stores ``begin atomic`` bodies as
+parse trees that differ between versions, so only the other attributes of those functions are compared.
 """
 
 from __future__ import annotations
@@ -12,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 
-from ledger.store.db.sql_files import migrations
+from ledger.store.db.sql_files import load_migrations
 
-_DEFINED = re.compile(
+_FUNCTION_STATEMENT = re.compile(
     r"^create (?:or replace )?function ledger\.(?P<name>\w+)\s*\((?P<head>.*?)"
     r"^(?:as \$\$(?P<body>.*?)\$\$|begin atomic$)"
     r"|^(?:drop function|alter function(?= \S+ rename to )) ledger\.(?P<dropped>\w+)",
@@ -26,7 +25,7 @@ _SETTING = re.compile(r"\bset (\w+) = (.*?)(?=\s+set \w+ =|\s*\Z)", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class SqlFunction:
-    """A function as PostgreSQL keeps it: body, language, whose rights it has, its own settings."""
+    """The attributes of a function as stored in ``pg_proc``."""
 
     body: str
     language: str
@@ -35,23 +34,19 @@ class SqlFunction:
 
 
 @cache
-def defined_functions() -> Mapping[str, SqlFunction]:
-    """Every function of the schema ``ledger`` as the last migration that names it leaves it.
-
-    Raises:
-        MigrationFileError: a migration cannot be read.
-    """
-    found: dict[str, SqlFunction] = {}
-    for migration in migrations():
-        for match in _DEFINED.finditer(migration.text):
+def load_expected_functions() -> Mapping[str, SqlFunction]:
+    """Return the latest definition of each function in the ``ledger`` schema, by name."""
+    functions: dict[str, SqlFunction] = {}
+    for migration in load_migrations():
+        for match in _FUNCTION_STATEMENT.finditer(migration.text):
             if match["dropped"]:
-                found.pop(match["dropped"], None)
+                functions.pop(match["dropped"], None)
             else:
-                found[match["name"]] = _function(match["head"], match["body"])
-    return found
+                functions[match["name"]] = _parse_function(match["head"], match["body"])
+    return functions
 
 
-def _function(head: str, body: str | None) -> SqlFunction:
+def _parse_function(head: str, body: str | None) -> SqlFunction:
     language = _LANGUAGE.search(head)
     return SqlFunction(
         body=body or "",

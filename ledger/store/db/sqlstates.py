@@ -1,7 +1,7 @@
-"""The one table from SQLSTATE to exception class, and the translation of driver errors.
+"""Translation of driver errors to store errors.
 
-asyncpg has no class for states of our own (``LG...``), so everything is told apart by ``sqlstate``, never by the
-driver's class. ``DETAIL`` of our own states is JSON and becomes ``facts``. The tests compare the table with ``sql/``.
+Errors are classified by SQLSTATE because asyncpg has no classes for the ledger's custom ``LG`` codes. The ``DETAIL`` of
+a custom code is JSON and becomes ``StoreError.facts``.
 """
 
 from __future__ import annotations
@@ -18,187 +18,153 @@ from ledger.store.db.errors import StoreError
 
 
 @dataclass(frozen=True, slots=True)
-class Meaning:
-    """What a state means: its class, what was expected, what to do next."""
+class ErrorSpec:
+    """The error class and texts for a SQLSTATE."""
 
     error: type[StoreError]
     expected: str
     next_action: str
 
 
-_ALARM = "stop the writers of this binding, run 'apply-ledger verify', and find out who wrote the other content"
-_ASK_AGAIN = "try again; if it fails again, check the database server's log"
-_DEFECT = "this is a defect of the calling program; report it with the text of this error"
+_INVESTIGATE = "stop the writers of this binding, run 'apply-ledger verify' and investigate the conflict"
+_RETRY = "try again, and check the database server's log if the error persists"
+_REPORT_BUG = "report this error as a bug"
 
-OWN_STATES: Mapping[str, Meaning] = {
-    "LG001": Meaning(
-        errors.FencedWriterError,
-        "the owner and epoch that hold the binding",
-        "nothing was appended; let the process that holds the binding continue, or restart the writer",
+CUSTOM_STATES: Mapping[str, ErrorSpec] = {
+    "LG001": ErrorSpec(errors.FencedWriterError, "the current lease", "let the new writer continue the run"),
+    "LG002": ErrorSpec(errors.EpochMovedError, "an unchanged epoch", "claim the lease again"),
+    "LG003": ErrorSpec(errors.LeaseHeldError, "a free lease", "wait for the lease, or let its holder apply the run"),
+    "LG004": ErrorSpec(errors.EventConflictError, "a new event or an identical retry", _INVESTIGATE),
+    "LG005": ErrorSpec(errors.InvalidCallError, "an unchanged chain head", "reload the binding and try again"),
+    "LG006": ErrorSpec(errors.SettlePeriodError, "no active settle period", "wait for the settle period to end"),
+    "LG007": ErrorSpec(errors.BodyTooLargeError, "a body of at most 256 KiB", "shorten the body"),
+    "LG008": ErrorSpec(errors.InvalidCallError, "at most 500 events in one append", "split the batch"),
+    "LG009": ErrorSpec(errors.InvalidCallError, "a permitted event kind", _REPORT_BUG),
+    "LG010": ErrorSpec(errors.UnknownBindingError, "a registered binding", "commit a plan for this destination first"),
+    "LG011": ErrorSpec(errors.AlarmError, "no change to recorded data", "find out who attempted the change"),
+    "LG012": ErrorSpec(
+        errors.CommitConflictError, "the original commit", "let the first commit finish, or commit a new plan"
     ),
-    "LG002": Meaning(errors.EpochMovedError, "the epoch that was read before the claim", "claim again"),
-    "LG003": Meaning(
-        errors.LeaseHeldError, "a free lease", "wait until it is released or runs out, or leave the run to that process"
+    "LG013": ErrorSpec(errors.RunChecksumConflictError, "the committed plan", "create and commit a new plan"),
+    "LG014": ErrorSpec(
+        errors.PolicyConflictError, "the committed policy", "stop the run, then resume it with the new policy"
     ),
-    "LG004": Meaning(errors.EventConflictError, "the content of the first time under a known event id", _ALARM),
-    "LG005": Meaning(
-        errors.HeadMismatchError, "the head that the caller believes in", "read the binding again, then decide again"
+    "LG015": ErrorSpec(
+        errors.UnknownRunError, "a committed run", "commit the run, or list runs with `apply-ledger runs`"
     ),
-    "LG006": Meaning(errors.SettlePeriodError, "that earlier requests have settled", "wait for the seconds named"),
-    "LG007": Meaning(errors.BodyTooLargeError, "a body of at most 256 KiB", "shorten it, or store its list as detail"),
-    "LG008": Meaning(errors.TooManyEventsError, "at most 500 events in one append", "append in several calls"),
-    "LG009": Meaning(errors.KindNotAllowedError, "a kind that this function appends", _DEFECT),
-    "LG010": Meaning(errors.UnknownBindingError, "a registered binding", "commit a plan for this destination first"),
-    "LG011": Meaning(
-        errors.AppendOnlyError, "that what is written stays as it is", "record a new fact instead; find out who tried"
-    ),
-    "LG012": Meaning(
-        errors.CommitConflictError,
-        "the content that was committed first",
-        "let the first commit finish, or make and commit a fresh plan",
-    ),
-    "LG013": Meaning(
-        errors.RunChecksumConflictError,
-        "the plan with which this run was committed",
-        "the run's files were changed after the commit; make and commit a fresh plan",
-    ),
-    "LG014": Meaning(
-        errors.PolicyConflictError,
-        "the policy with which this run was committed",
-        "stop the run, then resume it with the other policy",
-    ),
-    "LG015": Meaning(
-        errors.UnknownRunError,
-        "a run that was committed on this binding",
-        "`apply-ledger runs` lists them; or commit this one",
-    ),
-    "LG016": Meaning(
+    "LG016": ErrorSpec(
         errors.RunFinishedError,
         "a run that has not ended",
-        "`apply-ledger runs show RUN` tells how it ended; one that was not applied is continued by `apply-ledger resume"
-        " RUN`, and what an applied one lacks needs a fresh plan",
+        "check its result with `apply-ledger runs show RUN`, then resume it if it is incomplete or create a new plan",
     ),
-    "LG017": Meaning(
+    "LG017": ErrorSpec(
         errors.RunStillOpenError,
-        "a run that has ended and has no open order",
-        "leave it to its writer; where none runs, `apply-ledger apply` with the same plan (or `work`) continues it",
+        "an ended run without open commands",
+        "wait for its writer, or start one with `apply-ledger apply` or `apply-ledger work`",
     ),
-    "LG018": Meaning(
+    "LG018": ErrorSpec(
         errors.CommandConflictError,
-        "an open order with this content",
-        "leave it to the open order, which `apply-ledger runs show RUN` shows; or stop the run, then order it anew",
+        "no conflicting command",
+        "wait for the command listed by `apply-ledger runs show RUN`, or stop the run and try again",
     ),
-    "LG019": Meaning(errors.PlanConflictError, "the plan that the checksum names", _ALARM),
-    "LG020": Meaning(errors.ArtifactConflictError, "the artifact that was stored first", _ALARM),
-    "LG021": Meaning(errors.InvalidCallError, "arguments that belong together", _DEFECT),
-    "LG022": Meaning(errors.DoubtDroppedError, "that a mark is moved with the outcome of what it marked", _DEFECT),
-    "LG023": Meaning(
-        errors.RunUnderWriterError, "a run that was never committed here", "leave the run to its writer, or stop it"
-    ),
-    "LG024": Meaning(
-        errors.MessageConflictError,
-        "the message that was refused from this place before",
-        "find out whether the topic was recreated; an intake that starts again needs a topic with another name",
-    ),
-    "LG025": Meaning(errors.RelayHeldError, "a relay that is free", "leave it to the process that relays now"),
-    "LG026": Meaning(
-        errors.RelayFencedError, "the claim that holds the relay", "nothing: the process that holds it now continues"
-    ),
-    "LG027": Meaning(errors.RelayCursorError, "a place further on in this very log", _ALARM),
-    "LG030": Meaning(
+    "LG019": ErrorSpec(errors.AlarmError, "a plan that matches its checksum", _INVESTIGATE),
+    "LG020": ErrorSpec(errors.AlarmError, "the original artifact", _INVESTIGATE),
+    "LG021": ErrorSpec(errors.InvalidCallError, "valid arguments", _REPORT_BUG),
+    "LG022": ErrorSpec(errors.InvalidCallError, "the outcome and the marker change in one append", _REPORT_BUG),
+    "LG023": ErrorSpec(errors.InvalidCallError, "an uncommitted run", "let the writer finish the run, or stop it"),
+    "LG024": ErrorSpec(errors.MessageConflictError, "the original message", "check whether the topic was recreated"),
+    "LG025": ErrorSpec(errors.RelayHeldError, "an unclaimed relay", "let the other process continue"),
+    "LG026": ErrorSpec(errors.RelayFencedError, "the current relay claim", "let the other process continue"),
+    "LG027": ErrorSpec(errors.AlarmError, "a later event of this log", _INVESTIGATE),
+    "LG030": ErrorSpec(
         errors.TokenNameTakenError,
-        "a name that no other token that works has",
-        "choose another name, or revoke the token that has it: `apply-ledger token list`",
+        "an unused name",
+        "choose another name, or find the token with `apply-ledger token list` and revoke it",
     ),
 }
 
-_EXCHANGED = Meaning(
+_POOLER = ErrorSpec(
     errors.ExchangedSessionError,
-    "a session of one's own, in which a prepared statement stays",
-    "let the DSN lead to PostgreSQL itself, to a pooler in session mode, or to one in transaction mode that keeps"
-    " prepared statements",
+    "a session that keeps prepared statements",
+    "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements",
 )
 
-STANDARD_STATES: Mapping[str, Meaning] = {
-    "22P02": Meaning(errors.BodyRefusedError, "a JSON object", _DEFECT),
-    "22P05": Meaning(errors.BodyRefusedError, "text without U+0000", "escape the text before it is recorded"),
-    "22021": Meaning(errors.BodyRefusedError, "UTF-8 text without U+0000", "escape the text before it is recorded"),
-    "23502": Meaning(errors.ConstraintRefusedError, "a value in each required column", _DEFECT),
-    "23503": Meaning(errors.ConstraintRefusedError, "an existing row", _DEFECT),
-    "23505": Meaning(errors.DuplicateFactError, "a fact that is recorded once", _ALARM),
-    "23514": Meaning(errors.ConstraintRefusedError, "a value that the tables' rules allow", _DEFECT),
-    "25006": Meaning(
-        errors.LedgerUnavailableError, "a server that takes writes", "connect to the primary, not to a replica"
+STANDARD_STATES: Mapping[str, ErrorSpec] = {
+    "22P02": ErrorSpec(errors.BodyRefusedError, "a JSON object", _REPORT_BUG),
+    "22P05": ErrorSpec(errors.BodyRefusedError, "text without U+0000", "escape the text before it is recorded"),
+    "22021": ErrorSpec(errors.BodyRefusedError, "UTF-8 text without U+0000", "escape the text before it is recorded"),
+    "23502": ErrorSpec(errors.ConstraintRefusedError, "a value in each required column", _REPORT_BUG),
+    "23503": ErrorSpec(errors.ConstraintRefusedError, "an existing row", _REPORT_BUG),
+    "23505": ErrorSpec(errors.DuplicateFactError, "a unique record", _INVESTIGATE),
+    "23514": ErrorSpec(errors.ConstraintRefusedError, "a value that satisfies the constraints", _REPORT_BUG),
+    "25006": ErrorSpec(errors.LedgerUnavailableError, "a writable server", "connect to the primary, not to a replica"),
+    "25P03": ErrorSpec(errors.LedgerUnavailableError, "no transaction timeout", _RETRY),
+    "25P04": ErrorSpec(errors.LedgerUnavailableError, "no transaction timeout", _RETRY),
+    "26000": _POOLER,
+    "28000": ErrorSpec(
+        errors.LedgerPermissionError, "a role that may connect", "check the DSN and the role's password"
     ),
-    "25P03": Meaning(errors.LedgerUnavailableError, "a transaction that may go on", _ASK_AGAIN),
-    "25P04": Meaning(errors.LedgerUnavailableError, "a transaction that may go on", _ASK_AGAIN),
-    "26000": _EXCHANGED,
-    "28000": Meaning(errors.LedgerPermissionError, "a role that may connect", "check the DSN and the role's password"),
-    "28P01": Meaning(errors.LedgerPermissionError, "the role's password", "check the DSN and the role's password"),
-    "3D000": Meaning(errors.LedgerUnavailableError, "a database that exists", "create it, or correct the DSN"),
-    "3F000": Meaning(errors.NotMigratedError, "the schema ledger", "run 'apply-ledger migrate'"),
-    "40001": Meaning(errors.LedgerBusyError, "no conflict with another transaction", _ASK_AGAIN),
-    "40P01": Meaning(errors.LedgerBusyError, "no deadlock with another transaction", _ASK_AGAIN),
-    "42501": Meaning(
+    "28P01": ErrorSpec(errors.LedgerPermissionError, "the role's password", "check the DSN and the role's password"),
+    "3D000": ErrorSpec(errors.LedgerUnavailableError, "a database that exists", "create it, or correct the DSN"),
+    "3F000": ErrorSpec(errors.NotMigratedError, "the schema ledger", "run 'apply-ledger migrate'"),
+    "40001": ErrorSpec(errors.LedgerBusyError, "no conflict with another transaction", _RETRY),
+    "40P01": ErrorSpec(errors.LedgerBusyError, "no deadlock with another transaction", _RETRY),
+    "42501": ErrorSpec(
         errors.LedgerPermissionError,
-        "a role with the right to do this",
-        "use the login of a service (ledger_writer and ledger_projector granted to its role); an auditor's role only"
-        " reads, and needs none of them",
+        "sufficient privileges",
+        "use a login that has been granted ledger_writer and ledger_projector",
     ),
-    "42883": Meaning(errors.NotMigratedError, "this program's database functions", "run 'apply-ledger migrate'"),
-    "42P05": _EXCHANGED,
-    "42P01": Meaning(errors.NotMigratedError, "this program's tables", "run 'apply-ledger migrate'"),
-    "53100": Meaning(errors.LedgerUnavailableError, "room on the server's disk", "free disk space, then try again"),
-    "53300": Meaning(errors.LedgerUnavailableError, "a free connection slot", _ASK_AGAIN),
-    "55P03": Meaning(errors.LedgerBusyError, "a lock that is free in time", _ASK_AGAIN),
-    "57014": Meaning(errors.LedgerBusyError, "an answer within the server's time limit", _ASK_AGAIN),
-    "57P01": Meaning(errors.LedgerUnavailableError, "a server that stays up", _ASK_AGAIN),
-    "57P02": Meaning(errors.LedgerUnavailableError, "a server that stays up", _ASK_AGAIN),
-    "57P03": Meaning(errors.LedgerUnavailableError, "a server that takes connections", _ASK_AGAIN),
-    "57P05": Meaning(errors.LedgerUnavailableError, "a session that stays open", _ASK_AGAIN),
+    "42883": ErrorSpec(errors.NotMigratedError, "this program's database functions", "run 'apply-ledger migrate'"),
+    "42P05": _POOLER,
+    "42P01": ErrorSpec(errors.NotMigratedError, "this program's tables", "run 'apply-ledger migrate'"),
+    "53100": ErrorSpec(errors.LedgerUnavailableError, "free space on the server", "free disk space, then try again"),
+    "53300": ErrorSpec(errors.LedgerUnavailableError, "a free connection slot", _RETRY),
+    "55P03": ErrorSpec(errors.LedgerBusyError, "no lock timeout", _RETRY),
+    "57014": ErrorSpec(errors.LedgerBusyError, "no statement timeout", _RETRY),
+    "57P01": ErrorSpec(errors.LedgerUnavailableError, "a running server", _RETRY),
+    "57P02": ErrorSpec(errors.LedgerUnavailableError, "a running server", _RETRY),
+    "57P03": ErrorSpec(errors.LedgerUnavailableError, "a server that accepts connections", _RETRY),
+    "57P05": ErrorSpec(errors.LedgerUnavailableError, "an open session", _RETRY),
 }
 
-_UNKNOWN = Meaning(errors.UnexpectedDatabaseError, "an answer that this program knows", _DEFECT)
-_CONNECTION = Meaning(errors.LedgerUnavailableError, "a connection that stays open", _ASK_AGAIN)
+_UNKNOWN = ErrorSpec(errors.UnexpectedDatabaseError, "a known SQLSTATE", _REPORT_BUG)
+_CONNECTION = ErrorSpec(errors.LedgerUnavailableError, "a working connection", _RETRY)
 
-CLASSES: Mapping[str, Meaning] = {
+CLASSES: Mapping[str, ErrorSpec] = {
     "08": _CONNECTION,
-    "53": Meaning(
+    "53": ErrorSpec(
         errors.LedgerUnavailableError,
-        "a server with memory, disk and connections to spare",
+        "enough memory, disk space and connections",
         "check the database server's log, add the missing resources, then run the command again",
     ),
-    "57": Meaning(errors.LedgerUnavailableError, "a server that its operator lets run", _ASK_AGAIN),
-    "58": Meaning(
+    "57": ErrorSpec(errors.LedgerUnavailableError, "a running server", _RETRY),
+    "58": ErrorSpec(
         errors.LedgerUnavailableError,
         "a server that can read and write its files",
         "check the database server's log and its disk, then run the command again",
     ),
-    "XX": Meaning(
+    "XX": ErrorSpec(
         errors.UnexpectedDatabaseError,
-        "a server whose files are whole",
-        "stop the writers and look at the database server's log; its files may be damaged",
+        "no internal server error",
+        "stop the writers and check the database server's log for damaged files",
     ),
 }
-"""By the first two characters, for states that are not listed: trouble of the server is no defect of a program."""
+"""Fallbacks by SQLSTATE class, so that a server problem is not reported as a bug."""
 
 _TRANSIENT = frozenset(
     {"25P03", "25P04", "40001", "40P01", "53300", "55P03", "57014", "57P01", "57P02", "57P03", "57P05"}
 )
 
 
-_UNTOLD = frozenset({"owner"})
-"""Facts that stay out of messages and logs: together with the epoch, an owner would be the right to write."""
+_HIDDEN_FACTS = frozenset({"owner"})
+"""Details omitted from messages. The owner and the epoch together authorize writes."""
 
 DRIVER_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError, TimeoutError)
-"""Everything that the driver and the network can raise."""
+"""The exceptions that the driver and the network can raise."""
 
 
 def is_transient(error: BaseException) -> bool:
-    """Whether asking again with the same ids can help: the server or the way to it was in trouble, not the call.
-
-    No state of our own is transient, so fencing and conflicts are never retried.
-    """
+    """Return whether a retry may succeed. Fencing and conflicts are never transient."""
     if isinstance(error, asyncpg.PostgresError):
         state = error.sqlstate or ""
         return state in _TRANSIENT or state.startswith("08")
@@ -209,34 +175,39 @@ def is_transient(error: BaseException) -> bool:
     return isinstance(error, OSError | TimeoutError | asyncpg.InternalClientError)
 
 
-def translated(error: BaseException, *, doing: str) -> StoreError:
-    """The store's error for one of the driver's. ``doing`` says what was asked of the database."""
-    if not isinstance(error, asyncpg.PostgresError):
-        return _build(
-            _CONNECTION, doing, f"{type(error).__name__}: {error}" if str(error) else type(error).__name__, {}
+def translate_error(error: BaseException, *, action: str) -> StoreError:
+    """Return the store error for a driver error. ``action`` completes the sentence "Could not ..."."""
+    state, facts = None, {}
+    if isinstance(error, asyncpg.PostgresError):
+        state = error.sqlstate or ""
+        spec = CUSTOM_STATES.get(state) or STANDARD_STATES.get(state) or CLASSES.get(state[:2], _UNKNOWN)
+        # The DETAIL of a standard error can quote values, so only its constraint name is kept (G12).
+        facts = _parse_detail(error) if state in CUSTOM_STATES else _get_constraint(error)
+        details = ", ".join(
+            f"{name} {_format_value(value)}" for name, value in facts.items() if name not in _HIDDEN_FACTS
         )
-    state = error.sqlstate or ""
-    meaning = OWN_STATES.get(state) or STANDARD_STATES.get(state) or CLASSES.get(state[:2], _UNKNOWN)
-    facts = _facts(error) if state in OWN_STATES else _constraint(error)
-    # DETAIL of standard states may quote values; it is left out of the text (G12).
-    told = ", ".join(f"{name} {_shown(value)}" for name, value in facts.items() if name not in _UNTOLD)
-    said = str(error.args[0]) if error.args else state
-    # Our own messages say it all; a state of the server's is what its manual and a search find.
-    found = (said if state in OWN_STATES else f"{said} [{state}]") + (f" ({told})" if told else "")
-    return _build(meaning, doing, found, facts)
-
-
-def _shown(value: Any) -> str:
-    return f"{value:.1f}" if isinstance(value, float) else str(value)
-
-
-def _build(meaning: Meaning, doing: str, found: str, facts: Mapping[str, Any]) -> StoreError:
-    return meaning.error(
-        checked=doing, expected=meaning.expected, found=found, next_action=meaning.next_action, facts=facts
+        reason = str(error.args[0]) if error.args else state
+        found = (reason if state in CUSTOM_STATES else f"{reason} [{state}]") + (f" ({details})" if details else "")
+    else:
+        spec = _CONNECTION
+        reason = "the connection timed out" if isinstance(error, TimeoutError) else "the server is unreachable"
+        found = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
+    return spec.error(
+        f"Could not {action}: {reason}.",
+        checked=f"the request to {action}",
+        expected=spec.expected,
+        found=found,
+        next_action=spec.next_action,
+        facts=facts,
+        sqlstate=state,
     )
 
 
-def _facts(error: Any) -> dict[str, Any]:
+def _format_value(value: Any) -> str:
+    return f"{value:.1f}" if isinstance(value, float) else str(value)
+
+
+def _parse_detail(error: Any) -> dict[str, Any]:
     try:
         facts = json.loads(error.detail or "{}")
     except ValueError:
@@ -244,5 +215,5 @@ def _facts(error: Any) -> dict[str, Any]:
     return facts if isinstance(facts, dict) else {}
 
 
-def _constraint(error: Any) -> dict[str, Any]:
+def _get_constraint(error: Any) -> dict[str, Any]:
     return {"constraint": error.constraint_name} if error.constraint_name else {}

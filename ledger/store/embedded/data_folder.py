@@ -1,14 +1,14 @@
-"""The embedded database's folder: what is in it, whose it is, and the passwords of its roles.
+"""The data folder of the embedded database.
 
 ::
 
-    <folder>/                owned by whoever runs apply-ledger; as root 0711, else 0700
-        apply-ledger.json    says that this folder is ours
-        credentials.json     0600: one random password per role
-        owner.lock           held while somebody starts or stops the server
-        data/                the cluster (PGDATA), 0700, of the server's account
-        socket/              the one socket, 0700, of the server's account
-        programs/            a copy of the programs, only where the account cannot reach the originals
+    <folder>/                owned by the invoking user; mode 0711 for root, otherwise 0700
+        apply-ledger.json    identifies the folder
+        credentials.json     a random password for each role; mode 0600
+        owner.lock           held while the server is started or stopped
+        data/                PGDATA; private to the server account
+        socket/              socket directory; private to the server account
+        programs/            a copy of the binaries, if the server account cannot access the originals
         server.log
 """
 
@@ -23,10 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ledger.store.embedded.errors import (
-    CredentialsMissingError,
-    DataFolderNotWritableError,
-    DataFolderUnreachableError,
-    ForeignDataFolderError,
+    DataFolderError,
 )
 from ledger.store.embedded.system_account import ServerAccount
 
@@ -36,10 +33,10 @@ _CREDENTIALS = "credentials.json"
 _MARKER_DOCUMENT = {"contents": "embedded database of apply-ledger", "layout": 1}
 
 _CONTROL = struct.Struct("=QIIi")
-"""How ``pg_control`` begins: identity, version of the file, version of the catalogue, state."""
+"""The ``pg_control`` header: system identifier, control version, catalog version and state."""
 
 _SHUT_DOWN = (1, 2)
-"""Stopped in service, or while it recovered."""
+"""The states ``DB_SHUTDOWNED`` and ``DB_SHUTDOWNED_IN_RECOVERY``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,17 +47,17 @@ class DataFolder:
 
     @property
     def lock(self) -> Path:
-        """Held by the process that starts or stops the server."""
+        """The lock file for starting and stopping the server."""
         return self.path / "owner.lock"
 
     @property
     def data(self) -> Path:
-        """The cluster."""
+        """The cluster's data directory."""
         return self.path / "data"
 
     @property
     def programs(self) -> Path:
-        """Parent of copied programs."""
+        """The directory for copied binaries."""
         return self.path / "programs"
 
     @property
@@ -70,119 +67,114 @@ class DataFolder:
 
     @property
     def credentials_file(self) -> Path:
-        """One random password per role."""
+        """The file with the role passwords."""
         return self.path / _CREDENTIALS
 
-    def is_ours(self) -> bool:
-        """Whether the folder carries our marker."""
+    def is_managed(self) -> bool:
+        """Return whether apply-ledger created this folder."""
         try:
             return bool(json.loads((self.path / _MARKER).read_text(encoding="utf-8")) == _MARKER_DOCUMENT)
         except (OSError, ValueError):
             return False
 
-    def major_version(self) -> int | None:
-        """The major version that made the cluster, or nothing when there is none yet."""
+    def read_major_version(self) -> int | None:
+        """Return the cluster's major version, or None if there is no cluster."""
         try:
             return int((self.data / "PG_VERSION").read_text(encoding="utf-8"))
         except (FileNotFoundError, ValueError):
             return None
 
     def was_shut_down(self) -> bool:
-        """Whether the cluster's own record says that its last server was stopped, and did not just end.
-
-        The record begins with two versions of formats behind the cluster's identity; the state is after those.
-        """
+        """Return whether ``pg_control`` records a clean shutdown."""
         try:
-            head = (self.data / "global" / "pg_control").read_bytes()[: _CONTROL.size]
+            header = (self.data / "global" / "pg_control").read_bytes()[: _CONTROL.size]
         except OSError:
             return False
-        return len(head) == _CONTROL.size and _CONTROL.unpack(head)[3] in _SHUT_DOWN
+        return len(header) == _CONTROL.size and _CONTROL.unpack(header)[3] in _SHUT_DOWN
 
     def prepare(self, account: ServerAccount) -> None:
-        """Make the folder, or make sure that the one that is there is ours and usable.
+        """Create the folder, or validate an existing one.
 
         Raises:
-            ForeignDataFolderError: somebody else's, or it holds something that is not ours.
-            DataFolderNotWritableError: it cannot be made or written.
-            DataFolderUnreachableError: the server's account cannot get there.
+            DataFolderError: It has another owner or unrelated content, is not writable, or ``account`` cannot enter it.
         """
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as exc:
-            raise self._not_writable(exc.strerror or type(exc).__name__) from exc
-        self.require_ours_or_empty()
-        mine = ServerAccount(name="self", uid=os.geteuid(), gid=os.getegid())
+            raise self._write_error(exc.strerror or type(exc).__name__) from exc
+        self.check_ownership()
+        current_user = ServerAccount(name="self", uid=os.geteuid(), gid=os.getegid())
         try:
-            mine.write_private(self.path / _MARKER, json.dumps(_MARKER_DOCUMENT) + "\n")
-            self.path.chmod(0o711 if account.uid != mine.uid else 0o700)
+            current_user.write_private(self.path / _MARKER, json.dumps(_MARKER_DOCUMENT) + "\n")
+            self.path.chmod(0o711 if account.uid != current_user.uid else 0o700)
         except OSError as exc:
-            raise self._not_writable(exc.strerror or type(exc).__name__) from exc
+            raise self._write_error(exc.strerror or type(exc).__name__) from exc
         if not account.can_enter(self.path):
-            raise DataFolderUnreachableError(
-                checked=f"whether the account {account.name!r} can enter {self.path}",
-                expected="a folder below parents that all accounts may pass through",
-                found="a parent that is closed to it; apply-ledger never opens folders that it did not make",
+            raise DataFolderError(
+                f"Account {account.name!r} cannot enter the data folder {self.path}.",
+                checked=f"access to {self.path}",
+                expected="execute permission on all parent directories",
+                found="an inaccessible parent directory",
                 next_action="choose another data folder, such as /var/lib/apply-ledger, or run as an ordinary user",
             )
 
-    def require_ours_or_empty(self) -> None:
-        """Refuse a folder with something in it that this project did not put there.
-
-        Raises:
-            ForeignDataFolderError: as said.
-        """
+    def check_ownership(self) -> None:
+        """Raise ``DataFolderError`` unless the folder belongs to this user and is empty or managed by apply-ledger."""
         try:
             owner = self.path.stat().st_uid
             names = sorted(entry.name for entry in self.path.iterdir() if not entry.name.startswith(".new-"))
         except PermissionError as exc:
-            raise self._foreign("a folder that may not be read") from exc
+            raise self._ownership_error("an unreadable folder") from exc
         except NotADirectoryError as exc:
-            raise self._foreign("a file") from exc
+            raise self._ownership_error("a file") from exc
         if owner != os.geteuid():
-            raise self._foreign(f"a folder of the user with number {owner}")
-        if names and not self.is_ours():
-            raise self._foreign(f"a folder without {_MARKER} that holds {', '.join(names[:3])}")
+            raise self._ownership_error(f"a folder owned by user ID {owner}")
+        if names and not self.is_managed():
+            raise self._ownership_error(f"an unrelated folder that contains {', '.join(names[:3])}")
 
     def remove_leftovers(self) -> None:
-        """Remove what an interrupted ``initdb`` or copy left. Only under the lock."""
+        """Clean up after an interrupted ``initdb`` or copy. The caller must hold the lock."""
         for pattern in (".initdb-*", "programs/.copy-*"):
             for path in self.path.glob(pattern):
                 shutil.rmtree(path, ignore_errors=True)
 
-    def credentials(self) -> dict[str, str]:
-        """The password of each role, made at the first call, before there is a cluster.
+    def load_credentials(self) -> dict[str, str]:
+        """Return the password of each role, generating them if there is no cluster yet.
 
         Raises:
-            CredentialsMissingError: there is a cluster, and no readable file.
+            DataFolderError: The cluster exists, but its credentials file is unreadable.
         """
         path = self.credentials_file
-        if not path.exists() and self.major_version() is None:
-            made = {role: secrets.token_urlsafe(32) for role in ROLES}
-            mine = ServerAccount(name="self", uid=os.geteuid(), gid=os.getegid())
-            mine.write_private(path, json.dumps(made) + "\n")
+        if not path.exists() and self.read_major_version() is None:
+            generated = {role: secrets.token_urlsafe(32) for role in ROLES}
+            current_user = ServerAccount(name="self", uid=os.geteuid(), gid=os.getegid())
+            current_user.write_private(path, json.dumps(generated) + "\n")
         try:
-            found = json.loads(path.read_text(encoding="utf-8"))
-            return {role: str(found[role]) for role in ROLES}
+            stored = json.loads(path.read_text(encoding="utf-8"))
+            return {role: str(stored[role]) for role in ROLES}
         except (OSError, ValueError, KeyError, TypeError) as exc:
-            raise CredentialsMissingError(
-                checked=f"the passwords of the embedded database, {path}",
+            raise DataFolderError(
+                f"Credentials file {path} is missing or invalid.",
+                checked="the embedded database's credentials",
                 expected=f"a JSON object with {', '.join(ROLES)}",
                 found=type(exc).__name__,
                 next_action="restore that file from the backup of the data folder",
             ) from exc
 
-    def _foreign(self, found: str) -> ForeignDataFolderError:
-        return ForeignDataFolderError(
-            checked=f"the data folder of the embedded database, {self.path}",
-            expected="an empty folder, or one that apply-ledger made for this user",
+    def _ownership_error(self, found: str) -> DataFolderError:
+        return DataFolderError(
+            f"Cannot use {self.path} as the data folder: it is {found}.",
+            checked=f"the data folder {self.path}",
+            expected="an empty folder, or one that apply-ledger created for this user",
             found=found,
-            next_action="choose another folder; nothing was changed in this one",
+            next_action="choose another folder",
         )
 
-    def _not_writable(self, found: str) -> DataFolderNotWritableError:
-        return DataFolderNotWritableError(
-            checked=f"the data folder of the embedded database, {self.path}",
-            expected="a folder that can be made and written",
+    def _write_error(self, found: str) -> DataFolderError:
+        return DataFolderError(
+            f"Cannot write to the data folder {self.path}: {found}.",
+            checked=f"the data folder {self.path}",
+            expected="a writable folder",
             found=found,
             next_action="choose another folder, or set APPLY_LEDGER_DSN to another PostgreSQL",
         )

@@ -1,8 +1,7 @@
-"""The embedded PostgreSQL: started on demand, private to one user, found again, stopped on request.
+"""An embedded PostgreSQL server that starts on demand and is private to one user.
 
-Nothing listens on the network; the one socket lies in a folder that only the server's account (and root) can enter,
-and every role has a random password. The server lives in a session of its own and outlives the process that started
-it, even when that one is killed.
+It listens only on a Unix socket in a private directory, and each role has a random password. It keeps running after the
+process that started it exits.
 """
 
 from __future__ import annotations
@@ -16,31 +15,33 @@ from pathlib import Path
 
 import asyncpg
 import filelock
+import structlog
+from platformdirs.unix import Unix
 from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_after_attempt, wait_exponential
 
+from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.db.migrate import migrate, set_role_passwords
-from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, find_binaries, runnable_by
-from ledger.store.embedded.cluster import SUPERUSER, Cluster, socket_folder
+from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, ensure_runnable, find_binaries
+from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder
 from ledger.store.embedded.data_folder import DataFolder
 from ledger.store.embedded.errors import (
-    BinariesNotFoundError,
-    DataFolderBusyError,
-    DataFolderNotWritableError,
+    BinariesError,
+    DataFolderError,
     OtherMajorVersionError,
     ServerStartError,
 )
-from ledger.store.embedded.system_account import ServerAccount, server_account
+from ledger.store.embedded.system_account import ServerAccount, get_server_account
 
 DATABASE = "apply_ledger"
 ROLE_NAMES = {"writer": "ledger_writer", "projector": "ledger_projector", "reader": "ledger_reader"}
 
-_NO_PROGRAMS = PostgresBinaries(folder=Path(), major=0, minor=0, origin="none")
-"""Enough to ask for a running server: finding it needs no programs, and must work when they are gone."""
+_NO_BINARIES = PostgresBinaries(folder=Path(), major=0, minor=0, origin="none")
+"""A placeholder for status checks, which must work even if the binaries were uninstalled."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dsns:
-    """Connection URIs of the four roles. They hold passwords, so that their text form leaves them out."""
+    """The connection URI of each role. They contain passwords, so ``repr`` omits them."""
 
     admin: str = field(repr=False)
     writer: str = field(repr=False)
@@ -50,17 +51,15 @@ class Dsns:
 
 @dataclass(frozen=True, slots=True)
 class EmbeddedStatus:
-    """What can be said about an embedded database without touching it.
+    """The status of an embedded database.
 
     Attributes:
-        folder: its data folder.
-        exists: whether there is a database in it.
-        pid: process id of the running server, or nothing.
-        major: major version of the database, or nothing.
-        log: the server's log file.
-        credentials: the file with the password of each role.
-        reader: connection URI of the reader's role, without its password; nothing where there is no database.
-        crashed: whether no server runs although none was stopped: it was killed, or gave itself up.
+        exists: Whether ``folder`` contains a database.
+        pid: The server's process ID, if it is running.
+        major: The PostgreSQL major version, if the database exists.
+        credentials: The file with the role passwords.
+        reader: The reader role's URI without a password, if the database exists.
+        crashed: Whether the server exited without a clean shutdown.
     """
 
     folder: Path
@@ -73,23 +72,22 @@ class EmbeddedStatus:
     crashed: bool = False
 
 
-def default_folder() -> Path:
-    """The XDG data folder, as root ``/var/lib/apply-ledger``."""
+def get_default_data_dir() -> Path:
+    """Return the XDG data directory, also on macOS, or ``/var/lib/apply-ledger`` for root."""
     if os.geteuid() == 0:
         return Path("/var/lib/apply-ledger")
-    base = os.environ.get("XDG_DATA_HOME", "")
-    # The XDG base directory specification: a relative value is to be ignored.
-    root = Path(base) if base.startswith("/") else Path.home() / ".local" / "share"
-    return root / "apply-ledger"
+    folder = Unix("apply-ledger").user_data_path
+    # The XDG specification requires ignoring a relative XDG_DATA_HOME.
+    return folder if folder.is_absolute() else Path.home() / ".local/share/apply-ledger"
 
 
 class EmbeddedPostgres:
     """The embedded database in one folder.
 
     Args:
-        data_dir: its folder; :func:`default_folder` names the usual one.
-        bin_dir: a folder of PostgreSQL programs to use instead of those that come with this package.
-        timeout: seconds to wait for another process that starts or stops the same server, and for the server itself.
+        data_dir: The data folder.
+        bin_dir: A directory of PostgreSQL binaries to use instead of the bundled ones.
+        timeout: Seconds to wait for the folder's lock, and for the server to start or stop.
     """
 
     def __init__(self, data_dir: Path, *, bin_dir: Path | None = None, timeout: float = 60.0) -> None:
@@ -98,18 +96,16 @@ class EmbeddedPostgres:
         self._timeout = timeout
 
     async def ensure_running(self) -> Dsns:
-        """Start the server unless it runs, bring its schema up to date, and say how to reach it.
-
-        Safe to call from many processes at once: one of them starts the server, the others find it.
+        """Start the server if necessary, migrate it and return its DSNs. Concurrent calls are safe.
 
         Raises:
-            EmbeddedServerError: one class below it for each reason.
-            ledger.store.db.errors.StoreError: the schema cannot be brought up to date.
+            EmbeddedServerError: The server could not be started.
+            StoreError: The migration failed.
         """
-        account = await asyncio.to_thread(server_account)
+        account = await asyncio.to_thread(get_server_account)
         await asyncio.to_thread(self._folder.prepare, account)
-        async with self._locked():
-            cluster, passwords = await self._serve(account)
+        async with self._hold_lock():
+            cluster, passwords = await self._start_and_connect(account)
             dsns = Dsns(
                 admin=cluster.dsn(DATABASE, user=SUPERUSER, password=passwords["admin"]),
                 **{key: cluster.dsn(DATABASE, user=name, password=passwords[key]) for key, name in ROLE_NAMES.items()},
@@ -119,30 +115,26 @@ class EmbeddedPostgres:
         return dsns
 
     async def stop(self) -> bool:
-        """Stop the server: sessions are ended, a checkpoint is written.
-
-        Returns:
-            Whether there was a server to stop.
+        """Shut the server down cleanly and return whether it was running.
 
         Raises:
-            ServerStopError: it still runs.
-            DataFolderBusyError: another process is starting or stopping it.
+            EmbeddedServerError: The server did not stop, or another process holds the folder's lock.
         """
         if self.status().pid is None:
             return False
-        async with self._locked():
-            account = await asyncio.to_thread(server_account)
-            cluster = self._cluster(account, self._binaries())
+        async with self._hold_lock():
+            account = await asyncio.to_thread(get_server_account)
+            cluster = self._build_cluster(account, self._choose_binaries())
             return await asyncio.to_thread(cluster.stop, timeout=self._timeout)
 
     def status(self) -> EmbeddedStatus:
-        """Whether a server runs on this folder; starts and changes nothing."""
-        major = self._folder.major_version() if self._folder.is_ours() else None
+        """Return the current status without starting the server."""
+        major = self._folder.read_major_version() if self._folder.is_managed() else None
         pid, reader = None, None
         if major is not None:
             owner = self._folder.data.stat()
             account = ServerAccount(name=str(owner.st_uid), uid=owner.st_uid, gid=owner.st_gid)
-            cluster = self._cluster(account, _NO_PROGRAMS)
+            cluster = self._build_cluster(account, _NO_BINARIES)
             pid = cluster.pid()
             reader = cluster.dsn(DATABASE, user=ROLE_NAMES["reader"], password=None)
         return EmbeddedStatus(
@@ -156,9 +148,9 @@ class EmbeddedPostgres:
             crashed=major is not None and pid is None and not self._folder.was_shut_down(),
         )
 
-    async def _serve(self, account: ServerAccount) -> tuple[Cluster, dict[str, str]]:
-        """Start and connect; a server that dies in between (a crash, an ending stop) is started again."""
-        again = AsyncRetrying(
+    async def _start_and_connect(self, account: ServerAccount) -> tuple[Cluster, dict[str, str]]:
+        """Start the server and connect, retrying if it exits in between."""
+        retrying = AsyncRetrying(
             stop=stop_after_attempt(5),
             wait=wait_exponential(0.1),
             retry=retry_if_exception_type(
@@ -166,14 +158,15 @@ class EmbeddedPostgres:
             ),
         )
         try:
-            async for attempt in again:
+            async for attempt in retrying:
                 with attempt:
                     cluster, passwords = await asyncio.to_thread(self._start, account)
                     await _create_database(cluster, passwords["admin"])
         except RetryError as exc:
             raise ServerStartError(
-                checked=f"a connection to the embedded database in {self._folder.path}",
-                expected="a server that answers",
+                f"Could not connect to the embedded database in {self._folder.path}.",
+                checked="the embedded database",
+                expected="a connection",
                 found=type(exc.last_attempt.exception()).__name__,
                 next_action=f"read {self._folder.log}",
             ) from exc
@@ -181,46 +174,48 @@ class EmbeddedPostgres:
 
     def _start(self, account: ServerAccount) -> tuple[Cluster, dict[str, str]]:
         self._folder.remove_leftovers()
-        passwords = self._folder.credentials()
-        running = self._cluster(account, _NO_PROGRAMS)
+        passwords = self._folder.load_credentials()
+        running = self._build_cluster(account, _NO_BINARIES)
         if running.pid() is not None and running.wait_until_ready(timeout=self._timeout):
             return running, passwords
         if running.pid() is not None:
             raise ServerStartError(
-                checked=f"the server that already runs on {self._folder.path}",
-                expected=f"one that accepts connections within {self._timeout:g} s",
-                found="one that is still starting, recovering or stopping",
+                f"The embedded database in {self._folder.path} was not ready within {self._timeout:g} s.",
+                checked="the embedded database",
+                expected="a server that accepts connections",
+                found="a server that is still starting, recovering or stopping",
                 next_action=f"wait, or read {self._folder.log}",
             )
-        binaries = runnable_by(self._binaries(), account, copy_under=self._folder.programs)
-        cluster = self._cluster(account, binaries)
-        if self._folder.major_version() is None:
+        binaries = ensure_runnable(self._choose_binaries(), account, copy_under=self._folder.programs)
+        cluster = self._build_cluster(account, binaries)
+        if self._folder.read_major_version() is None:
             cluster.initialise(passwords["admin"])
         cluster.start(timeout=self._timeout)
         return cluster, passwords
 
-    def _cluster(self, account: ServerAccount, binaries: PostgresBinaries) -> Cluster:
+    def _build_cluster(self, account: ServerAccount, binaries: PostgresBinaries) -> Cluster:
         return Cluster(
             binaries=binaries,
             account=account,
             data=self._folder.data,
-            sockets=socket_folder(self._folder.path, account),
+            sockets=choose_socket_folder(self._folder.path, account),
             log=self._folder.log,
         )
 
-    def _binaries(self) -> PostgresBinaries:
-        """Programs of the major version that made the cluster, else the preferred ones."""
-        major = self._folder.major_version()
-        found = find_binaries(self._bin_dir)
+    def _choose_binaries(self) -> PostgresBinaries:
+        """Return binaries that match the cluster's major version, or the preferred ones for a new cluster."""
+        major = self._folder.read_major_version()
+        installed = find_binaries(self._bin_dir)
         try:
-            return choose_binaries(found, major=major)
-        except BinariesNotFoundError as exc:
-            if major is None or not found:
+            return choose_binaries(installed, major=major)
+        except BinariesError as exc:
+            if major is None or not installed:
                 raise
             raise OtherMajorVersionError(
-                checked=f"the major version of the database in {self._folder.path}",
-                expected=f"PostgreSQL {found[0].major}, the version of the programs at hand",
-                found=f"a database made by PostgreSQL {major}",
+                f"The database in {self._folder.path} requires PostgreSQL {major}, which is not installed.",
+                checked="the database's major version",
+                expected=f"PostgreSQL {installed[0].major}",
+                found=f"PostgreSQL {major}",
                 next_action=(
                     f"install PostgreSQL {major} (Debian: 'postgresql-{major}') to keep using it, or move its data"
                     " with that version's pg_dumpall into a new folder"
@@ -228,21 +223,23 @@ class EmbeddedPostgres:
             ) from exc
 
     @asynccontextmanager
-    async def _locked(self) -> AsyncIterator[None]:
+    async def _hold_lock(self) -> AsyncIterator[None]:
         lock = filelock.AsyncFileLock(self._folder.lock, timeout=self._timeout, mode=0o600)
         try:
             await lock.acquire()
         except filelock.Timeout as exc:
-            raise DataFolderBusyError(
-                checked=f"the lock of the embedded database, {self._folder.lock}",
-                expected=f"to get it within {self._timeout:g} s",
-                found="another process that starts or stops the server",
+            raise DataFolderError(
+                f"Another process is starting or stopping the embedded database in {self._folder.path}.",
+                checked=f"the lock file {self._folder.lock}",
+                expected=f"a free lock within {self._timeout:g} s",
+                found="a held lock",
                 next_action="wait for it, then try again",
             ) from exc
         except OSError as exc:
-            raise DataFolderNotWritableError(
-                checked=f"the lock of the embedded database, {self._folder.lock}",
-                expected="a file that can be written",
+            raise DataFolderError(
+                f"Cannot write the lock file {self._folder.lock}.",
+                checked=f"the lock file {self._folder.lock}",
+                expected="a writable file",
                 found=exc.strerror or type(exc).__name__,
                 next_action="choose another folder, or set APPLY_LEDGER_DSN to another PostgreSQL",
             ) from exc
@@ -253,10 +250,26 @@ class EmbeddedPostgres:
 
 
 async def _create_database(cluster: Cluster, password: str) -> None:
-    """Make our database in a new cluster; its name is fixed, so a run that died in between is simply continued."""
+    """Create the ledger database unless it exists."""
     connection = await asyncpg.connect(cluster.dsn("postgres", user=SUPERUSER, password=password), timeout=30)
     try:
         if not await connection.fetchval("select true from pg_database where datname = $1", DATABASE):
             await connection.execute(f'create database "{DATABASE}"')
     finally:
         await connection.close()
+
+
+_log = structlog.get_logger(__name__)
+
+
+async def keep_running(server: EmbeddedPostgres, stop: asyncio.Event, *, interval: float = 2.0) -> None:
+    """Restart the server after a crash, checking every ``interval`` seconds until ``stop`` is set.
+
+    A server that was stopped cleanly stays stopped. Raise ``EmbeddedServerError`` if a restart fails.
+    """
+    while not stop.is_set():
+        status = await asyncio.to_thread(server.status)
+        if status.crashed:
+            _log.error("restarting the embedded database after a crash", log=str(status.log))
+            await server.ensure_running()
+        await wait_unless_stopped(stop, interval)

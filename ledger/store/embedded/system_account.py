@@ -1,4 +1,4 @@
-"""The account under which the server runs: ``postgres`` and ``initdb`` refuse root, so root hands over to another."""
+"""The system account that runs the server. PostgreSQL refuses to run as root."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 
 from tenacity import retry, retry_if_result, stop_after_delay, wait_fixed
 
-from ledger.store.embedded.errors import SystemAccountError
+from ledger.store.embedded.errors import EmbeddedServerError
 
 ACCOUNT_NAME = "apply-ledger"
 
@@ -26,11 +26,11 @@ class ServerAccount:
     uid: int
     gid: int
 
-    def take(self, path: Path, *, mode: int) -> None:
-        """Make ``path`` this account's, with ``mode``; only root can do so for another account than its own.
+    def take_ownership(self, path: Path, *, mode: int) -> None:
+        """Set the owner of ``path`` to this account and its permissions to ``mode``.
 
         Raises:
-            OSError: ``path`` is a link, or the operation is not permitted.
+            OSError: ``path`` is a symbolic link, or the change is not permitted.
         """
         handle = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
         try:
@@ -40,11 +40,11 @@ class ServerAccount:
             os.close(handle)
 
     def write_private(self, path: Path, text: str) -> None:
-        """Put ``text`` at ``path``, durably and whole, readable by this account alone.
+        """Atomically write a file that only this account can read.
 
-        Through a new file and a rename: in a folder of another account a path may be a link to anywhere.
+        Renaming a temporary file also avoids following a symbolic link at ``path``.
         """
-        handle, beside = tempfile.mkstemp(prefix=".new-", dir=path.parent)
+        handle, temp_path = tempfile.mkstemp(prefix=".new-", dir=path.parent)
         try:
             with os.fdopen(handle, "w", encoding="utf-8") as stream:
                 os.fchmod(stream.fileno(), 0o600)
@@ -53,53 +53,54 @@ class ServerAccount:
                 stream.write(text)
                 stream.flush()
                 os.fsync(stream.fileno())
-            Path(beside).replace(path)
-        except BaseException:  # whatever it was, no half-written secret stays behind
-            Path(beside).unlink(missing_ok=True)
+            Path(temp_path).replace(path)
+        except BaseException:  # Do not leave a partial secret behind.
+            Path(temp_path).unlink(missing_ok=True)
             raise
 
     def can_enter(self, folder: Path) -> bool:
-        """Whether this account may pass through every parent of ``folder`` and ``folder`` itself."""
-        answer = subprocess.run(
+        """Return whether this account can change into ``folder``."""
+        result = subprocess.run(
             ["/bin/sh", "-c", 'cd -- "$0"', str(folder)],
             check=False,
             capture_output=True,
             timeout=30,
             cwd="/",
-            **self.process_options(),
+            **self.get_subprocess_options(),
         )
-        return answer.returncode == 0
+        return result.returncode == 0
 
-    def process_options(self) -> dict[str, Any]:
-        """Arguments for :func:`subprocess.run` that start the child as this account, without root's groups."""
+    def get_subprocess_options(self) -> dict[str, Any]:
+        """Return :func:`subprocess.run` arguments that switch to this account and drop root's groups."""
         if os.geteuid() == self.uid:
             return {}
         return {"user": self.uid, "group": self.gid, "extra_groups": []}
 
 
-def server_account() -> ServerAccount:
-    """The account the server runs under: our own, or a dedicated one when we are root (made if it is missing).
+def get_server_account() -> ServerAccount:
+    """Return the current user's account or, for root, a dedicated account that is created on demand.
 
     Raises:
-        SystemAccountError: we are root and the account neither exists nor can be made.
+        EmbeddedServerError: The dedicated account could not be created.
     """
     if os.geteuid() != 0:
         return ServerAccount(name=str(os.geteuid()), uid=os.geteuid(), gid=os.getegid())
-    account = _existing(ACCOUNT_NAME) or _create(ACCOUNT_NAME)
+    account = _find_account(ACCOUNT_NAME) or _create_account(ACCOUNT_NAME)
     if account is None or account.uid == 0:
-        raise SystemAccountError(
-            checked="the system account under which the embedded PostgreSQL runs when started as root",
-            expected=f"an account named {ACCOUNT_NAME!r} other than root",
-            found="none, and useradd could not make one" if account is None else "an account with root's number",
+        raise EmbeddedServerError(
+            f"The embedded database needs an unprivileged account named {ACCOUNT_NAME!r} when started as root.",
+            checked="the server account",
+            expected="an unprivileged account",
+            found="no account, and useradd failed" if account is None else "user ID 0",
             next_action=(
-                f"make it with 'useradd --system --user-group {ACCOUNT_NAME}', run as an ordinary user, or set"
+                f"create it with 'useradd --system --user-group {ACCOUNT_NAME}', run as an ordinary user, or set"
                 " APPLY_LEDGER_DSN to another PostgreSQL"
             ),
         )
     return account
 
 
-def _existing(name: str) -> ServerAccount | None:
+def _find_account(name: str) -> ServerAccount | None:
     try:
         entry = pwd.getpwnam(name)
     except KeyError:
@@ -107,14 +108,14 @@ def _existing(name: str) -> ServerAccount | None:
     return ServerAccount(name=name, uid=entry.pw_uid, gid=entry.pw_gid)
 
 
-# Two processes may add the account at once: the loser finds /etc/passwd locked, and then the account made.
+# Retry because another process may have locked /etc/passwd to add the same account.
 @retry(
     stop=stop_after_delay(10),
     wait=wait_fixed(0.2),
     retry=retry_if_result(lambda account: account is None),
     retry_error_callback=lambda _: None,
 )
-def _create(name: str) -> ServerAccount | None:
+def _create_account(name: str) -> ServerAccount | None:
     program = shutil.which("useradd", path="/usr/sbin:/sbin:/usr/bin:/bin")
     if program is None:
         return None
@@ -124,4 +125,4 @@ def _create(name: str) -> ServerAccount | None:
         capture_output=True,
         timeout=30,
     )
-    return _existing(name)
+    return _find_account(name)

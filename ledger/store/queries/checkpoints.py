@@ -1,4 +1,4 @@
-"""Signed heads of a log, the seals of its plans, and what both are computed from."""
+"""Queries for checkpoints and plan seals."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from ledger.events.catalog import NewEvent
 from ledger.store.db.pool import Session
 from ledger.store.queries.records import AppendResult
 
-_PAGE = 10_000
-_BEHIND_ALL = 2**63 - 1
+_PAGE_SIZE = 10_000
+_MAX_POSITION = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,19 +28,19 @@ class CheckpointEvent:
 
 
 class CheckpointQueries:
-    """Part of :class:`ledger.store.ledger.Ledger`."""
+    """The checkpoint methods of ``Ledger``."""
 
     _session: Session
 
     async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> AppendResult:
-        """Append control events that belong to no run. Again with the same content is harmless.
+        """Append control events without a lease. Retrying with the same content is safe.
 
         Raises:
-            EventConflictError: one of them is known with other content.
-            KindNotAllowedError: a kind that only a writer appends.
-            LedgerPermissionError: a role that may only read.
+            EventConflictError: An event ID exists with different content.
+            InvalidCallError: An event kind requires a lease.
+            LedgerPermissionError: The role is read-only.
         """
-        row = await self._session.row(
+        row = await self._session.fetch_one(
             "append_control",
             binding_id,
             [event.event_id for event in events],
@@ -55,40 +55,40 @@ class CheckpointQueries:
     async def iter_checkpoint_events(
         self, binding_id: int, *, after: int = 0, until: int
     ) -> AsyncIterator[CheckpointEvent]:
-        """Seals and checkpoints in order of position."""
+        """Yield the seal and checkpoint events in ``(after, until]``."""
         while True:
-            rows = await self._session.rows("checkpoint_marks", binding_id, after, until, _PAGE)
+            rows = await self._session.fetch_all("checkpoint_events", binding_id, after, until, _PAGE_SIZE)
             for row in rows:
-                yield _mark(row)
-            if len(rows) < _PAGE:
+                yield _parse_checkpoint(row)
+            if len(rows) < _PAGE_SIZE:
                 return
             after = rows[-1]["position"]
 
     async def get_last_checkpoint(self, binding_id: int) -> CheckpointEvent | None:
-        """The newest checkpoint."""
-        row = await self._session.row("last_checkpoint", binding_id)
-        return None if row is None else _mark(row)
+        """Return the latest checkpoint, or None."""
+        row = await self._session.fetch_one("last_checkpoint", binding_id)
+        return None if row is None else _parse_checkpoint(row)
 
     async def get_last_checkpoints(self, binding_ids: Sequence[int]) -> dict[int, CheckpointEvent]:
-        """The newest checkpoint of each of these bindings; one without any is left out."""
-        rows = await self._session.rows("last_checkpoints", list(binding_ids))
-        return {row["binding_id"]: _mark(row) for row in rows}
+        """Return the latest checkpoint of each binding that has one, by ID."""
+        rows = await self._session.fetch_all("last_checkpoints", list(binding_ids))
+        return {row["binding_id"]: _parse_checkpoint(row) for row in rows}
 
     async def list_checkpoints(
         self, binding_id: int, *, before: int | None = None, limit: int
     ) -> Sequence[CheckpointEvent]:
-        """Checkpoints, newest first; ``before``: those whose event is in front of this position."""
-        rows = await self._session.rows(
-            "checkpoints_page", binding_id, _BEHIND_ALL if before is None else before, limit
+        """Return the checkpoints before a position, newest first."""
+        rows = await self._session.fetch_all(
+            "checkpoints_page", binding_id, _MAX_POSITION if before is None else before, limit
         )
-        return [_mark(row) for row in rows]
+        return [_parse_checkpoint(row) for row in rows]
 
     async def iter_event_hashes(
         self, binding_id: int, *, after: int = 0, until: int
     ) -> AsyncIterator[tuple[int, bytes]]:
-        """Position and hash of each event after ``after``, up to ``until``."""
+        """Yield the position and hash of each event in ``(after, until]``."""
         while after < until:
-            rows = await self._session.rows("event_hashes", binding_id, after, until, _PAGE)
+            rows = await self._session.fetch_all("event_hashes", binding_id, after, until, _PAGE_SIZE)
             if not rows:
                 return
             for row in rows:
@@ -96,9 +96,9 @@ class CheckpointQueries:
             after = rows[-1]["position"]
 
     async def list_verified_plans(self, binding_id: int) -> list[str]:
-        """The checksums of the plans that were verified for runs on a binding."""
-        return [row["plan_checksum"].hex() for row in await self._session.rows("verified_plans", binding_id)]
+        """Return the checksums of the plans that were verified for a binding."""
+        return [row["plan_checksum"].hex() for row in await self._session.fetch_all("verified_plans", binding_id)]
 
 
-def _mark(row: Any) -> CheckpointEvent:
+def _parse_checkpoint(row: Any) -> CheckpointEvent:
     return CheckpointEvent(row["position"], row["event_id"], row["kind"], row["recorded_at"], row["body"].encode())

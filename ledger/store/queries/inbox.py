@@ -1,4 +1,4 @@
-"""Orders for the writer of a binding: commit, resume, stop; and what the events say of a run."""
+"""Queries for the inbox, which holds the commit, resume and stop commands for a binding's writer."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from ledger.core.errors import Finding
 from ledger.events.catalog import SCHEMA_VERSION, TERMINAL_KINDS, PlanCommitted, PlanRefused, new_event
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.store.db.errors import BodyTooLargeError, InvalidCallError, UnknownPositionError, UnreadableCommitError
-from ledger.store.db.pool import Session
+from ledger.store.db.errors import BodyTooLargeError, InvalidCallError, UnknownPositionError, UnreadableValueError
 from ledger.store.queries.bindings import BindingQueries
 from ledger.store.queries.records import (
     BindingRow,
@@ -32,59 +31,99 @@ _OPENING = frozenset({"plan.committed", "run.started", "run.resumed"})
 _STARTING = frozenset({"run.started", "run.resumed"})
 
 
+_AUDIT_PAGE_SIZE = 20_000
+"""Commands per audit page. It is large because each page scans all inbox IDs of the binding."""
+
+
+@dataclass(frozen=True, slots=True)
+class AuditedCommand:
+    """An inbox row and the related events of its run, read in one snapshot.
+
+    Attributes:
+        row_number: The row's rank by ``inbox_id``, starting at 1.
+        body: The command's body. Set only for a resume, or if the run ended with an unknown outcome.
+        position: The head when the command arrived. For a commit, the position of its event.
+        committed_at: The position of the run's ``plan.committed`` event.
+        first_kind: The kind of the first lifecycle event between this command and the next resume.
+        first_body: The body of that event, if this command is a resume.
+        end_kind: The kind of the last terminal event in the same range.
+        unknown_body: The body of the ``operation.unknown`` event directly before it, if any.
+    """
+
+    inbox_id: int
+    row_number: int
+    kind: str
+    run_id: str
+    state: str
+    body: bytes | None
+    position: int
+    committed_at: int | None
+    first_kind: str | None
+    first_body: bytes | None
+    end_kind: str | None
+    unknown_body: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
+class UnmatchedEvent:
+    """A commit, start or refusal event without a matching command in the inbox."""
+
+    position: int
+    kind: str
+    run_id: str
+    body: bytes
+
+
 class InboxQueries(BindingQueries):
-    """Part of :class:`ledger.store.ledger.Ledger`."""
+    """The command methods of ``Ledger``."""
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
-        """Put a commit into the inbox and ``plan.committed`` into the log, in one transaction.
+        """Add a commit to the inbox and append ``plan.committed``, in one transaction.
 
-        A repeat (same commit id) is answered with the first row, whatever its time, actor, reason and trace say.
+        A duplicate returns the original row, even if its timestamp, actor, reason or trace differs.
 
         Raises:
-            CommitConflictError: it came before with other content (while its run is open), or another artifact.
-            RunChecksumConflictError: this run was committed with another plan.
-            PolicyConflictError: its run is open under another policy.
-            InvalidCallError: the commit is for another binding.
-            UnknownPositionError: the plan's ledger position is not of this ledger.
-            BodyTooLargeError: the commit, its reason or its actor.
+            CommitConflictError: The commit exists with a different artifact, or is open with different content.
+            RunChecksumConflictError: The run was committed with a different plan.
+            PolicyConflictError: The run is open under a different policy.
+            InvalidCallError: The commit is for another binding.
+            UnknownPositionError: The plan's ledger position is beyond the head.
+            BodyTooLargeError: The commit, its reason or its actor is too large.
         """
-        row = await self._submittable(binding_id, [commit])
-        receipt = await self._session.row(
-            "submit_commit", *_submission(row, commit), doing=f"the commit of run {commit.run_id}"
+        row = await self._validate_commits(binding_id, [commit])
+        receipt = await self._session.fetch_one(
+            "submit_commit", *_build_commit_arguments(row, commit), action=f"commit run {commit.run_id}"
         )
-        self._session.notifier.ring(binding_id)
-        return _receipt(receipt)
+        self._session.notifier.notify(binding_id)
+        return _parse_receipt(receipt)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
-        """Several of one binding, in this order and in one statement: all are recorded, or none.
+        """Submit several commits atomically and in order. See :meth:`submit_commit` for the errors.
 
-        A transaction of several statements would hold the binding's row between them, and a process that is stopped
-        there (paused, swapped out) would keep the writer of the binding from appending and from renewing its lease.
-
-        Raises:
-            As :meth:`submit_commit`, for the first that is refused.
+        This is a single statement, so a paused client cannot hold the binding's row lock and block its writer.
         """
-        row = await self._submittable(binding_id, commits)
-        columns = zip(*(_submission(row, commit)[1:] for commit in commits), strict=True)
+        row = await self._validate_commits(binding_id, commits)
+        columns = zip(*(_build_commit_arguments(row, commit)[1:] for commit in commits), strict=True)
         runs = ", ".join(dict.fromkeys(commit.run_id for commit in commits))
-        asked = f"the commits of runs {runs}" if len(commits) > 1 else f"the commit of run {runs}"
-        receipts = await self._session.rows("submit_commits", binding_id, *map(list, columns), doing=asked)
-        self._session.notifier.ring(binding_id)
-        return [_receipt(receipt) for receipt in receipts]
+        description = f"commit runs {runs}" if len(commits) > 1 else f"commit run {runs}"
+        receipts = await self._session.fetch_all("submit_commits", binding_id, *map(list, columns), action=description)
+        self._session.notifier.notify(binding_id)
+        return [_parse_receipt(receipt) for receipt in receipts]
 
-    async def _submittable(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
-        """The binding's row, where these commits may be put into its inbox."""
+    async def _validate_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> BindingRow:
+        """Validate commits against their binding and return its row."""
         row = await self.get_binding(commits[0].binding)
         if row is None or row.id != binding_id:
-            row = await self._known_binding(binding_id)
+            row = await self._require_binding(binding_id)
         for commit in commits:
-            _check_texts(commit.actor, commit.reason)
+            _check_text_sizes(commit.actor, commit.reason)
             if not commit.binding.same_as(row.binding):
                 raise InvalidCallError(
+                    f"Run {commit.run_id} targets {commit.binding}, but was submitted to {row.binding}.",
                     checked="the binding of a commit",
                     expected=str(row.binding),
                     found=str(commit.binding),
-                    next_action="submit it to the binding that it names",
+                    next_action="submit it to its own binding",
                 )
             _check_position(commit, row.head_position)
         return row
@@ -99,21 +138,21 @@ class InboxQueries(BindingQueries):
         policy: Policy,
         command_id: uuid.UUID | None = None,
     ) -> Receipt:
-        """Ask the writer to go on with a run that stopped, failed, was interrupted or refused.
+        """Submit a command to resume a stopped, failed, interrupted or refused run.
 
-        A resume of that run that is still open is answered with its row.
+        If the run already has an open resume command, return its receipt.
 
         Args:
-            binding_id: where.
-            run_id: which run.
-            by: who asks, as claimed.
-            reason: at most 64 KiB.
-            policy: for the rest of the run.
-            command_id: a random id of the sender's, for asking again; made here by default.
+            binding_id: The run's binding.
+            run_id: The run to resume.
+            by: The actor, as reported by the caller.
+            reason: Free text of at most 64 KiB.
+            policy: The policy for the rest of the run.
+            command_id: An idempotency key. Generated if omitted.
 
         Raises:
-            UnknownRunError, RunFinishedError, RunStillOpenError: the run is not to be resumed.
-            CommandConflictError: an open resume has another policy.
+            UnknownRunError, RunFinishedError, RunStillOpenError: The run cannot be resumed.
+            CommandConflictError: An open resume command has a different policy.
         """
         body = {"by": by, "policy": policy.model_dump(mode="json"), "reason": reason}
         return await self._submit(binding_id, command_id, "resume", run_id, body)
@@ -121,78 +160,71 @@ class InboxQueries(BindingQueries):
     async def submit_stop(
         self, binding_id: int, *, run_id: str, by: str, reason: str, command_id: uuid.UUID | None = None
     ) -> Receipt:
-        """Ask the writer to stop a run between two operations.
+        """Submit a command to stop a run after its current operation.
 
         Raises:
-            UnknownRunError, RunFinishedError: there is nothing to stop.
+            UnknownRunError, RunFinishedError: The run is not open.
         """
         return await self._submit(binding_id, command_id, "stop", run_id, {"by": by, "reason": reason})
 
     async def refuse_message(
-        self, place: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
+        self, location: MessageLocation, *, digest: bytes, findings: Sequence[Finding], binding: BindingRow | None
     ) -> bool:
-        """Record, once and for good, that what stands in ``place`` cannot become an order (G10).
+        """Record an invalid Kafka message and return whether the record is new (G10).
 
         Args:
-            place: where the message stands.
-            digest: sha256 of its body; the body itself is not kept.
-            findings: why, each naming what was expected and found.
-            binding: the binding that the message names, where it is known here: its log then says so too, without a
-                run, so that a message that nobody can trust ends none.
-
-        Returns:
-            Whether this is the first record of it.
+            location: The message's topic, partition and offset.
+            digest: The SHA-256 of its body. The body is not stored.
+            findings: The reasons for refusing it.
+            binding: Its binding, if registered, which gets a ``plan.refused`` event. The event has no run ID, so that
+                an untrusted message cannot end a run.
 
         Raises:
-            MessageConflictError: another message was refused from this place.
+            MessageConflictError: A different message was refused at this location.
         """
         event: tuple[Any, ...] = (None, None, None, None)
         if binding is not None:
-            told = new_event(
+            refusal = new_event(
                 "plan.refused",
                 PlanRefused(findings=list(findings)),
                 url=binding.url,
                 branch=binding.branch,
-                n=str(place),
+                n=str(location),
             )
-            event = (binding.id, told.event_id, SCHEMA_VERSION, told.body.decode())
+            event = (binding.id, refusal.event_id, SCHEMA_VERSION, refusal.body.decode())
         reason = "\n".join(str(finding) for finding in findings)
-        first = await self._session.value(
-            "refuse_message", place.topic, place.partition, place.offset, digest, reason, *event
+        first = await self._session.fetch_value(
+            "refuse_message", location.topic, location.partition, location.offset, digest, reason, *event
         )
         return bool(first)
 
-    async def get_message_refusal(self, place: MessageLocation) -> str | None:
-        """Why the message in ``place`` was refused, one line for each finding; None where it was not."""
-        reason = await self._session.value("message_refusal", place.topic, place.partition, place.offset)
+    async def get_message_refusal(self, location: MessageLocation) -> str | None:
+        """Return the reasons why a message was refused, one per line, or None."""
+        reason = await self._session.fetch_value("message_refusal", location.topic, location.partition, location.offset)
         return None if reason is None else str(reason)
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
-        """What waits on a binding, in the order in which it came."""
-        return [_order(row) for row in await self._session.rows("open_commands", binding_id)]
+        """Return the open commands of a binding, oldest first."""
+        return [parse_command(row) for row in await self._session.fetch_all("open_commands", binding_id)]
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
-        """The open stop order of a run."""
-        row = await self._session.row("pending_stop", binding_id, run_id)
-        return None if row is None else _order(row)
+        """Return the open stop command of a run, or None."""
+        row = await self._session.fetch_one("pending_stop", binding_id, run_id)
+        return None if row is None else parse_command(row)
 
     async def get_command(self, binding_id: int, command_id: uuid.UUID) -> RunCommand | None:
-        """One order, open or closed."""
-        row = await self._session.row("order_by_id", binding_id, command_id)
-        return None if row is None else _order(row)
+        """Return a command in any state, or None."""
+        row = await self._session.fetch_one("command_by_id", binding_id, command_id)
+        return None if row is None else parse_command(row)
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
-        """The commit of a run as it was taken, or None where there was none.
-
-        Raises:
-            UnreadableCommitError: it was edited.
-        """
-        body = await self._session.value("run_commit", binding_id, run_id)
-        return None if body is None else stored_commit(body, run_id)
+        """Return the commit of a run, or None. Raise ``UnreadableValueError`` if it is malformed."""
+        body = await self._session.fetch_value("run_commit", binding_id, run_id)
+        return None if body is None else parse_commit(body, run_id)
 
     async def get_commit_row(self, binding_id: int, run_id: str) -> CommitRow | None:
-        """The inbox's row of a run's commit, or None where there is none."""
-        row = await self._session.row("committed_order", binding_id, run_id)
+        """Return the raw inbox row of a run's commit, or None."""
+        row = await self._session.fetch_one("commit_row", binding_id, run_id)
         if row is None:
             return None
         return CommitRow(
@@ -205,79 +237,97 @@ class InboxQueries(BindingQueries):
         )
 
     async def get_run_snapshot(self, binding_id: int, run_id: str) -> RunSnapshot:
-        """What the events say of a run: how it began and ended, and the last outcome of each operation."""
-        marks = await self._session.rows("run_marks", binding_id, run_id)
-        outcomes = await self._session.rows("run_outcomes", binding_id, run_id)
-        ends = [mark for mark in marks if mark["kind"] in TERMINAL_KINDS]
-        committed = [mark["position"] for mark in marks if mark["kind"] == "plan.committed"]
+        """Read a run's lifecycle and the latest outcome of each operation from the log."""
+        events = await self._session.fetch_all("lifecycle_events", binding_id, run_id)
+        outcomes = await self._session.fetch_all("run_outcomes", binding_id, run_id)
+        ends = [lifecycle_event for lifecycle_event in events if lifecycle_event["kind"] in TERMINAL_KINDS]
+        committed = [
+            lifecycle_event["position"] for lifecycle_event in events if lifecycle_event["kind"] == "plan.committed"
+        ]
         return RunSnapshot(
             run_id=run_id,
             committed_position=committed[0] if committed else None,
             terminal=ends[-1]["kind"] if ends else None,
             terminal_position=ends[-1]["position"] if ends else None,
-            is_open=bool(marks) and marks[-1]["kind"] in _OPENING,
-            starts=sum(mark["kind"] in _STARTING for mark in marks),
-            started=any(mark["kind"] == "run.started" for mark in marks),
+            is_open=bool(events) and events[-1]["kind"] in _OPENING,
+            starts=sum(lifecycle_event["kind"] in _STARTING for lifecycle_event in events),
+            started=any(lifecycle_event["kind"] == "run.started" for lifecycle_event in events),
             outcomes={row["operation_id"]: LastOutcome(**dict(row)) for row in outcomes},
         )
+
+    async def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand]:
+        """Yield all commands of a binding in order, with their related events."""
+        after = 0
+        while True:
+            rows = await self._session.fetch_all("audited_commands", binding_id, after, _AUDIT_PAGE_SIZE)
+            for row in rows:
+                yield _parse_audited_command(row)
+            if len(rows) < _AUDIT_PAGE_SIZE:
+                return
+            after = rows[-1]["inbox_id"]
+
+    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
+        """Return the events that have no command. These include a writer's automatic resumptions."""
+        rows = await self._session.fetch_all("unmatched_events", binding_id)
+        return [UnmatchedEvent(row["position"], row["kind"], row["run_id"], row["body"].encode()) for row in rows]
 
     async def _submit(
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> Receipt:
-        _check_texts(body["by"], body["reason"])
+        _check_text_sizes(body["by"], body["reason"])
         text = canonical_json_bytes(body).decode()
-        receipt = await self._session.row(
-            "submit_order",
+        receipt = await self._session.fetch_one(
+            "submit_command",
             *(binding_id, command_id or uuid.uuid4(), kind, run_id, text),
-            doing=f"the order to {kind} run {run_id}",
+            action=f"{kind} run {run_id}",
         )
-        self._session.notifier.ring(binding_id)
-        return _receipt(receipt)
+        self._session.notifier.notify(binding_id)
+        return _parse_receipt(receipt)
 
 
-def _check_texts(by: str, reason: str) -> None:
-    """Bounded here, so that every event that repeats them later fits as well."""
-    for name, text, limit in (("name of who asks", by, MAX_ACTOR_BYTES), ("reason", reason, MAX_REASON_BYTES)):
+def _check_text_sizes(by: str, reason: str) -> None:
+    """Limit the actor and reason, so that later events that include them fit the body limit."""
+    for name, text, limit in (("actor", by, MAX_ACTOR_BYTES), ("reason", reason, MAX_REASON_BYTES)):
         size = len(text.encode("utf-8", "surrogatepass"))
         if size > limit:
             raise BodyTooLargeError(
+                f"The {name} is {size:,} bytes long, but the limit is {limit:,}.",
                 checked=f"the {name}",
                 expected=f"at most {limit} bytes",
                 found=f"{size} bytes",
-                next_action=f"shorten the {name}, or name a document that holds it",
+                next_action=f"shorten the {name}",
             )
 
 
-def stored_commit(body: str, run_id: str) -> PlanCommit:
-    """The commit of a run as the inbox has it.
-
-    Raises:
-        UnreadableCommitError: it is not one that this program writes.
-    """
+def parse_commit(body: str, run_id: str) -> PlanCommit:
+    """Parse a commit from the inbox. Raise ``UnreadableValueError`` if it is malformed."""
     try:
         return PlanCommit.model_validate_json(body)
     except ValidationError as exc:
-        raise UnreadableCommitError(
+        fields = sorted({".".join(map(str, error["loc"])) for error in exc.errors()})
+        raise UnreadableValueError(
+            f"The stored commit of run {run_id} is malformed.",
             checked=f"the commit of run {run_id} in the inbox",
-            expected="what was taken as a commit",
-            found=f"another shape at {', '.join(sorted({'.'.join(map(str, fault['loc'])) for fault in exc.errors()}))}",
+            expected="a valid commit",
+            found=f"invalid fields: {', '.join(fields)}",
             next_action="run 'apply-ledger verify', and find out who changed it",
-        ) from None  # the values stay out of the message
+        ) from None  # The validation error would quote stored values.
 
 
 def _check_position(commit: PlanCommit, head: int) -> None:
-    """A position ahead of the log would switch off the search for what was written since the plan was made."""
+    """Reject a position beyond the head, which would bypass the staleness and overlap checks."""
     if commit.ledger_position is not None and commit.ledger_position > head:
         raise UnknownPositionError(
-            checked=f"the ledger position at which the plan of run {commit.run_id} was made",
+            f"Run {commit.run_id} was planned at position {commit.ledger_position}, but this ledger ends at {head}.",
+            checked=f"the ledger position of run {commit.run_id}",
             expected=f"at most {head}, the last event of {commit.binding} in this ledger",
             found=str(commit.ledger_position),
-            next_action="make a fresh plan with this ledger",
+            next_action="create a new plan with this ledger",
         )
 
 
-def _submission(row: BindingRow, commit: PlanCommit) -> tuple[Any, ...]:
-    """What the database's function is called with."""
+def _build_commit_arguments(row: BindingRow, commit: PlanCommit) -> tuple[Any, ...]:
+    """Return the arguments of ``submit_commit_v1``."""
     event = new_event(
         "plan.committed",
         PlanCommitted(commit=commit),
@@ -290,11 +340,12 @@ def _submission(row: BindingRow, commit: PlanCommit) -> tuple[Any, ...]:
     return (row.id, uuid.uuid4(), body, event.event_id, SCHEMA_VERSION, event.body.decode())
 
 
-def _receipt(row: Any) -> Receipt:
+def _parse_receipt(row: Any) -> Receipt:
     return Receipt(command_id=row["command_id"], inbox_id=row["inbox_id"], first=row["first"], position=row["position"])
 
 
-def _order(row: Any) -> RunCommand:
+def parse_command(row: Any) -> RunCommand:
+    """Convert an inbox row to a command."""
     return RunCommand(
         inbox_id=row["inbox_id"],
         command_id=row["command_id"],
@@ -307,79 +358,6 @@ def _order(row: Any) -> RunCommand:
     )
 
 
-_PAGE = 20_000
-"""Rows without bodies, nearly all of them; each page goes through the numbers of all orders once."""
-
-
-@dataclass(frozen=True, slots=True)
-class AuditedCommand:
-    """A row of the inbox, and what the log said of its run in the moment in which the row was read.
-
-    Attributes:
-        inbox_id: its number.
-        turn: which one it is of all rows by number, from 1 on.
-        kind: ``commit``, ``resume`` or ``stop``.
-        run_id: its run.
-        state: ``open``, ``done`` or ``refused``.
-        body: as it was ordered, of a resume and of an order whose run ended in doubt; else None.
-        position: the head when it came; of a commit, its own event.
-        committed_at: the position of the run's ``plan.committed``.
-        began: the kind of the first start, resumption or end of the run behind it, before the next order to resume.
-        began_with: the body of that event, of a resume.
-        ended: the kind of the last end of the run there.
-        ended_with: the body of the ``operation.unknown`` in front of that end, where one stands there.
-    """
-
-    inbox_id: int
-    turn: int
-    kind: str
-    run_id: str
-    state: str
-    body: bytes | None
-    position: int
-    committed_at: int | None
-    began: str | None
-    began_with: bytes | None
-    ended: str | None
-    ended_with: bytes | None
-
-
-@dataclass(frozen=True, slots=True)
-class UnmatchedEvent:
-    """A commit, a start or a refusal in the log to which no order of the inbox led."""
-
-    position: int
-    kind: str
-    run_id: str
-    body: bytes
-
-
-class AuditedOrderQueries:
-    """Part of :class:`ledger.store.ledger.Ledger`."""
-
-    _session: Session
-
-    async def iter_audited_commands(self, binding_id: int) -> AsyncIterator[AuditedCommand]:
-        """Every order of a binding by number, open or closed, each with what the log says of it in that moment."""
-        after = 0
-        while True:
-            rows = await self._session.rows("audited_orders", binding_id, after, _PAGE)
-            for row in rows:
-                yield _audited(row)
-            if len(rows) < _PAGE:
-                return
-            after = rows[-1]["inbox_id"]
-
-    async def find_unmatched_events(self, binding_id: int) -> list[UnmatchedEvent]:
-        """What the log has of orders that the inbox does not have; a writer that goes on by itself is among them."""
-        rows = await self._session.rows("unordered_marks", binding_id)
-        return [UnmatchedEvent(row["position"], row["kind"], row["run_id"], row["body"].encode()) for row in rows]
-
-
-def _audited(row: Any) -> AuditedCommand:
-    bodies = {name: _bytes(row[name]) for name in ("body", "began_with", "ended_with")}
+def _parse_audited_command(row: Any) -> AuditedCommand:
+    bodies = {name: row[name].encode() for name in ("body", "first_body", "unknown_body") if row[name] is not None}
     return AuditedCommand(**(dict(row) | bodies))
-
-
-def _bytes(text: str | None) -> bytes | None:
-    return None if text is None else text.encode()

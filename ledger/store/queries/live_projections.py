@@ -1,4 +1,4 @@
-"""The live projections as an audit reads them: everything that they hold, page by page, without moving them."""
+"""Read-only queries for auditing the live projections."""
 
 from __future__ import annotations
 
@@ -6,57 +6,59 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
 from contextlib import aclosing
 from typing import Any
 
-from ledger.store.db.pool import PAGE, Session, read_ahead
+from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead
 
-_PAGE = 5_000
+_DOCUMENTS_PER_PAGE = 5_000
 
 
 class LiveProjectionQueries:
-    """Part of :class:`ledger.store.ledger.Ledger`."""
+    """The projection audit methods of ``Ledger``."""
 
     _session: Session
 
     async def get_live_cursor(self, projection: str, version: int, binding_id: int) -> tuple[int, bytes] | None:
-        """The last event that a projection has taken, and its hash; None where it was never computed."""
-        row = await self._session.row("projection_cursor", projection, version, "live", binding_id)
+        """Return the position and hash of the last processed event, or None if the projection was never built."""
+        row = await self._session.fetch_one("projection_cursor", projection, version, "live", binding_id)
         return None if row is None else (row["position"], row["hash"])
 
     async def count_live_documents(self, projection: str, version: int, binding_id: int) -> int:
-        """How many documents there are, counted apart from the pages in which they are read."""
-        return int(await self._session.value("count_live_documents", projection, version, binding_id))
+        """Count the documents independently of pagination."""
+        return int(await self._session.fetch_value("count_live_documents", projection, version, binding_id))
 
     async def iter_live_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncIterator[tuple[str, str, str]]:
-        """Subject, item and text of each document, by key."""
+        """Yield ``(subject, item, document)`` in key order."""
         key: tuple[str | None, str | None] = (None, None)
         while True:
-            rows = await self._session.rows("live_documents_page", projection, version, binding_id, *key, _PAGE)
+            rows = await self._session.fetch_all(
+                "live_documents_page", projection, version, binding_id, *key, _DOCUMENTS_PER_PAGE
+            )
             for row in rows:
                 yield row["subject"], row["item"], row["document"]
-            if len(rows) < _PAGE:
+            if len(rows) < _DOCUMENTS_PER_PAGE:
                 return
             key = rows[-1]["subject"], rows[-1]["item"]
 
     async def iter_encoded_documents(
         self, projection: str, version: int, binding_id: int
     ) -> AsyncGenerator[Sequence[bytes], None]:
-        """The same, some at a time: the bytes that each document's hash is taken over."""
+        """Yield batches of documents, each encoded as its length-prefixed subject, item and text."""
 
-        def page_after(key: tuple[str | None, str | None]) -> Awaitable[list[Any]]:
-            return self._session.rows("hashed_documents_page", projection, version, binding_id, *key, PAGE)
+        def fetch_page(key: tuple[str | None, str | None]) -> Awaitable[list[Any]]:
+            return self._session.fetch_all("hashed_documents_page", projection, version, binding_id, *key, PAGE_SIZE)
 
-        def last_of(rows: list[Any]) -> tuple[str | None, str | None]:
-            return _key_in(rows[-1][0])
+        def get_last_key(rows: list[Any]) -> tuple[str | None, str | None]:
+            return _decode_key(rows[-1][0])
 
         start: tuple[str | None, str | None] = (None, None)
-        async with aclosing(read_ahead(page_after, start, last_of)) as pages:
+        async with aclosing(read_ahead(fetch_page, start, get_last_key)) as pages:
             async for rows in pages:
-                yield [hashed for (hashed,) in rows]
+                yield [encoded for (encoded,) in rows]
 
 
-def _key_in(hashed: bytes) -> tuple[str, str]:
-    """Subject and item, which stand first, each with its length before it."""
-    item_at = 8 + int.from_bytes(hashed[:8], "big")
-    document_at = item_at + 8 + int.from_bytes(hashed[item_at : item_at + 8], "big")
-    return hashed[8:item_at].decode(), hashed[item_at + 8 : document_at].decode()
+def _decode_key(encoded: bytes) -> tuple[str, str]:
+    """Return the subject and item of an encoded document."""
+    item_offset = 8 + int.from_bytes(encoded[:8], "big")
+    document_offset = item_offset + 8 + int.from_bytes(encoded[item_offset : item_offset + 8], "big")
+    return encoded[8:item_offset].decode(), encoded[item_offset + 8 : document_offset].decode()

@@ -1,4 +1,4 @@
-"""Plans and artifacts as stored: by content, once, with the exact bytes."""
+"""Content-addressed storage of plans, manifests and event details. Lines include their newline."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from itertools import islice
 from typing import Any
 
 from ledger.store.db.errors import InvalidCallError, PlanNotStoredError
-from ledger.store.db.pool import PAGE, Session, read_ahead, transaction
-from ledger.store.db.sql_files import query
+from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead, transaction
+from ledger.store.db.sql_files import get_query
 from ledger.store.queries.records import PlanRows, StoredArtifact, StoredOperation, StoredPlan
 
 _CHUNK_LINES = 5000
@@ -19,7 +19,7 @@ _CHUNK_BYTES = 8 * 1024 * 1024
 
 
 class PlanQueries:
-    """Part of :class:`ledger.store.ledger.Ledger`."""
+    """The plan methods of ``Ledger``. The iterators raise ``PlanNotStoredError`` for an unknown checksum."""
 
     _session: Session
 
@@ -32,43 +32,44 @@ class PlanQueries:
         object_keys: Collection[bytes],
         coverage: Collection[bytes] | None,
     ) -> None:
-        """Store a plan whole, in one transaction; a plan that is there is compared, not written again.
+        """Store a plan in one transaction. If it already exists, only compare it.
 
-        Lines are asked for as they are sent, some thousand at a time, and again where the call has to be repeated.
+        The collections are read in chunks, and read again if the call is retried.
 
         Args:
-            checksum: the plan checksum, 64 hexadecimal digits; the database computes it again.
-            body: the checksummed body of the manifest.
-            lines: the exact lines with their newlines, in stored order.
-            object_keys: 32 bytes for each line (:func:`ledger.plan.format.canonical.object_key`).
-            coverage: the exact coverage lines, or None where the plan recorded none.
+            checksum: The plan checksum in hex. The database recomputes it.
+            body: The checksummed part of the manifest.
+            lines: The operation lines in plan order.
+            object_keys: The 32-byte object key of each line.
+            coverage: The coverage lines, or None if the plan has no coverage report.
 
         Raises:
-            PlanConflictError: the lines are not what the checksum names, or another plan stands under it.
-            InvalidCallError: not one key for each line.
+            AlarmError: The content does not match the checksum or the stored plan.
+            InvalidCallError: The numbers of lines and keys differ.
         """
         if len(lines) != len(object_keys):
             raise InvalidCallError(
+                f"The plan has {len(lines)} lines but {len(object_keys)} object keys.",
                 checked="the object keys of a plan",
                 expected=f"{len(lines)}, one for each line",
                 found=str(len(object_keys)),
                 next_action="compute a key for each operation",
             )
-        digest = None if coverage is None else await asyncio.to_thread(_digest, coverage)
+        digest = None if coverage is None else await asyncio.to_thread(_hash_lines, coverage)
         count = None if coverage is None else len(coverage)
-        head = (bytes.fromhex(checksum), body.decode(), len(lines), count, digest)
+        header = (bytes.fromhex(checksum), body.decode(), len(lines), count, digest)
 
-        async def work(connection: Any) -> None:
+        async def insert(connection: Any) -> None:
             async with transaction(connection):
-                if await connection.fetchval(query("open_plan"), *head):
-                    await _add_lines(connection, head[0], lines, object_keys, coverage or ())
-                    await connection.execute(query("seal_plan"), head[0])
+                if await connection.fetchval(get_query("open_plan"), *header):
+                    await _add_lines(connection, header[0], lines, object_keys, coverage or ())
+                    await connection.execute(get_query("seal_plan"), header[0])
 
-        await self._session.run(work, doing="storing the plan")
+        await self._session.run(insert, action="store the plan")
 
     async def get_plan(self, checksum: str) -> StoredPlan | None:
-        """The head of a stored plan."""
-        row = await self._session.row("plan", bytes.fromhex(checksum))
+        """Return the header of a stored plan, or None."""
+        row = await self._session.fetch_one("plan", bytes.fromhex(checksum))
         if row is None:
             return None
         digest: bytes | None = row["coverage_digest"]
@@ -82,99 +83,83 @@ class PlanQueries:
         )
 
     async def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
-        """The lines of a stored plan with their newlines, in order.
-
-        Raises:
-            PlanNotStoredError: no plan has this checksum.
-        """
+        """Yield the operation lines of a plan in order."""
         await self._require_plan(checksum)
-        async for row in self._pages("plan_lines", checksum):
+        async for row in self._iter_rows("plan_lines", checksum):
             yield row["line"].encode()
 
     async def iter_plan_operations(self, checksum: str) -> AsyncIterator[StoredOperation]:
-        """The lines of a stored plan, in order, with the columns beside them.
-
-        Raises:
-            PlanNotStoredError: no plan has this checksum.
-        """
+        """Yield the operation lines of a plan with their lookup columns."""
         await self._require_plan(checksum)
-        async for row in self._pages("plan_operations", checksum):
+        async for row in self._iter_rows("plan_operations", checksum):
             yield StoredOperation(row["line"].encode(), row["operation_id"], row["object_key"])
 
     async def iter_plan_batches(
         self, checksum: str
     ) -> AsyncGenerator[tuple[Sequence[bytes], Sequence[bytes], Sequence[bytes]], None]:
-        """The same, some at a time, in three columns: lines, operation ids, object keys.
-
-        Raises:
-            PlanNotStoredError: no plan has this checksum.
-        """
+        """Yield the operations of a plan as batches of ``(lines, operation IDs, object keys)``."""
         await self._require_plan(checksum)
-        plan, taken = bytes.fromhex(checksum), 0
+        plan, row_count = bytes.fromhex(checksum), 0
 
-        def page_after(ordinal: int) -> Awaitable[list[Any]]:
-            return self._session.rows("planned_page", plan, ordinal, PAGE)
+        def fetch_page(ordinal: int) -> Awaitable[list[Any]]:
+            return self._session.fetch_all("plan_batch", plan, ordinal, PAGE_SIZE)
 
-        def last_of(rows: list[Any]) -> int:
-            nonlocal taken
-            taken += len(rows)
-            return taken
+        def get_next_ordinal(rows: list[Any]) -> int:
+            nonlocal row_count
+            row_count += len(rows)
+            return row_count
 
-        async with aclosing(read_ahead(page_after, 0, last_of)) as pages:
+        async with aclosing(read_ahead(fetch_page, 0, get_next_ordinal)) as pages:
             async for rows in pages:
-                lines, names, keys = zip(*rows, strict=True)
-                yield lines, names, keys
+                lines, operation_ids, keys = zip(*rows, strict=True)
+                yield lines, operation_ids, keys
 
     async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
-        """The coverage lines of a stored plan with their newlines, in order; none where it recorded none.
-
-        Raises:
-            PlanNotStoredError: no plan has this checksum.
-        """
+        """Yield the coverage lines of a plan in order, if it has any."""
         await self._require_plan(checksum)
-        async for row in self._pages("coverage_lines", checksum):
+        async for row in self._iter_rows("coverage_lines", checksum):
             yield row["line"].encode()
 
     async def count_plan_rows(self, checksum: str) -> PlanRows:
-        """How many rows a plan has, counted apart from the pages in which they are read."""
-        return PlanRows(**dict(await self._session.row("plan_rows", bytes.fromhex(checksum)) or {}))
+        """Count the rows of a plan independently of pagination."""
+        return PlanRows(**dict(await self._session.fetch_one("plan_rows", bytes.fromhex(checksum)) or {}))
 
     async def get_plan_lines(self, checksum: str, first: int, last: int) -> dict[int, tuple[bytes, bytes]]:
-        """By ordinal, from ``first`` to ``last``: the object key and the line with its newline."""
-        rows = await self._session.rows("plan_lines_between", bytes.fromhex(checksum), first, last)
+        """Return ``(object key, line)`` by ordinal, from ``first`` to ``last`` inclusive."""
+        rows = await self._session.fetch_all("plan_lines_between", bytes.fromhex(checksum), first, last)
         return {row["ordinal"]: (row["object_key"], row["line"].encode()) for row in rows}
 
     async def get_plan_columns(
         self, checksum: str, first: int, last: int
     ) -> tuple[Sequence[int], Sequence[bytes], Sequence[bytes]]:
-        """The same in three columns: ordinals, object keys, lines."""
-        rows = await self._session.rows("planned_between", bytes.fromhex(checksum), first, last)
+        """Return ``(ordinals, object keys, lines)`` from ``first`` to ``last`` inclusive."""
+        rows = await self._session.fetch_all("plan_columns", bytes.fromhex(checksum), first, last)
         if not rows:
             return (), (), ()
         ordinals, keys, lines = zip(*rows, strict=True)
         return ordinals, keys, lines
 
     async def get_coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
-        """One line of a plan's coverage with its newline, or None where there is none at this place."""
-        line: str | None = await self._session.value("coverage_line", bytes.fromhex(checksum), ordinal)
+        """Return the coverage line with this ordinal, or None."""
+        line: str | None = await self._session.fetch_value("coverage_line", bytes.fromhex(checksum), ordinal)
         return None if line is None else line.encode()
 
     async def store_artifact(
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
     ) -> None:
-        """Store the raw manifest of one run; its plan must be stored. Again with the same content is harmless.
+        """Store the raw manifest of a run. Retrying with the same content is safe.
 
         Raises:
-            ArtifactConflictError: another artifact is stored for this run.
-            ConstraintRefusedError: the plan is not stored.
+            AlarmError: The run already has a different artifact.
+            ConstraintRefusedError: The plan has not been stored.
         """
-        await self._session.value(
+        await self._session.fetch_value(
             "store_artifact", binding_id, run_id, bytes.fromhex(checksum), source, manifest, bytes.fromhex(digest)
         )
 
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:
-        """The manifest that a run had, or None where it was never verified."""
-        row = await self._session.row("artifact", binding_id, run_id)
+        """Return the stored manifest of a run, or None if the run was never verified."""
+        row = await self._session.fetch_one("artifact", binding_id, run_id)
         if row is None:
             return None
         return StoredArtifact(
@@ -187,28 +172,29 @@ class PlanQueries:
         )
 
     async def store_detail(self, data: bytes) -> str:
-        """Store a list that does not fit an event body; returns its sha256 as 64 hexadecimal digits."""
-        digest: bytes = await self._session.value("store_detail", data)
+        """Store a list that is too large for an event body and return its SHA-256 in hex."""
+        digest: bytes = await self._session.fetch_value("store_detail", data)
         return digest.hex()
 
     async def get_detail(self, sha256: str) -> bytes | None:
-        """Such a list, or None where there is none with this sha256."""
-        data: bytes | None = await self._session.value("detail", bytes.fromhex(sha256))
+        """Return the data that :meth:`store_detail` stored under this digest, or None."""
+        data: bytes | None = await self._session.fetch_value("detail", bytes.fromhex(sha256))
         return data
 
     async def _require_plan(self, checksum: str) -> None:
         if await self.get_plan(checksum) is None:
             raise PlanNotStoredError(
+                f"Plan {checksum} is not stored in the ledger.",
                 checked="the stored plan",
                 expected=f"a plan with checksum {checksum}",
                 found="none",
                 next_action="read the plan's files in its run directory instead",
             )
 
-    async def _pages(self, name: str, checksum: str) -> AsyncIterator[Any]:
+    async def _iter_rows(self, name: str, checksum: str) -> AsyncIterator[Any]:
         ordinal = 0
         while True:
-            rows = await self._session.rows(name, bytes.fromhex(checksum), ordinal, _CHUNK_LINES)
+            rows = await self._session.fetch_all(name, bytes.fromhex(checksum), ordinal, _CHUNK_LINES)
             for row in rows:
                 yield row
             if len(rows) < _CHUNK_LINES:
@@ -216,7 +202,7 @@ class PlanQueries:
             ordinal += len(rows)
 
 
-def _digest(lines: Iterable[bytes]) -> bytes:
+def _hash_lines(lines: Iterable[bytes]) -> bytes:
     digest = hashlib.sha256()
     for line in lines:
         digest.update(line)
@@ -226,25 +212,25 @@ def _digest(lines: Iterable[bytes]) -> bytes:
 async def _add_lines(
     connection: Any, checksum: bytes, lines: Iterable[bytes], keys: Iterable[bytes], coverage: Iterable[bytes]
 ) -> None:
-    left = iter(keys)
-    async for first, texts in _chunks(lines):
-        some = await asyncio.to_thread(list, islice(left, len(texts)))
-        await connection.execute(query("add_plan_lines"), checksum, first, texts, some)
-    async for first, texts in _chunks(coverage):
-        await connection.execute(query("add_plan_coverage"), checksum, first, texts)
+    remaining_keys = iter(keys)
+    async for first, texts in _read_chunks(lines):
+        chunk_keys = await asyncio.to_thread(list, islice(remaining_keys, len(texts)))
+        await connection.execute(get_query("add_plan_lines"), checksum, first, texts, chunk_keys)
+    async for first, texts in _read_chunks(coverage):
+        await connection.execute(get_query("add_plan_coverage"), checksum, first, texts)
 
 
-async def _chunks(lines: Iterable[bytes]) -> AsyncIterator[tuple[int, list[str]]]:
-    """Runs of lines, made in a thread so that a lease can be renewed meanwhile, each with the place of its first."""
-    runs = _runs(lines)
+async def _read_chunks(lines: Iterable[bytes]) -> AsyncIterator[tuple[int, list[str]]]:
+    """Yield ``(first ordinal, lines)`` chunks. They are read in a thread so that lease renewal is not blocked."""
+    chunks = _split_lines(lines)
     first = 0
-    while texts := await asyncio.to_thread(next, runs, None):
+    while texts := await asyncio.to_thread(next, chunks, None):
         yield first, texts
         first += len(texts)
 
 
-def _runs(lines: Iterable[bytes]) -> Iterator[list[str]]:
-    """Runs of lines that are bounded in number and, but for a single huge line, in bytes."""
+def _split_lines(lines: Iterable[bytes]) -> Iterator[list[str]]:
+    """Split lines into chunks of limited count and size. An oversized line forms its own chunk."""
     texts: list[str] = []
     size = 0
     for line in lines:

@@ -1,4 +1,4 @@
-"""What the store hands out. Times that are durations are float seconds, counted by the database's clock."""
+"""Row types returned by the store. Durations are in seconds, measured by the database clock."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from ledger.core.binding import DestinationBinding
 
 CommandKind = Literal["commit", "resume", "stop"]
 CommandState = Literal["done", "refused"]
-"""How an order was closed: worked to an end of its run, or refused before it."""
+"""The final state of a command."""
 
 
 @dataclass(frozen=True, slots=True)
 class InFlight:
-    """The operation whose request may be under way. ``attempt`` counts from 1, ``ordinal`` from 0."""
+    """The marker of an operation whose request may be in progress. Ordinals start at 0 and attempts at 1."""
 
     run_id: str
     ordinal: int
@@ -26,7 +26,7 @@ class InFlight:
 
 @dataclass(frozen=True, slots=True)
 class MessageLocation:
-    """Where a message stands in a broker's log."""
+    """The location of a Kafka message."""
 
     topic: str
     partition: int
@@ -38,7 +38,7 @@ class MessageLocation:
 
 @dataclass(frozen=True, slots=True)
 class BindingRow:
-    """A binding as it stands. ``lease_expires_in`` is negative once the lease has run out, None where it is free."""
+    """The state of a binding. ``lease_expires_in`` is negative for an expired lease and None for a free one."""
 
     id: int
     url: str
@@ -55,7 +55,7 @@ class BindingRow:
 
     @property
     def binding(self) -> DestinationBinding:
-        """The url and branch."""
+        """The destination's URL and branch."""
         return DestinationBinding(url=self.url, branch=self.branch)
 
     @property
@@ -66,7 +66,7 @@ class BindingRow:
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """The right to write to one binding, under one epoch. ``ttl`` is the lifetime of a claim or renewal in seconds."""
+    """Exclusive write access to a binding for one epoch. Each claim or renewal lasts ``ttl`` seconds."""
 
     binding_id: int
     url: str
@@ -80,7 +80,7 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class AppendResult:
-    """Where the events of an append stand. Without events ``first_position`` is one above ``last_position``."""
+    """The positions of appended events. For an empty append, ``first_position`` is ``last_position + 1``."""
 
     first_position: int
     last_position: int
@@ -89,7 +89,9 @@ class AppendResult:
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """An order that is durable. ``first`` is False where it had come before, ``position`` is the head when it came."""
+    """Confirmation that a command is stored. ``first`` is False for a duplicate. ``position`` is the head on
+    arrival.
+    """
 
     command_id: uuid.UUID
     inbox_id: int
@@ -99,7 +101,7 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True)
 class RunCommand:
-    """One row of the inbox."""
+    """A commit, resume or stop command in the inbox."""
 
     inbox_id: int
     command_id: uuid.UUID
@@ -124,10 +126,13 @@ class LastOutcome:
 
 @dataclass(frozen=True, slots=True)
 class RunSnapshot:
-    """What the events say of a run.
+    """The state of a run, read directly from the log.
 
-    ``terminal`` is the kind of its last terminal event, also while it goes on again; ``is_open`` says whether it was
-    started or resumed after that. ``starts`` counts starts and resumptions. ``outcomes`` is keyed by operation id.
+    Attributes:
+        terminal: The kind of its latest terminal event, even if it has since been resumed.
+        is_open: Whether its latest lifecycle event is a commit, start or resumption.
+        starts: The number of starts and resumptions.
+        outcomes: The latest outcome of each operation, by operation ID.
     """
 
     run_id: str
@@ -142,7 +147,7 @@ class RunSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ForeignWrite:
-    """An applied operation of another source on an object of ours; ``line`` is its plan line with the newline."""
+    """A write by another source. ``line`` is its plan line, including the newline."""
 
     object_key: bytes
     source: str
@@ -154,7 +159,7 @@ class ForeignWrite:
 
 @dataclass(frozen=True, slots=True)
 class LastWrite:
-    """Who wrote an object last."""
+    """The most recent write to an object."""
 
     source: str
     run_id: str
@@ -163,9 +168,9 @@ class LastWrite:
 
 @dataclass(frozen=True, slots=True)
 class StoredPlan:
-    """The head of a stored plan. What is said of its coverage is None where the plan recorded none.
+    """The header of a stored plan.
 
-    ``seals`` is how many rows say that it is whole: one, or none of a plan that never was.
+    The coverage fields are None if it has no coverage report. ``seals`` is 1 unless the database was edited.
     """
 
     checksum: str
@@ -178,7 +183,7 @@ class StoredPlan:
 
 @dataclass(frozen=True, slots=True)
 class StoredOperation:
-    """A plan line with its newline, and the columns beside it by which it is looked up."""
+    """A plan line, including the newline, and its lookup columns."""
 
     line: bytes
     operation_id: str
@@ -187,7 +192,7 @@ class StoredOperation:
 
 @dataclass(frozen=True, slots=True)
 class PlanRows:
-    """How many rows a plan has, and how many of them stand at another ordinal than their turn from 0 on."""
+    """The row counts of a plan. A row is misplaced if its ordinal differs from its zero-based rank."""
 
     operations: int
     operations_misplaced: int
@@ -197,7 +202,7 @@ class PlanRows:
 
 @dataclass(frozen=True, slots=True)
 class CommitRow:
-    """A commit as the inbox holds it, and the columns beside its body by which it is looked up."""
+    """The raw body of a commit in the inbox and its lookup columns."""
 
     body: bytes
     commit_id: str
@@ -209,7 +214,7 @@ class CommitRow:
 
 @dataclass(frozen=True, slots=True)
 class StoredArtifact:
-    """The manifest that one run had, as it was verified."""
+    """The verified manifest of a run."""
 
     run_id: str
     checksum: str
@@ -221,7 +226,7 @@ class StoredArtifact:
 
 @dataclass(frozen=True, slots=True)
 class ObjectOutcome:
-    """One outcome of one operation on an object: the event, the plan's line with its newline, the run's commit."""
+    """An outcome event with its plan line and its run's commit."""
 
     position: int
     event_id: uuid.UUID
@@ -240,7 +245,7 @@ class ObjectOutcome:
 
 @dataclass(frozen=True, slots=True)
 class RecentOutcome:
-    """An outcome of an operation in a list of the newest, with the plan's line."""
+    """A summary of an outcome event with its plan line."""
 
     position: int
     kind: str
@@ -252,7 +257,7 @@ class RecentOutcome:
 
 @dataclass(frozen=True, slots=True)
 class Resumption:
-    """A ``run.resumed`` or ``run.started``; where an order to resume led to it, ``body`` says by whom and why."""
+    """A ``run.started`` or ``run.resumed`` event. After a resume command, ``body`` has the actor and reason."""
 
     position: int
     recorded_at: datetime
@@ -260,7 +265,7 @@ class Resumption:
 
 
 class OutcomeRow(NamedTuple):
-    """An event as far as a state is folded from it; a tuple, because there may be millions."""
+    """The event columns needed to reconstruct object state."""
 
     position: int
     kind: str
@@ -271,10 +276,10 @@ class OutcomeRow(NamedTuple):
 
 
 class OutcomeHeads(NamedTuple):
-    """Events in columns, as far as a state is folded from them.
+    """A columnar batch of events for reconstructing object state.
 
-    ``heads``: a letter for the kind (``a`` applied, ``u`` unknown, ``d`` a recorded delete), microseconds since 1970 in
-    8 bytes, the run and the body with their lengths in 4 bytes before each.
+    Each item of ``heads`` packs a kind letter (``a`` applied, ``u`` unknown, ``d`` recorded delete), 8 bytes of Unix
+    microseconds, and the run ID and body with 4-byte length prefixes. It is None for other event kinds.
     """
 
     positions: Sequence[int]

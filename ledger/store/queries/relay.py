@@ -1,4 +1,4 @@
-"""The relay's cursor of each binding, and the process that relays it."""
+"""Queries for relay claims and cursors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ledger.store.queries.bindings import BindingQueries
 
 @dataclass(frozen=True, slots=True)
 class RelayClaim:
-    """The right to move one cursor, under one epoch. ``position`` and ``hash`` are where it stood when it was taken."""
+    """Exclusive access to a relay cursor. ``position`` and ``hash`` are its values when it was claimed."""
 
     binding_id: int
     topic: str
@@ -21,7 +21,7 @@ class RelayClaim:
 
 @dataclass(frozen=True, slots=True)
 class RelayCursor:
-    """A binding's head, and the last of its events that a topic is known to hold."""
+    """The head of a binding and the last position delivered to a topic."""
 
     binding_id: int
     url: str
@@ -31,42 +31,38 @@ class RelayCursor:
 
 
 class RelayQueries(BindingQueries):
-    """Part of :class:`ledger.store.ledger.Ledger`."""
+    """The relay methods of ``Ledger``."""
 
     async def claim_relay(self, binding_id: int, topic: str, *, owner: str, ttl: float) -> RelayClaim:
-        """Take the relay of a binding that is free or has run out.
+        """Claim a free or expired relay for ``ttl`` seconds.
 
-        Args:
-            binding_id: whose events.
-            topic: where to.
-            owner: a random name of this claim; asked again under it, the answer is the same.
-            ttl: seconds until another process may take it, counted again by each :meth:`advance_relay`.
+        ``owner`` is a random ID for this claim. Retrying with the same ID is safe.
 
         Raises:
-            RelayHeldError: another process relays it.
-            UnknownBindingError: no such binding.
+            RelayHeldError: Another process holds the relay.
+            UnknownBindingError: The binding does not exist.
         """
-        row = await self._session.row("claim_relay", binding_id, topic, owner, ttl)
+        row = await self._session.fetch_one("claim_relay", binding_id, topic, owner, ttl)
         return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"], row["hash"])
 
     async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None:
-        """Note that the topic holds everything up to ``position``; the same position only prolongs the claim.
+        """Record that events up to ``position`` were delivered, and renew the claim.
 
         Raises:
-            RelayFencedError: another process relays this binding now; the cursor is where that one left it.
-            RelayCursorError: the cursor would go back, or onto an event that this log does not have.
+            RelayFencedError: Another process has taken over. The cursor is unchanged.
+            AlarmError: The cursor would move backwards or to an event that is not in this log.
         """
-        await self._session.value(
+        await self._session.fetch_value(
             "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
         )
 
     async def release_relay(self, claim: RelayClaim) -> None:
-        """Give the relay back, so that another process finds it free at once."""
-        await self._session.value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
+        """Release the claim so that another process can take over immediately."""
+        await self._session.fetch_value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
 
     async def list_relay_cursors(self, topic: str) -> list[RelayCursor]:
-        """All bindings and how far they are on a topic, oldest first."""
+        """Return each binding's cursor for a topic, oldest binding first."""
         return [
             RelayCursor(row["id"], row["url"], row["branch"], row["head_position"], row["relayed_position"])
-            for row in await self._session.rows("relay_cursors", topic)
+            for row in await self._session.fetch_all("relay_cursors", topic)
         ]

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from consumers.sandbox.faults import FaultRule
-from ledger.store.embedded.process_table import processes_in
+from ledger.store.embedded.cluster import find_processes
 from ledger.store.embedded.server import EmbeddedPostgres
 from tests.support.harness.cli import CommandLine
 
@@ -39,7 +39,7 @@ def _kill(cli: CommandLine) -> int:
     """What a machine short of memory does, or a panic: every process of the server is gone at once; which was first."""
     postmaster = EmbeddedPostgres(cli.data_dir).status().pid
     assert postmaster is not None
-    for pid in [postmaster, *processes_in(cli.data_dir / "data")]:
+    for pid in [postmaster, *find_processes(cli.data_dir / "data")]:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
     return postmaster

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.sql_files import query, sql_folder
+from ledger.store.db.sql_files import get_query, get_sql_dir
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
@@ -22,23 +22,23 @@ PAGES = {
     "operations_at": ["plan_operation_pkey", "projection_document_pkey"],
     "events": ["event_pkey"],
     "events_of_run": ["event_of_run"],
-    "waiting_orders": ["inbox_open"],
-    "orders_page": ["inbox_pkey"],
+    "command_backlogs": ["inbox_open"],
+    "commands_page": ["inbox_pkey"],
     "refused_messages_page": ["intake_refusal_by_time"],
     "api_token": ["api_token_pkey"],
     "checkpoints_page": ["event_checkpoint"],
-    "newest_run_marks": ["event_run_lifecycle"],
+    "newest_lifecycle_events": ["event_run_lifecycle"],
     "events_of_kind": ["event_by_kind"],
     "attempted_ordinals": ["event_by_kind"],
     "refusals_page": ["event_refusal_by_time"],
     "writer_openings": ["event_one_opening"],
-    "orders_of_run": ["inbox_of_run"],
+    "run_commands": ["inbox_of_run"],
     "lines_of_runs": ["projection_document_pkey"],
 }
 
 
 async def _plan(admin: Any, name: str) -> str:
-    text = query(name)
+    text = get_query(name)
     count = max([int(number) for number in re.findall(r"\$(\d+)", text)], default=0)
     await admin.execute(f"prepare {name} as {text}")
     arguments = f"({', '.join(['null'] * count)})" if count else ""
@@ -89,7 +89,7 @@ analyze ledger.event, ledger.binding;
 
 def _of_events() -> list[str]:
     """Every named query that reads the log, so that one that is added is looked at too."""
-    files = sorted((sql_folder() / "queries").glob("*.sql"))
+    files = sorted((get_sql_dir() / "queries").glob("*.sql"))
     blocks = [block for file in files for block in file.read_text(encoding="utf-8").split("-- name: ")[1:]]
     return [block.split("\n", 1)[0] for block in blocks if re.search(r"\bledger\.event\b", block)]
 

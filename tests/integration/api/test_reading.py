@@ -48,8 +48,8 @@ async def test_g03_a_run_counts_like_the_fold_of_its_events(api: Served, recordi
             wanted = fold_run(events, run_id)
             run = await _get(client, f"/bindings/1/runs/{run_id}")
             summary = await _get(client, f"/bindings/1/runs/{run_id}/summary")
-            assert summary == wanted.keys()
-            document = wanted.document()
+            assert summary == wanted.get_summary_fields()
+            document = wanted.to_dict()
             for name in ("state", "running", "planned", "applied", "skipped", "failed", "unknown", "not_attempted",
                          "failed_operation", "failed_operation_wrote", "may_have_partially_written", "source",
                          "plan_checksum", "committed_position", "started_position", "ended_position"):  # fmt: skip

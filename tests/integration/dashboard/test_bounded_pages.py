@@ -56,13 +56,13 @@ async def test_many_destinations_come_in_pages_and_are_counted_whole(
 
 async def test_the_state_of_all_destinations_is_read_at_once(site: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
-    rows = Session.rows
+    rows = Session.fetch_all
 
     async def counted(self: Session, name: str, *arguments: object) -> object:
         asked.append(name)
         return await rows(self, name, *arguments)
 
-    monkeypatch.setattr(Session, "rows", counted)
+    monkeypatch.setattr(Session, "fetch_all", counted)
     async with visitor(site, Role.READER) as reader:
         for path in ("/workers", "/", "/api/v1/bindings"):
             asked.clear()

@@ -14,22 +14,22 @@ import asyncpg
 import filelock
 import pytest
 
-from ledger.store.embedded.binaries import PostgresBinaries, choose_binaries, find_binaries, inspect_folder, runnable_by
-from ledger.store.embedded.cluster import LONGEST_SOCKET_FOLDER, prepare_socket_folder, socket_folder
+from ledger.store.embedded.binaries import (
+    PostgresBinaries,
+    choose_binaries,
+    ensure_runnable,
+    find_binaries,
+    inspect_folder,
+)
+from ledger.store.embedded.cluster import MAX_SOCKET_DIR_BYTES, choose_socket_folder, prepare_socket_folder
 from ledger.store.embedded.data_folder import DataFolder
 from ledger.store.embedded.errors import (
-    BinariesNotFoundError,
-    BinariesUnreachableError,
-    CredentialsMissingError,
-    DataFolderBusyError,
-    DataFolderNotWritableError,
-    DataFolderUnreachableError,
-    ForeignDataFolderError,
+    BinariesError,
+    DataFolderError,
     OtherMajorVersionError,
-    UnsafeSocketFolderError,
 )
 from ledger.store.embedded.server import EmbeddedPostgres
-from ledger.store.embedded.system_account import server_account
+from ledger.store.embedded.system_account import get_server_account
 from tests.support.servers.postgres import binaries_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.rules("G11")]
@@ -56,7 +56,7 @@ async def test_g11_a_folder_with_something_else_in_it_is_refused_untouched(folde
     path.parent.mkdir(parents=True)
     path.write_text("18\n", encoding="utf-8")
 
-    with pytest.raises(ForeignDataFolderError, match="choose another folder"):
+    with pytest.raises(DataFolderError, match="choose another folder"):
         await EmbeddedPostgres(folder).ensure_running()
 
     assert [found for found in folder.rglob("*") if found.is_file()] == [path]
@@ -65,7 +65,7 @@ async def test_g11_a_folder_with_something_else_in_it_is_refused_untouched(folde
 async def test_g11_a_file_in_place_of_the_folder_is_refused(folder: Path) -> None:
     folder.write_text("", encoding="utf-8")
 
-    with pytest.raises((ForeignDataFolderError, DataFolderNotWritableError)):
+    with pytest.raises((DataFolderError, DataFolderError)):
         await EmbeddedPostgres(folder).ensure_running()
 
 
@@ -75,12 +75,12 @@ def test_g11_a_folder_of_another_user_is_refused(folder: Path, monkeypatch: pyte
     # Seen by a user with another number, the same folder is somebody else's.
     monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
 
-    with pytest.raises(ForeignDataFolderError, match="folder of the user with number"):
-        DataFolder(folder).require_ours_or_empty()
+    with pytest.raises(DataFolderError, match="folder of the user with number"):
+        DataFolder(folder).check_ownership()
 
 
 async def test_g11_a_place_that_cannot_be_written_is_refused() -> None:
-    with pytest.raises(DataFolderNotWritableError, match="APPLY_LEDGER_DSN"):
+    with pytest.raises(DataFolderError, match="APPLY_LEDGER_DSN"):
         await EmbeddedPostgres(Path("/proc/apply-ledger")).ensure_running()
 
 
@@ -90,7 +90,7 @@ async def test_g11_a_closed_parent_is_refused_and_stays_closed(folder: Path) -> 
     server = EmbeddedPostgres(closed / "db")
 
     if os.geteuid() == 0:
-        with pytest.raises(DataFolderUnreachableError, match="closed to it"):
+        with pytest.raises(DataFolderError, match="closed to it"):
             await server.ensure_running()
     else:
         await server.ensure_running()
@@ -104,7 +104,7 @@ async def test_g11_lost_passwords_are_told_apart_from_a_new_database(folder: Pat
     await server.stop()
     (folder / "credentials.json").unlink()
 
-    with pytest.raises(CredentialsMissingError, match="restore that file"):
+    with pytest.raises(DataFolderError, match="restore that file"):
         await server.ensure_running()
 
 
@@ -113,22 +113,22 @@ async def test_g11_a_start_under_way_elsewhere_is_waited_for_and_then_named(fold
     await server.ensure_running()
     await server.stop()
 
-    with filelock.FileLock(folder / "owner.lock"), pytest.raises(DataFolderBusyError, match="starts or stops"):
+    with filelock.FileLock(folder / "owner.lock"), pytest.raises(DataFolderError, match="starts or stops"):
         await EmbeddedPostgres(folder, timeout=0.2).ensure_running()
 
 
 @pytest.fixture
 def socket_parent(folder: Path) -> Iterator[Path]:
     yield folder.parent / ("long" * 30)
-    shutil.rmtree(socket_folder(folder.parent / ("long" * 30), server_account()), ignore_errors=True)
+    shutil.rmtree(choose_socket_folder(folder.parent / ("long" * 30), get_server_account()), ignore_errors=True)
 
 
 async def test_a_long_path_gets_a_short_private_socket_folder(socket_parent: Path) -> None:
     server = EmbeddedPostgres(socket_parent)
     dsns = await server.ensure_running()
-    sockets = socket_folder(socket_parent, server_account())
+    sockets = choose_socket_folder(socket_parent, get_server_account())
 
-    assert len(os.fsencode(sockets)) <= LONGEST_SOCKET_FOLDER
+    assert len(os.fsencode(sockets)) <= MAX_SOCKET_DIR_BYTES
     assert stat.S_IMODE(sockets.stat().st_mode) == 0o700
     connection = await asyncpg.connect(dsns.reader)
     await connection.close()
@@ -139,8 +139,8 @@ def test_g11_a_socket_folder_that_others_may_enter_is_refused(folder: Path) -> N
     folder.mkdir()
     folder.chmod(0o777)
 
-    with pytest.raises(UnsafeSocketFolderError, match="mode 0777"):
-        prepare_socket_folder(folder, server_account())
+    with pytest.raises(DataFolderError, match="mode 0777"):
+        prepare_socket_folder(folder, get_server_account())
 
 
 def test_g11_a_socket_folder_that_is_a_link_is_refused(folder: Path) -> None:
@@ -148,14 +148,14 @@ def test_g11_a_socket_folder_that_is_a_link_is_refused(folder: Path) -> None:
     elsewhere.mkdir(mode=0o700)
     folder.symlink_to(elsewhere)
 
-    with pytest.raises(UnsafeSocketFolderError):
-        prepare_socket_folder(folder, server_account())
+    with pytest.raises(DataFolderError):
+        prepare_socket_folder(folder, get_server_account())
 
 
 def test_g11_missing_programs_name_the_package() -> None:
-    with pytest.raises(BinariesNotFoundError, match="postgresql-15"):
+    with pytest.raises(BinariesError, match="postgresql-15"):
         choose_binaries([], major=None)
-    with pytest.raises(BinariesNotFoundError, match="the configured folder"):
+    with pytest.raises(BinariesError, match="the configured folder"):
         find_binaries(Path("/nowhere"))
 
 
@@ -182,12 +182,12 @@ def test_programs_out_of_the_accounts_reach_are_copied_whole_and_no_parent_is_op
     closed = folder.parent / "closed"
     unreachable = _unreachable(closed)
 
-    found = runnable_by(unreachable, server_account(), copy_under=folder.parent / "programs")
+    found = ensure_runnable(unreachable, get_server_account(), copy_under=folder.parent / "programs")
 
     assert found.version == unreachable.version
     assert (found.folder == unreachable.folder) == (os.geteuid() != 0)
     assert stat.S_IMODE(closed.stat().st_mode) == 0o700
-    again = runnable_by(unreachable, server_account(), copy_under=folder.parent / "programs")
+    again = ensure_runnable(unreachable, get_server_account(), copy_under=folder.parent / "programs")
     assert again == found
 
 
@@ -195,7 +195,7 @@ def test_g11_programs_that_can_be_neither_reached_nor_copied_are_refused(folder:
     alone = dataclasses.replace(_unreachable(folder.parent / "closed"), root=None)
 
     if os.geteuid() == 0:
-        with pytest.raises(BinariesUnreachableError):
-            runnable_by(alone, server_account(), copy_under=folder.parent / "programs")
+        with pytest.raises(BinariesError):
+            ensure_runnable(alone, get_server_account(), copy_under=folder.parent / "programs")
     else:
-        assert runnable_by(alone, server_account(), copy_under=folder.parent / "programs") == alone
+        assert ensure_runnable(alone, get_server_account(), copy_under=folder.parent / "programs") == alone

@@ -15,7 +15,7 @@ import asyncpg
 import pytest
 
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
-from ledger.store.embedded.system_account import server_account
+from ledger.store.embedded.system_account import get_server_account
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration]
@@ -83,7 +83,7 @@ async def test_g12_passwords_stay_in_one_private_file(folder: Path) -> None:
     assert stat.S_IMODE(holders[0].stat().st_mode) == 0o600
     for private in (folder / "data", folder / "socket"):
         assert stat.S_IMODE(private.stat().st_mode) == 0o700
-        assert private.stat().st_uid == server_account().uid
+        assert private.stat().st_uid == get_server_account().uid
 
 
 @pytest.mark.rules("G12")
@@ -151,7 +151,7 @@ async def test_a_stale_pid_that_is_a_strangers_by_now_does_not_keep_the_server_d
     dsns = await server.ensure_running()
     lock = folder / "data" / "postmaster.pid"
     os.kill(_require(server.status().pid), signal.SIGKILL)
-    stranger = subprocess.Popen(["sleep", "300"], cwd="/", **server_account().process_options())
+    stranger = subprocess.Popen(["sleep", "300"], cwd="/", **get_server_account().get_subprocess_options())
     lines = lock.read_text(encoding="utf-8").split("\n", 1)
     lock.write_text(f"{stranger.pid}\n{lines[1]}", encoding="utf-8")
 

@@ -16,7 +16,7 @@ from consumers.relay.topic_reader import read_topic
 from ledger.audit.verification.topic import TopicAudit
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import StoredEvent
-from ledger.store.db.errors import RelayCursorError, RelayFencedError, RelayHeldError
+from ledger.store.db.errors import AlarmError, RelayFencedError, RelayHeldError
 from ledger.store.ledger import Ledger
 from tests.support.kafka.commit_topic import CommitTopic
 from tests.support.ledgers.store import BINDING, connection_to, make_commit
@@ -207,7 +207,7 @@ async def test_g08_one_relay_at_a_time_and_its_cursor_goes_forward_only(inbox: L
         await inbox.claim_relay(binding_id, "events", owner="two", ttl=60.0)
     await inbox.advance_relay(first, position=2, hash_=events[1].hash, ttl=60.0)
     for position, hash_ in ((1, events[0].hash), (3, events[1].hash), (4, events[2].hash), (0, bytes(32))):
-        with pytest.raises(RelayCursorError):
+        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG027"):
             await inbox.advance_relay(first, position=position, hash_=hash_, ttl=60.0)
     await inbox.release_relay(first)
     await inbox.release_relay(first)

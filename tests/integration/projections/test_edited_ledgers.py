@@ -10,7 +10,7 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.projections.errors import ProjectionDriftedError, UnreadableDocumentError
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.errors import UnreadableCommitError, UnreadableValueError
+from ledger.store.db.errors import UnreadableValueError
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_commit, make_plan, recorder
@@ -82,7 +82,7 @@ async def test_g11_an_edited_commit_is_named(recording: Recorder, ledger_dsns: d
     await _edit(ledger_dsns, """update ledger.inbox set body = '{"commit_id": 5}'""")
 
     async with await ApiLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as served:
-        with pytest.raises(UnreadableCommitError, match=r"run-1.*apply-ledger verify"):
+        with pytest.raises(UnreadableValueError, match=r"run-1.*apply-ledger verify"):
             await served.get_committed_run(recording.binding_id, "run-1")
 
 

@@ -71,7 +71,7 @@ async def test_g03_the_summary_of_a_stored_run_is_the_fold_of_its_events(
     for run_id in ("run-1", "run-2", "run-3"):
         summary = await store.get_run_summary(recording.binding_id, run_id)
         assert summary is not None
-        assert summary.document() == fold_run(events, run_id).document()
+        assert summary.to_dict() == fold_run(events, run_id).to_dict()
     first = await store.get_run_summary(recording.binding_id, "run-1")
     assert first is not None
     assert (first.state, first.count("applied"), first.skipped_delete_count, first.not_attempted) == (

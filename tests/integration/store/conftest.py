@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from ledger.store.ledger import Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.queries.records import Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import BINDING, claim, connection_to, open_writer
 
 

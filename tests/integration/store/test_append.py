@@ -18,14 +18,13 @@ from ledger.store.db.errors import (
     ConstraintRefusedError,
     DuplicateFactError,
     EventConflictError,
-    HeadMismatchError,
-    KindNotAllowedError,
+    InvalidCallError,
     StoreError,
-    TooManyEventsError,
 )
-from ledger.store.db.sql_files import query
+from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
-from ledger.store.writer import InFlight, Lease, WriterStore
+from ledger.store.queries.records import InFlight, Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,
@@ -66,7 +65,7 @@ async def test_g08_positions_have_no_gaps_when_writers_and_committers_append_at_
         for ordinal in range(40):
             await writer.append(lease, [applied(lease, ordinal)], in_flight=InFlight(RUN, ordinal + 1, 1))
             if ordinal % 10 == 9:
-                with pytest.raises(KindNotAllowedError):
+                with pytest.raises(InvalidCallError):
                     await writer.append(lease, [replace(applied(lease, 99), kind="plan.committed")])
 
     await asyncio.gather(apply(), *(commit(n) for n in range(6)))
@@ -188,7 +187,7 @@ async def test_g08_an_append_on_another_head_than_the_caller_believes_in_is_refu
 ) -> None:
     seen = await writer.append(lease, [applied(lease, 0)])
     await ledger.submit_commit(lease.binding_id, make_commit())
-    with pytest.raises(HeadMismatchError) as refused:
+    with pytest.raises(InvalidCallError) as refused:
         await writer.append(lease, [applied(lease, 1)], expected_head=seen.head_hash)
     assert refused.value.facts["position"] == 3
     row = await ledger.get_binding(BINDING)
@@ -206,7 +205,7 @@ async def test_too_many_events_and_too_large_bodies_are_refused_at_their_limits(
         return replace(applied(lease, ordinal), body=b'{"x":"%s"}' % (b"x" * (size - frame)))
 
     await writer.append(lease, [applied(lease, n) for n in range(500)])
-    with pytest.raises(TooManyEventsError):
+    with pytest.raises(InvalidCallError):
         await writer.append(lease, [applied(lease, n) for n in range(500, 1001)])
     await writer.append(lease, [sized(256 * 1024, 2000)])
     with pytest.raises(BodyTooLargeError) as refused:
@@ -304,5 +303,5 @@ async def test_each_binding_has_a_chain_of_its_own(
 @pytest.mark.parametrize("name", ["events", "events_of_run"])
 async def test_events_are_read_in_the_order_of_their_fields(ledger_dsns: dict[str, str], name: str) -> None:
     async with connection_to(ledger_dsns["reader"]) as connection:
-        columns = (await connection.prepare(query(name))).get_attributes()
+        columns = (await connection.prepare(get_query(name))).get_attributes()
     assert tuple(column.name for column in columns) == StoredEvent._fields

@@ -10,7 +10,8 @@ import pytest
 from ledger.store.db.errors import LedgerPermissionError
 from ledger.store.db.migrate import migrate
 from ledger.store.ledger import Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.queries.records import Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import TinyPlan, applied, connection_to, make_commit
 
 pytestmark = pytest.mark.integration

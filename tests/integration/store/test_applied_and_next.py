@@ -11,15 +11,16 @@ import pytest
 from ledger.events.catalog import NewEvent
 from ledger.store.db.errors import (
     BodyTooLargeError,
-    DoubtDroppedError,
     DuplicateFactError,
     EventConflictError,
     FencedWriterError,
+    InvalidCallError,
     SettlePeriodError,
     StoreError,
 )
 from ledger.store.ledger import Ledger
-from ledger.store.writer import InFlight, Lease, WriterStore
+from ledger.store.queries.records import InFlight, Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,
@@ -105,10 +106,10 @@ def _large(event: NewEvent) -> NewEvent:
 @pytest.mark.parametrize(
     ("ordinal", "attempt", "run_id", "mark", "error"),
     [
-        (1, 1, RUN, THIRD, DoubtDroppedError),
-        (0, 2, RUN, SECOND, DoubtDroppedError),
-        (0, 1, "another", SECOND, DoubtDroppedError),
-        (0, 1, RUN, FIRST, DoubtDroppedError),
+        (1, 1, RUN, THIRD, InvalidCallError),
+        (0, 2, RUN, SECOND, InvalidCallError),
+        (0, 1, "another", SECOND, InvalidCallError),
+        (0, 1, RUN, FIRST, InvalidCallError),
     ],
     ids=["another operation", "another attempt", "another run", "the same mark again"],
 )

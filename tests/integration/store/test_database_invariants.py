@@ -12,7 +12,7 @@ import asyncpg
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from ledger.store.db.errors import DoubtDroppedError, EventConflictError, InvalidCallError
+from ledger.store.db.errors import EventConflictError, InvalidCallError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore
@@ -50,7 +50,7 @@ async def test_g04_the_operation_in_flight_is_not_left_without_its_outcome(
 ) -> None:
     await writer.append(lease, [], in_flight=MARK)
     for events in ([], [run_stopped(lease)], [applied(lease, 1)], [applied(lease, 0, attempt=2)]):
-        with pytest.raises(DoubtDroppedError) as refused:
+        with pytest.raises(InvalidCallError) as refused:
             await writer.append(lease, events, in_flight=to)
         assert (refused.value.facts["ordinal"], refused.value.facts["attempt"]) == (0, 1)
     row = await ledger.get_binding(BINDING)
@@ -66,7 +66,7 @@ async def test_g04_an_outcome_takes_its_operation_out_of_flight(
 ) -> None:
     """Left marked, it would be recorded again by whoever takes over."""
     await writer.append(lease, [], in_flight=MARK)
-    with pytest.raises(DoubtDroppedError):
+    with pytest.raises(InvalidCallError):
         await writer.append(lease, [applied(lease, 0)], in_flight=to)
     await writer.append(lease, [applied(lease, 1)], in_flight=to)
     assert await assert_chain_intact(ledger, lease.binding_id) == 2

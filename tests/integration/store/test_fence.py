@@ -18,7 +18,8 @@ from ledger.store.db.errors import (
     UnknownBindingError,
 )
 from ledger.store.ledger import Ledger
-from ledger.store.writer import InFlight, Lease, WriterStore
+from ledger.store.queries.records import InFlight, Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,

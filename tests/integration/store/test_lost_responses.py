@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import FencedWriterError, LedgerBusyError, LedgerUnavailableError
 from ledger.store.ledger import Ledger
-from ledger.store.writer import InFlight, Lease, WriterStore
+from ledger.store.queries.records import InFlight, Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,
@@ -190,10 +191,10 @@ async def test_g02_fencing_is_told_at_once_and_never_asked_again(
 async def test_g04_a_server_that_does_not_answer_costs_the_connection_within_its_limit(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    limits = Limits(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
+    limits = Timeouts(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
     async with (
         relay_to(ledger_dsns["writer"]) as (relay, dsn),
-        open_writer(dsn, limits=limits, retry_for=5.0) as writer,
+        open_writer(dsn, timeouts=limits, retry_for=5.0) as writer,
     ):
         lease = await claim(writer, binding_id)
         relay.arm("hold")
@@ -227,8 +228,8 @@ async def test_a_server_that_stays_away_ends_in_a_named_error_within_the_deadlin
 async def test_a_lock_that_stays_taken_ends_in_a_named_error_within_the_deadline(
     ledger_dsns: dict[str, str], binding_id: int
 ) -> None:
-    limits = Limits(lock=0.05, statement=1.0)
-    async with open_writer(ledger_dsns["writer"], limits=limits, retry_for=0.2) as writer:
+    limits = Timeouts(lock=0.05, statement=1.0)
+    async with open_writer(ledger_dsns["writer"], timeouts=limits, retry_for=0.2) as writer:
         lease = await claim(writer, binding_id)
         async with connection_to(ledger_dsns["admin"]) as holder, holder.transaction():
             await holder.execute("select from ledger.binding for update")
@@ -248,10 +249,10 @@ async def test_calls_of_two_tasks_on_one_writer_wait_for_each_other(
 
 
 async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    limits = Limits(acquire=0.05, lock=5.0)
+    limits = Timeouts(acquire=0.05, lock=5.0)
     async with (
         await Ledger.open(
-            ledger_dsns["writer"], limits=limits, connections=1, retry_for=0.1, allow_unsafe_fsync=True
+            ledger_dsns["writer"], timeouts=limits, connections=1, retry_for=0.1, allow_unsafe_fsync=True
         ) as ledger,
         connection_to(ledger_dsns["admin"]) as holder,
     ):

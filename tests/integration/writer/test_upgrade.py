@@ -11,8 +11,8 @@ import pytest
 from consumers.writer.state.failpoints import Failpoint
 from ledger.store.db import sql_files
 from ledger.store.db.errors import NewerDatabaseError, NotMigratedError
-from ledger.store.db.migrate import migrate, schema_state
-from ledger.store.db.sql_files import migrations, sql_folder
+from ledger.store.db.migrate import get_schema_state, migrate
+from ledger.store.db.sql_files import get_sql_dir, load_migrations
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from tests.support.harness.memory_writer import Pauses
@@ -29,7 +29,7 @@ OPERATIONS = [manufacturer(f"Maker {number}") for number in range(3)]
 def newer_program(tmp_path: Path) -> Path:
     """The SQL of a program with one migration more, which changes a table that the old one writes."""
     folder = tmp_path / "newer-sql"
-    shutil.copytree(sql_folder(), folder)
+    shutil.copytree(get_sql_dir(), folder)
     text = "-- migrate:up\nset local role ledger_owner;\nalter table ledger.binding add column remark text;\n"
     (folder / f"migrations/{NEWER}.sql").write_text(text, encoding="utf-8")
     return folder
@@ -64,7 +64,7 @@ async def test_g03_a_run_left_open_is_refused_to_the_old_program_and_finished_by
     assert "install the newer program" in refused.value.next_action
     assert await real.head() == head, "the old program recorded nothing"
 
-    monkeypatch.setattr(sql_files, "sql_folder", lambda: newer_program)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     assert await real.outcomes("run-1") == [(ordinal, "applied", 1) for ordinal in range(len(OPERATIONS))]
 
@@ -89,7 +89,7 @@ async def test_a_worker_that_is_connected_while_the_schema_changes_finishes_its_
 async def test_a_newer_program_is_refused_until_the_database_is_migrated(
     real: RealWriter, newer_program: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sql_files, "sql_folder", lambda: newer_program)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
     for opened in (
         Ledger.open(real.dsn, allow_unsafe_fsync=True),
         ProjectionStore.open(real.dsn, allow_unsafe_fsync=True),
@@ -104,10 +104,10 @@ async def test_a_newer_program_is_refused_until_the_database_is_migrated(
 async def test_the_state_of_the_schema_can_be_asked_with_the_service_s_own_role(
     real: RealWriter, postgres18_admin_dsn: str, newer_program: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    known = tuple(migration.version for migration in migrations())
-    state = await schema_state(real.dsn)
+    known = tuple(migration.version for migration in load_migrations())
+    state = await get_schema_state(real.dsn)
     assert (state.applied, state.missing, state.unknown) == (known, (), ())
     await migrate(postgres18_admin_dsn, folder=newer_program)
-    assert (await schema_state(real.dsn)).unknown == (NEWER,)
-    monkeypatch.setattr(sql_files, "sql_folder", lambda: newer_program)
-    assert (await schema_state(real.dsn)).missing == ()
+    assert (await get_schema_state(real.dsn)).unknown == (NEWER,)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
+    assert (await get_schema_state(real.dsn)).missing == ()

@@ -18,7 +18,7 @@ from consumers.writer.state.errors import LeaseLostError
 from consumers.writer.state.failpoints import Failpoint
 from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import LedgerBusyError, LedgerUnavailableError, StoreError
 from ledger.store.db.pool import Session
 from ledger.store.ledger import Ledger
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.integration
 GENEROUS = 30.0
 """Seconds after which a wait counts as endless here; nothing waits for so long."""
 
-SHORT = Limits(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
+SHORT = Timeouts(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
 
 
 @pytest.mark.rules("G4", "G11")
@@ -44,7 +44,7 @@ async def test_ff33_a_pool_of_one_and_a_call_inside_another_use_of_it(real: Real
     """Reading page by page holds no connection while the reader works; what would wait for itself is told so."""
     await real.commit("run-1", [manufacturer("first")])
     async with await Ledger.open(
-        real.dsn, connections=1, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True
+        real.dsn, connections=1, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True
     ) as ledger:
         binding_id = await real.binding_id()
         async with asyncio.timeout(GENEROUS):
@@ -52,20 +52,20 @@ async def test_ff33_a_pool_of_one_and_a_call_inside_another_use_of_it(real: Real
     session = await Session.open(
         real.dsn,
         application_name="a pool of one",
-        limits=SHORT,
+        timeouts=SHORT,
         connections=1,
         retry_for=0.2,
         allow_unsafe_fsync=True,
     )
 
     async def inner(_: object) -> object:
-        return await session.rows("bindings", None, None, None)
+        return await session.fetch_all("bindings", None, None, None)
 
     async with asyncio.timeout(GENEROUS):
         with pytest.raises(LedgerUnavailableError) as refused:
-            await session.run(inner, doing="a call inside another")
+            await session.run(inner, action="a call inside another")
         assert refused.value.exit_code is ExitCode.BUSY
-        assert await session.rows("bindings", None, None, None)
+        assert await session.fetch_all("bindings", None, None, None)
         await session.close()
 
 
@@ -73,15 +73,15 @@ Opened = Callable[[str], Awaitable[object]]
 
 
 async def _open_ledger(dsn: str) -> object:
-    return await Ledger.open(dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
+    return await Ledger.open(dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_writer(dsn: str) -> object:
-    return await WriterStore.open(dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
+    return await WriterStore.open(dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_projections(dsn: str) -> object:
-    return await ProjectionStore.open(dsn, limits=SHORT, allow_unsafe_fsync=True)
+    return await ProjectionStore.open(dsn, timeouts=SHORT, allow_unsafe_fsync=True)
 
 
 @asynccontextmanager
@@ -152,8 +152,8 @@ async def test_ff33_cancelled_waits_leak_no_connection_and_do_not_hold_up_the_en
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     await real.commit("run-1", [manufacturer("first")])
-    limits = Limits(acquire=5.0, lock=5.0)
-    ledger = await Ledger.open(real.dsn, connections=2, limits=limits, allow_unsafe_fsync=True)
+    limits = Timeouts(acquire=5.0, lock=5.0)
+    ledger = await Ledger.open(real.dsn, connections=2, timeouts=limits, allow_unsafe_fsync=True)
     binding_id = await real.binding_id()
     async with connection_to(postgres18_ledger_dsns["admin"]) as holder:
         lock = holder.transaction()
@@ -179,7 +179,7 @@ async def test_ff33_a_lock_that_is_not_given_back_ends_the_wait(
 ) -> None:
     binding_id = await real.binding_id()
     async with (
-        await WriterStore.open(real.dsn, limits=SHORT, retry_for=0.2, allow_unsafe_fsync=True) as writer,
+        await WriterStore.open(real.dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True) as writer,
         connection_to(postgres18_ledger_dsns["admin"]) as holder,
         holder.transaction(),
     ):

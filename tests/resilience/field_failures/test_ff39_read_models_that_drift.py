@@ -56,7 +56,7 @@ async def log(recording: Recorder) -> list[StoredEvent]:
 
 def counts(summary: RunSummary | None) -> dict[str, int | None]:
     assert summary is not None
-    found: dict[str, Any] = summary.document()
+    found: dict[str, Any] = summary.to_dict()
     return {name: found[name] for name in KNOWN}
 
 
@@ -95,7 +95,7 @@ async def test_ff39_events_that_come_again_are_counted_once(
             for event in stream:
                 key = fold.key(event)
                 if key is not None:
-                    states[key] = fold.take(states.get(key), event)
+                    states[key] = fold.apply(states.get(key), event)
         assert {key: state.canonical_bytes() for key, state in once.items()} == {
             key: state.canonical_bytes() for key, state in twice.items()
         }

@@ -15,7 +15,7 @@ from consumers.writer.state.failpoints import Failpoint
 from ledger.audit import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.store import writer as store_writer
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
@@ -177,8 +177,8 @@ async def test_lease_release_times_out_quickly(
 ) -> None:
     """The lease expires anyway, so a release must not delay shutdown."""
     monkeypatch.setattr(store_writer, "_RELEASE_ASKED_FOR", 0.1)
-    limits = Limits(connect=0.3, statement=0.2, grace=0.1)
-    async with await WriterStore.open(database.writer, limits=limits, retry_for=300.0) as store:
+    limits = Timeouts(connect=0.3, statement=0.2, grace=0.1)
+    async with await WriterStore.open(database.writer, timeouts=limits, retry_for=300.0) as store:
         lease = await claim(store, await small.binding_id())
         with database.paused():
             async with asyncio.timeout(30):

@@ -22,7 +22,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.storage.snapshot_process import digest_in_subprocess
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
-from ledger.store.db.sqlstates import translated
+from ledger.store.db.sqlstates import translate_error
 from tests.resilience.resources.program import CallResult, Limits, call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import Bench
@@ -231,7 +231,7 @@ def test_g11_connection_error_distinguishes_local_limits(
     lost = asyncpg.ConnectionDoesNotExistError("connection was closed in the middle of operation")
 
     def broken(**_: object) -> object:
-        raise translated(lost, doing="the list of runs") from _with_cause(lost, cause)
+        raise translate_error(lost, action="the list of runs") from _with_cause(lost, cause)
 
     monkeypatch.setattr("ledger.cli.main.application", lambda _: broken)
     assert main(["runs"]) == code

@@ -15,8 +15,8 @@ import asyncpg
 
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import SCHEMA_VERSION
-from ledger.store.db.pool import store_errors
-from ledger.store.db.sql_files import query
+from ledger.store.db.pool import translate_errors
+from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
@@ -93,9 +93,9 @@ class Database:
 
     async def _claim(self, owner: str, binding_id: int, binding: DestinationBinding, expected: int) -> Lease:
         event = opened(binding, owner, expected + 1)
-        with store_errors("a claim"):
+        with translate_errors("a claim"):
             row = await self.raw.fetchrow(
-                query("claim"),
+                get_query("claim"),
                 binding_id,
                 owner,
                 LONG,

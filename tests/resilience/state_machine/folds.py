@@ -17,7 +17,7 @@ def check_projections(events: Sequence[StoredEvent], model: BindingModel) -> Non
     for run_id in RUNS:
         summary = fold_run(events, run_id)
         found = {
-            **summary.keys(),
+            **summary.get_summary_fields(),
             "state": summary.state,
             "running": summary.is_running,
             "not_attempted": summary.not_attempted,
@@ -27,7 +27,7 @@ def check_projections(events: Sequence[StoredEvent], model: BindingModel) -> Non
         assert found == plain_summary(model, run_id), f"G9: the projection of {run_id}"
     status: BindingStatus | None = None
     for event in events:
-        status = BINDING_FOLD.take(status, event)
+        status = BINDING_FOLD.apply(status, event)
     assert _told(status) == plain_status(model), "G9: the projection of the binding"
 
 

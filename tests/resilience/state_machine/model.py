@@ -95,7 +95,7 @@ class BindingModel:
         if isinstance(mark, InFlight) and self.quiet:
             return errors.SettlePeriodError
         if self.mark is not None and (self.mark in marks_of(events)) != (mark not in ("keep", self.mark)):
-            return errors.DoubtDroppedError
+            return errors.InvalidCallError
         if not events and isinstance(mark, InFlight) and not self._is_ahead(mark):
             return errors.EventConflictError
         if self._twice(events):

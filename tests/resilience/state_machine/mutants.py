@@ -19,7 +19,7 @@ from hypothesis import settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from ledger.store.db.migrate import migrate, set_role_passwords
-from ledger.store.db.sql_files import sql_folder
+from ledger.store.db.sql_files import get_sql_dir
 from tests.resilience.state_machine import machine as profiles
 from tests.resilience.state_machine.database import Database
 from tests.resilience.state_machine.machine import LedgerMachine, machine_on
@@ -162,7 +162,7 @@ def _first_complaint(machine: type[LedgerMachine]) -> str | None:
 
 
 def _without(fault: Fault, folder: Path) -> Path:
-    shutil.copytree(sql_folder() / "migrations", folder)
+    shutil.copytree(get_sql_dir() / "migrations", folder)
     for line, instead in fault.changes:
         path = next((p for p in sorted(folder.glob("*.sql"), reverse=True) if line in p.read_text("utf-8")), None)
         if path is None:

@@ -9,7 +9,7 @@ from typing import Any
 
 from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
 from ledger.events.chain import GENESIS, event_hash
-from ledger.store.queries.bindings import in_flight_of, stored_event
+from ledger.store.queries.bindings import parse_event, parse_in_flight
 from ledger.store.queries.records import InFlight
 from tests.resilience.state_machine.facts import CREATES, OPERATIONS
 from tests.resilience.state_machine.model import SUCCESSES
@@ -40,12 +40,12 @@ class Tables:
     async def read(cls, admin: Any, binding_id: int) -> Tables:
         """Read them."""
         rows = [await admin.fetch(text, binding_id) for text in (_EVENTS, _INBOX)]
-        return cls(await admin.fetchrow(_BINDING, binding_id), [stored_event(row) for row in rows[0]], rows[1])
+        return cls(await admin.fetchrow(_BINDING, binding_id), [parse_event(row) for row in rows[0]], rows[1])
 
     @property
     def mark(self) -> InFlight | None:
         """The operation in flight."""
-        return in_flight_of(self.binding)
+        return parse_in_flight(self.binding)
 
 
 def check_guarantees(tables: Tables, marked: set[InFlight]) -> None:

@@ -26,7 +26,8 @@ from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.format.canonical import canonical_json_bytes, object_key, operation_id
 from ledger.store.ledger import Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.queries.records import Lease
+from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
 RUN = "20261129T1900-0a1b2c3d"

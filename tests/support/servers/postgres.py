@@ -23,11 +23,11 @@ from typing import Any, Literal
 from urllib.parse import urlsplit
 
 import asyncpg
+import psutil
 
-from ledger.store.embedded.binaries import PostgresBinaries, find_binaries, inspect_folder, runnable_by
-from ledger.store.embedded.cluster import SUPERUSER, Cluster, socket_folder
-from ledger.store.embedded.process_table import process_is_alive, processes_in
-from ledger.store.embedded.system_account import server_account
+from ledger.store.embedded.binaries import PostgresBinaries, ensure_runnable, find_binaries, inspect_folder
+from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder, find_processes
+from ledger.store.embedded.system_account import get_server_account
 
 Version = Literal["15", "18"]
 VERSIONS: tuple[Version, ...] = ("15", "18")
@@ -77,16 +77,16 @@ class PostgresServer:
     def start(cls, version: Version, *, durable: bool = False) -> PostgresServer:
         """Make and start a cluster in a private folder with a short path; ``durable``: one that may be killed."""
         _remove_leftovers()
-        account = server_account()
+        account = get_server_account()
         root = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{version}-"))
         (root / "owner.pid").write_text(str(os.getpid()), encoding="utf-8")
-        account.take(root, mode=0o700)
-        binaries = runnable_by(binaries_of(version), account, copy_under=root / "programs")
+        account.take_ownership(root, mode=0o700)
+        binaries = ensure_runnable(binaries_of(version), account, copy_under=root / "programs")
         cluster = Cluster(
             binaries=binaries,
             account=account,
             data=root / "data",
-            sockets=socket_folder(root, account),
+            sockets=choose_socket_folder(root, account),
             log=root / "server.log",
             settings={"max_connections": "100"} | (_DURABLE if durable else _FAST),
         )
@@ -108,7 +108,7 @@ class PostgresServer:
         postmaster = self.cluster.pid()
         if postmaster is None:
             raise LookupError("the server does not run")
-        for pid in [postmaster, *(processes_in(self.cluster.data) if all_processes else ())]:
+        for pid in [postmaster, *(find_processes(self.cluster.data) if all_processes else ())]:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         while self.cluster.pid() is not None:
@@ -169,15 +169,15 @@ def _remove_leftovers() -> None:
             owner = int((root / "owner.pid").read_text(encoding="utf-8"))
         except (OSError, ValueError):
             continue
-        if process_is_alive(owner):
+        if psutil.pid_exists(owner):
             continue
-        account = server_account()
+        account = get_server_account()
         version: Version = "15" if root.name.startswith(f"{_PREFIX}15-") else "18"
         leftover = Cluster(
             binaries=binaries_of(version),
             account=account,
             data=root / "data",
-            sockets=socket_folder(root, account),
+            sockets=choose_socket_folder(root, account),
             log=root / "server.log",
         )
         leftover.stop(mode="immediate")

@@ -15,9 +15,8 @@ from pathlib import Path
 
 import asyncpg
 
-from ledger.store.embedded.cluster import Cluster, socket_folder
-from ledger.store.embedded.process_table import processes_in
-from ledger.store.embedded.system_account import server_account
+from ledger.store.embedded.cluster import Cluster, choose_socket_folder, find_processes
+from ledger.store.embedded.system_account import get_server_account
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.database_faults import refusing
 from tests.support.servers.postgres import PASSWORD, binaries_of, migrate_fully, run_apart
@@ -77,7 +76,7 @@ class SmallDatabase:
     @contextmanager
     def paused(self) -> Iterator[None]:
         """Stop every process of the server (SIGSTOP) while the block runs, as on a host that is frozen."""
-        frozen = processes_in(self.cluster.data)
+        frozen = find_processes(self.cluster.data)
         assert frozen
         for pid in frozen:
             os.kill(pid, signal.SIGSTOP)
@@ -92,15 +91,15 @@ class SmallDatabase:
 def small_database() -> Iterator[SmallDatabase]:
     """A migrated database on a small disk, with fsync as in service."""
     with small_disk(kibibytes=_KIBIBYTES) as disk:
-        account = server_account()
+        account = get_server_account()
         root = disk.folder / "server"
         root.mkdir()
-        account.take(root, mode=0o700)
+        account.take_ownership(root, mode=0o700)
         cluster = Cluster(
             binaries=binaries_of("15"),
             account=account,
             data=root / "data",
-            sockets=socket_folder(Path(root), account),
+            sockets=choose_socket_folder(Path(root), account),
             log=root / "server.log",
             settings=_SETTINGS,
         )

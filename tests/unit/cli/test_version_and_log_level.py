@@ -12,13 +12,15 @@ from ledger.cli.main import main
 from ledger.cli.terminal.invocation import Invocation
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.store.db.sql_files import migrations
+from ledger.store.db.sql_files import load_migrations
 
 
 def test_the_version_is_that_of_the_package_and_names_the_schema(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == ExitCode.DONE
     shown = capsys.readouterr().out
-    assert shown.startswith(f"apply-ledger {version('apply-ledger')} (schema {migrations()[-1].version}, Python 3.")
+    assert shown.startswith(
+        f"apply-ledger {version('apply-ledger')} (schema {load_migrations()[-1].version}, Python 3."
+    )
 
 
 def _logged(capsys: pytest.CaptureFixture[str], *, verbose: bool = False) -> list[str]:

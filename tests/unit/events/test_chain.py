@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from ledger.events.catalog import StoredEvent
 from ledger.events.chain import GENESIS, BreakKind, ChainBreak, ChainVerifier, event_hash
-from ledger.events.encoding import microseconds
+from ledger.events.encoding import to_microseconds
 from tests.support.ledgers.events import BRANCH, URL, EventLog, rechained
 
 _FIRST = StoredEvent(
@@ -196,7 +196,7 @@ def test_g08_a_number_out_of_its_range_is_a_finding_and_no_crash() -> None:
 
 @given(st.datetimes(timezones=st.just(UTC)))
 def test_microseconds_are_exact_to_the_year_9999(moment: datetime) -> None:
-    assert datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=microseconds(moment)) == moment
+    assert datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=to_microseconds(moment)) == moment
 
 
 @pytest.mark.rules("G8")

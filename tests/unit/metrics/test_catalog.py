@@ -87,9 +87,10 @@ def test_series_whose_labels_are_known_exist_before_anything_happened() -> None:
 def test_the_known_values_are_every_combination() -> None:
     left, right = Label("a", "", ("1", "2")), Label("b", "", ("x",))
     metric = Metric("apply_ledger_x", Kind.COUNTER, "X.", (Process.WORK,), (left, right))
-    assert list(metric.known_values()) == [("1", "x"), ("2", "x")]
+    assert list(metric.iter_label_values()) == [("1", "x"), ("2", "x")]
     assert (
-        list(Metric("apply_ledger_x", Kind.GAUGE, "X.", (Process.WORK,), (left, Label("c", ""))).known_values()) == []
+        list(Metric("apply_ledger_x", Kind.GAUGE, "X.", (Process.WORK,), (left, Label("c", ""))).iter_label_values())
+        == []
     )
 
 

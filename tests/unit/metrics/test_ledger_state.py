@@ -11,7 +11,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.metrics import ledger_state
 from ledger.metrics.catalog import get_metrics
 from ledger.metrics.declarations import Meters, Process
-from ledger.metrics.ledger_state import ASK_EVERY, LedgerStateMetrics
+from ledger.metrics.ledger_state import REFRESH_INTERVAL, LedgerStateMetrics
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.queries.bindings import BindingState, ProjectionLag
 
@@ -100,7 +100,7 @@ async def test_the_database_is_asked_once_in_a_few_seconds_however_often_is_scra
         await shown.state.refresh(reader)
     assert reader.asked == 1
     reader.states = [replace(STATE, head_position=8)]
-    shown.clock.now += ASK_EVERY
+    shown.clock.now += REFRESH_INTERVAL
     await shown.state.refresh(reader)
     assert (reader.asked, shown.value("head_position")) == (2, 8)
 
@@ -119,20 +119,20 @@ async def test_a_database_that_is_unreachable_leaves_no_old_numbers() -> None:
     shown, reader = _Shown(), _Reader([STATE], [ProjectionLag(BINDING, "runs", 3)])
     await shown.state.refresh(reader)
     reader.error = LedgerUnavailableError(checked="x", expected="y", found="z", next_action="w")
-    shown.clock.now += ASK_EVERY
+    shown.clock.now += REFRESH_INTERVAL
     await shown.state.refresh(reader)
     assert shown.up == 0
     for name in ("head_position", "open_commands", "checkpoint_position", "checkpoint_age_seconds"):
         assert shown.value(name) is None, name
     assert shown.value("projection_lag_events", projection="runs") is None
     reader.error = None
-    shown.clock.now += ASK_EVERY
+    shown.clock.now += REFRESH_INTERVAL
     await shown.state.refresh(reader)
     assert (shown.up, shown.value("head_position")) == (1, 7)
 
 
 async def test_a_database_that_hangs_does_not_hang_the_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ledger_state, "ASK_WITHIN", 0.01)
+    monkeypatch.setattr(ledger_state, "REFRESH_TIMEOUT", 0.01)
     shown, reader = _Shown(), _Reader([STATE], gate=asyncio.Event())
     await shown.state.refresh(reader)
     assert (shown.up, shown.value("head_position")) == (0, None)

@@ -89,7 +89,7 @@ def test_g03_the_fold_agrees_with_a_model_that_counts_differently(
     events, models = history
     for run, model in models.items():
         summary = fold_run(events, run)
-        document = summary.document()
+        document = summary.to_dict()
         for outcome in ("applied", "skipped", "failed", "unknown"):
             assert document[outcome] == model.total(outcome)
         assert document["state"] == model.state
@@ -143,7 +143,7 @@ def _documents(fold: Fold[State], events: list[StoredEvent]) -> dict[Key, bytes]
     states: dict[Key, State] = {}
     for event in events:
         if key := fold.key(event):
-            states[key] = fold.take(states.get(key), event)
+            states[key] = fold.apply(states.get(key), event)
     return {key: state.canonical_bytes() for key, state in states.items()}
 
 
@@ -177,7 +177,7 @@ def test_binding_status_follows_claims_commits_and_ends() -> None:
     log.append("kind.tocome", {}, run_id=None)
     status = None
     for event in [*log.events, *log.events]:
-        status = BINDING_FOLD.take(status, event)
+        status = BINDING_FOLD.apply(status, event)
 
     assert status is not None
     assert status.position == 6

@@ -14,7 +14,7 @@ def _summary(log: EventLog) -> RunSummary:
 
 
 def _counts(summary: RunSummary) -> dict[str, int | None]:
-    document = summary.document()
+    document = summary.to_dict()
     return {name: document[name] for name in ("applied", "skipped", "failed", "unknown", "not_attempted")}
 
 
@@ -26,7 +26,7 @@ def test_an_empty_plan_that_was_applied_has_all_six_keys_and_none_is_absent() ->
     log.ended("run.applied")
     summary = _summary(log)
 
-    assert summary.keys() == {
+    assert summary.get_summary_fields() == {
         "applied_operations": [],
         "skipped_delete_operations": [],
         "skipped_delete_count": 0,
@@ -34,13 +34,13 @@ def test_an_empty_plan_that_was_applied_has_all_six_keys_and_none_is_absent() ->
         "failed_operation_wrote": None,
         "may_have_partially_written": False,
     }
-    assert tuple(summary.keys()) == SUMMARY_KEYS
+    assert tuple(summary.get_summary_fields()) == SUMMARY_KEYS
     assert summary.state == "applied"
 
 
 @pytest.mark.rules("P126")
 def test_a_run_without_any_event_has_all_six_keys_too() -> None:
-    assert tuple(fold_run([], RUN).keys()) == SUMMARY_KEYS
+    assert tuple(fold_run([], RUN).get_summary_fields()) == SUMMARY_KEYS
     assert fold_run([], RUN).state == "open"
 
 
@@ -152,7 +152,7 @@ def test_g03_a_run_may_end_several_times() -> None:
     log.resumed(1)
     log.applied(1)
     last_end = log.ended("run.applied")
-    document = _summary(log).document()
+    document = _summary(log).to_dict()
 
     assert document["state"] == "applied"
     assert (document["started_position"], document["ended_position"]) == (2, last_end.position)
@@ -191,8 +191,8 @@ def test_g09_every_event_twice_gives_the_same_summary() -> None:
     log.ended("run.failed")
     doubled = [event for event in log.events for _ in range(2)]
 
-    assert fold_run(doubled, RUN).document() == _summary(log).document()
-    assert fold_run([*log.events, *log.events], RUN).document() == _summary(log).document()
+    assert fold_run(doubled, RUN).to_dict() == _summary(log).to_dict()
+    assert fold_run([*log.events, *log.events], RUN).to_dict() == _summary(log).to_dict()
     assert _summary(log).count("applied") == 1
 
 
@@ -250,7 +250,7 @@ def test_overlaps_stand_in_the_summary() -> None:
     log.started(1, overlaps=[overlap])
     log.resumed(0)
 
-    document = _summary(log).document()
+    document = _summary(log).to_dict()
     assert document["overlaps"] == [overlap.model_dump(mode="json")]
     assert document["overlaps_total"] == 1
 

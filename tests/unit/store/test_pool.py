@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.pool import Session
 
 
@@ -32,13 +32,13 @@ class _DeafPool:
 @pytest.mark.rules("G4")
 async def test_ff33_a_cancellation_that_comes_with_the_connection_is_not_lost() -> None:
     pool = _DeafPool()
-    session = Session(pool, Limits(), 1.0)
+    session = Session(pool, Timeouts(), 1.0)
     worked = []
 
     async def work(connection: str) -> None:
         worked.append(connection)
 
-    call = asyncio.create_task(session.run(work, doing="a test"))
+    call = asyncio.create_task(session.run(work, action="a test"))
     await pool.waits.wait()
     call.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -50,13 +50,13 @@ async def test_ff33_a_cancellation_that_comes_with_the_connection_is_not_lost() 
 async def test_who_works_on_after_a_cancellation_may_use_the_ledger() -> None:
     """As a writer does that records what it was interrupted at."""
     pool = _DeafPool()
-    session = Session(pool, Limits(acquire=0.01), 1.0)
+    session = Session(pool, Timeouts(acquire=0.01), 1.0)
 
     async def record() -> str:
         try:
             await asyncio.sleep(60)
         except asyncio.CancelledError:
-            return await session.run(_shout, doing="a test")
+            return await session.run(_shout, action="a test")
         return "nobody came"
 
     call = asyncio.create_task(record())

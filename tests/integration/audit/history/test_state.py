@@ -12,7 +12,8 @@ from ledger.audit.history.state import iter_state_changes, iter_states
 from ledger.audit.history.window import parse_bound, resolve_lower_bound, resolve_upper_bound
 from ledger.audit.model.errors import StoredPlanMissingError
 from ledger.core.errors import UsageError
-from ledger.store.ledger import BindingRow, Ledger
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import BindingRow
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration

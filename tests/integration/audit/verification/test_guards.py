@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.audit import Level, LevelReport, Status, verify_binding
-from ledger.store.db.sql_functions import defined_functions
+from ledger.store.db.sql_functions import load_expected_functions
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING
 from tests.support.ledgers.store import connection_to
@@ -164,7 +164,7 @@ async def test_g08_changed_function_is_detected(scenario_dsns: dict[str, str], s
 async def test_g08_all_functions_match_migrations(recorded_dsns: dict[str, str]) -> None:
     async with connection_to(recorded_dsns["admin"]) as admin:
         names = {row[0] for row in await admin.fetch(_NAMES)}
-    assert names == set(defined_functions())
+    assert names == set(load_expected_functions())
     guards = await _verify_guards(recorded_dsns)
     assert (guards.status, guards.checked) == (Status.PASSED, 1)
 

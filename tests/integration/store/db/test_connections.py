@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import ConfigurationError
-from ledger.store.db.connect import Limits, check_server
+from ledger.store.db.connect import Timeouts, check_server
 from ledger.store.db.errors import LedgerPermissionError, LedgerUnavailableError, UnsafeServerError
 from ledger.store.db.migrate import migrate
-from ledger.store.db.sql_files import query
+from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.queries.records import Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import applied, claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer
 
@@ -43,7 +44,7 @@ class Answers:
         } | settings
 
     async def fetchrow(self, text: str) -> dict[str, Any]:
-        assert text == query("server_settings")
+        assert text == get_query("server_settings")
         return self._settings
 
     def __getattr__(self, name: str) -> Any:
@@ -107,8 +108,8 @@ async def test_g04_an_append_is_durable_whatever_the_session_asked_for(
 
 
 async def test_every_session_has_time_limits_on_the_server(ledger_dsns: dict[str, str], admin: Any) -> None:
-    limits = Limits(lock=1.5, statement=2.5, idle_in_transaction=3.5)
-    async with open_writer(ledger_dsns["writer"], limits=limits) as writer:
+    limits = Timeouts(lock=1.5, statement=2.5, idle_in_transaction=3.5)
+    async with open_writer(ledger_dsns["writer"], timeouts=limits) as writer:
         shown = {
             name: await writer._connection.fetchval(f"show {name}")
             for name in (
@@ -152,8 +153,8 @@ async def test_g12_a_dsn_that_cannot_be_one_is_refused_without_showing_it(dsn: s
 @pytest.mark.rules("G11")
 async def test_g11_a_server_that_is_away_is_told_soon_and_by_name(tmp_path: Any) -> None:
     dsn = f"postgresql://user:s3cret@/db?host={tmp_path}"
-    limits = Limits(open=0.1)
-    for opening in (Ledger.open(dsn, limits=limits), WriterStore.open(dsn, limits=limits), migrate(dsn)):
+    limits = Timeouts(open=0.1)
+    for opening in (Ledger.open(dsn, timeouts=limits), WriterStore.open(dsn, timeouts=limits), migrate(dsn)):
         with pytest.raises(LedgerUnavailableError) as refused:
             await opening
         assert refused.value.exit_code == 8

@@ -11,17 +11,13 @@ from urllib.parse import urlsplit
 import pytest
 
 from ledger.store.db.errors import (
-    EditedMigrationError,
     LedgerPermissionError,
     MigrationError,
-    MigrationFailedError,
-    MigrationFileError,
     NewerDatabaseError,
     NotMigratedError,
-    PasswordRefusedError,
 )
 from ledger.store.db.migrate import LOGIN_ROLES, migrate, set_role_passwords
-from ledger.store.db.sql_files import migrations, sql_folder
+from ledger.store.db.sql_files import get_sql_dir, load_migrations
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, connection_to, until
 from tests.support.servers.postgres import VERSIONS as POSTGRES_VERSIONS
@@ -29,7 +25,7 @@ from tests.support.servers.postgres import PostgresServer, Version
 
 pytestmark = pytest.mark.integration
 
-VERSIONS = tuple(migration.version for migration in migrations())
+VERSIONS = tuple(migration.version for migration in load_migrations())
 
 CATALOGUE = {
     "columns": "select table_name, column_name, ordinal_position, data_type, collation_name, is_nullable,"
@@ -63,7 +59,7 @@ async def catalogue(dsn: str) -> dict[str, list[tuple[Any, ...]]]:
 def copy_of(folder: Path, count: int | None = None) -> Path:
     """The first ``count`` migration files in a folder of their own."""
     folder.mkdir()
-    for path in sorted(sql_folder().glob("migrations/*.sql"))[:count]:
+    for path in sorted(get_sql_dir().glob("migrations/*.sql"))[:count]:
         shutil.copy(path, folder / path.name)
     return folder
 
@@ -97,7 +93,7 @@ async def test_migrating_again_does_nothing_and_each_file_is_recorded(empty_admi
     assert await migrate(empty_admin_dsn) == []
     async with connection_to(empty_admin_dsn) as connection:
         rows = await connection.fetch("select * from ledger.schema_migration order by version")
-    assert [(row["version"], row["checksum"]) for row in rows] == [(m.version, m.checksum) for m in migrations()]
+    assert [(row["version"], row["checksum"]) for row in rows] == [(m.version, m.checksum) for m in load_migrations()]
     assert {row["applied_by"] for row in rows} == {urlsplit(empty_admin_dsn).username}
     assert all(row["duration"].total_seconds() >= 0 for row in rows)
 
@@ -121,7 +117,7 @@ async def test_g08_an_edited_old_file_is_refused(empty_admin_dsn: str, tmp_path:
     await migrate(empty_admin_dsn, folder=folder)
     path = sorted(folder.glob("*.sql"))[1]
     path.write_text(path.read_text(encoding="utf-8") + "-- edited\n", encoding="utf-8")
-    with pytest.raises(EditedMigrationError) as refused:
+    with pytest.raises(MigrationError) as refused:
         await migrate(empty_admin_dsn, folder=folder)
     assert path.stem in refused.value.checked
 
@@ -152,7 +148,7 @@ async def test_a_file_that_fails_leaves_nothing_and_names_itself(empty_admin_dsn
     folder = copy_of(tmp_path / "sql")
     broken = folder / "9998_broken.sql"
     broken.write_text("-- migrate:up\ncreate table ledger.half (x int);\nselect 1 / 0;\n", encoding="utf-8")
-    with pytest.raises(MigrationFailedError) as refused:
+    with pytest.raises(MigrationError) as refused:
         await migrate(empty_admin_dsn, folder=folder)
     assert "9998_broken" in refused.value.checked
     assert "22012" in refused.value.found
@@ -202,27 +198,27 @@ async def test_a_migration_killed_in_the_middle_of_a_file_can_be_run_again(
 def test_a_file_without_usable_name_or_header_is_refused(tmp_path: Path, name: str, text: str) -> None:
     folder = copy_of(tmp_path / "sql")
     (folder / name).write_text(text, encoding="utf-8")
-    with pytest.raises(MigrationFileError):
-        migrations(folder)
+    with pytest.raises(MigrationError):
+        load_migrations(folder)
 
 
 async def test_a_new_file_with_an_old_number_is_refused(empty_admin_dsn: str, tmp_path: Path) -> None:
     folder = copy_of(tmp_path / "sql")
     await migrate(empty_admin_dsn, folder=folder)
     (folder / "0000_late.sql").write_text("-- migrate:up\nselect 1;\n", encoding="utf-8")
-    with pytest.raises(MigrationFileError, match="0000_late"):
+    with pytest.raises(MigrationError, match="0000_late"):
         await migrate(empty_admin_dsn, folder=folder)
 
 
 async def test_without_migration_files_nothing_is_claimed(tmp_path: Path) -> None:
-    with pytest.raises(MigrationFileError):
-        migrations(tmp_path)
+    with pytest.raises(MigrationError):
+        load_migrations(tmp_path)
 
 
 async def test_a_service_role_cannot_migrate(ledger_dsns: dict[str, str], tmp_path: Path) -> None:
     folder = copy_of(tmp_path / "sql")
     (folder / "9999_later.sql").write_text("-- migrate:up\ncreate table ledger.mine (x int);\n", encoding="utf-8")
-    with pytest.raises((MigrationFailedError, LedgerPermissionError)):
+    with pytest.raises((MigrationError, LedgerPermissionError)):
         await migrate(ledger_dsns["writer"], folder=folder)
 
 
@@ -248,9 +244,9 @@ async def test_g12_a_password_reaches_the_server_as_a_verifier_alone(
 
 @pytest.mark.parametrize(("role", "password"), [("ledger_owner", "x"), ("postgres", "x"), ("ledger_reader", "")])
 async def test_passwords_are_for_login_roles_and_plain_text(admin_dsn: str, role: str, password: str) -> None:
-    with pytest.raises(PasswordRefusedError):
+    with pytest.raises(MigrationError):
         await set_role_passwords(admin_dsn, {role: password})
-    with pytest.raises(PasswordRefusedError):
+    with pytest.raises(MigrationError):
         await set_role_passwords(admin_dsn, {"ledger_reader": "contraseña"})
 
 

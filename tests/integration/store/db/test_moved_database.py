@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 
 def _run(server: PostgresServer, program: str, *arguments: str) -> None:
     done = subprocess.run(
-        [server.cluster.binaries.program(program), *arguments], check=False, capture_output=True, text=True, timeout=60
+        [server.cluster.binaries.get_path(program), *arguments], check=False, capture_output=True, text=True, timeout=60
     )
     assert done.returncode == 0, done.stderr
     assert done.stderr == ""

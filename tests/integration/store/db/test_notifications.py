@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from ledger.store.db.connect import Limits
+from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.db.notifications import CHANNEL, CommandListener, CommandNotifier
 from ledger.store.ledger import Ledger
@@ -31,7 +31,7 @@ _MESSAGES_OF_A_LOGIN = 3
 
 @asynccontextmanager
 async def listening(dsns: dict[str, str]) -> AsyncIterator[CommandListener]:
-    bell, stop = CommandListener(dsns["writer"], look_every=0.2), asyncio.Event()
+    bell, stop = CommandListener(dsns["writer"], check_interval=0.2), asyncio.Event()
     task = asyncio.create_task(bell.run_until(stop))
     try:
         await until(lambda: bell.is_listening)
@@ -45,7 +45,7 @@ async def test_g10_an_order_is_heard_by_another_connection(
     ledger_dsns: dict[str, str], ledger: Ledger, binding_id: int
 ) -> None:
     async with listening(ledger_dsns) as bell:
-        rung, other = bell.of(binding_id), bell.of(binding_id + 1)
+        rung, other = bell.subscribe(binding_id), bell.subscribe(binding_id + 1)
         await ledger.submit_commit(binding_id, make_commit("run-1", "1" * 64))
         await rung.wait()
         rung.clear()
@@ -57,7 +57,7 @@ async def test_g10_an_order_is_heard_by_another_connection(
 async def test_g10_who_leaves_at_once_has_rung_before(ledger_dsns: dict[str, str], binding_id: int) -> None:
     """A command that commits ends right afterwards."""
     async with listening(ledger_dsns) as bell:
-        rung = bell.of(binding_id)
+        rung = bell.subscribe(binding_id)
         async with await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True) as brief:
             await brief.submit_commit(binding_id, make_commit("run-1", "1" * 64))
         await rung.wait()
@@ -67,7 +67,7 @@ async def test_g10_a_lost_connection_is_made_anew_and_what_came_meanwhile_is_loo
     ledger_dsns: dict[str, str], admin: Any, binding_id: int
 ) -> None:
     async with listening(ledger_dsns) as bell:
-        rung = bell.of(binding_id)
+        rung = bell.subscribe(binding_id)
         assert await admin.fetchval(_END_LISTENERS) == 1
         await rung.wait()
         assert bell.is_listening
@@ -83,9 +83,9 @@ async def test_a_burst_is_told_in_few_statements_and_a_lost_hint_is_no_error() -
 
     notifier = CommandNotifier(send)
     for number in range(100):
-        notifier.ring(number % 3)
+        notifier.notify(number % 3)
     await until(lambda: len(sent) == 1)
-    notifier.ring(7)
+    notifier.notify(7)
     await notifier.close()
     assert sent == [[0, 1, 2], [7]]
 
@@ -116,7 +116,7 @@ async def test_who_is_cancelled_while_the_last_hint_is_sent_closes_all_the_same(
 
     brief = await Ledger.open(ledger_dsns["writer"], allow_unsafe_fsync=True)
     brief._session.notifier = CommandNotifier(send)
-    brief._session.notifier.ring(binding_id)
+    brief._session.notifier.notify(binding_id)
     closing = asyncio.create_task(brief.close())
     await sending.wait()
     closing.cancel()
@@ -132,7 +132,7 @@ async def test_hints_of_what_nobody_waits_for_are_left_alone(
     broken: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: broken.append(context))
     async with listening(ledger_dsns) as bell:
-        rung = bell.of(binding_id)
+        rung = bell.subscribe(binding_id)
         for payload in (*map(str, range(100_000, 100_100)), "9" * 7_000, "", "\u0661", "-1", f"0{binding_id}"):
             await admin.execute("select pg_notify($1, $2)", CHANNEL, payload)
         assert not rung.is_set()
@@ -142,9 +142,9 @@ async def test_hints_of_what_nobody_waits_for_are_left_alone(
 
 
 async def test_a_server_that_falls_silent_before_it_listens_is_tried_again(ledger_dsns: dict[str, str]) -> None:
-    limits, stop = Limits(statement=0.2, grace=0.0), asyncio.Event()
+    limits, stop = Timeouts(statement=0.2, grace=0.0), asyncio.Event()
     async with relay_to(ledger_dsns["writer"]) as (relay, dsn):
-        bell = CommandListener(dsn, look_every=0.05, limits=limits)
+        bell = CommandListener(dsn, check_interval=0.05, timeouts=limits)
         relay.arm("hold", after=_MESSAGES_OF_A_LOGIN)
         task = asyncio.create_task(bell.run_until(stop))
         await relay.met.wait()

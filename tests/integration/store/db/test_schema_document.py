@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledger.store.db.sql_files import migrations, sql_folder
+from ledger.store.db.sql_files import get_sql_dir, load_migrations
 from scripts.docs.schema import PAGE, dump
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer
@@ -36,5 +36,5 @@ async def test_it_has_every_table_function_trigger_and_index(postgres18_admin_ds
 
 
 def test_the_loader_of_migrations_does_not_see_it() -> None:
-    assert not PAGE.is_relative_to(sql_folder() / "migrations")
-    assert PAGE.stem not in {migration.version for migration in migrations()}
+    assert not PAGE.is_relative_to(get_sql_dir() / "migrations")
+    assert PAGE.stem not in {migration.version for migration in load_migrations()}

@@ -28,7 +28,8 @@ from ledger.store.db.errors import (
     UnknownRunError,
 )
 from ledger.store.ledger import Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.queries.records import Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     RUN,

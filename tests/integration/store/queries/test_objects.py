@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from ledger.store.db.sql_files import query
-from ledger.store.ledger import ForeignWrite, LastWrite, Ledger
-from ledger.store.writer import Lease, WriterStore
+from ledger.store.db.sql_files import get_query
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import ForeignWrite, LastWrite, Lease
+from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
     TinyPlan,
@@ -174,7 +175,7 @@ async def test_history_is_found_by_look_ups_whatever_the_statistics_say(
     }
     await admin.execute("set enable_seqscan = off")  # as in every session of the store
     for name, arguments in questions.items():
-        explained = await admin.fetchval(f"explain (analyze, format json) {query(name)}", *arguments)
+        explained = await admin.fetchval(f"explain (analyze, format json) {get_query(name)}", *arguments)
         for node in nodes(json.loads(explained)[0]["Plan"]):
             if node.get("Relation Name") in {"event", "plan_operation"}:
                 read = node["Actual Rows"] + node.get("Rows Removed by Filter", 0)

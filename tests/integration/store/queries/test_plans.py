@@ -11,13 +11,13 @@ import asyncpg
 import pytest
 
 from ledger.store.db.errors import (
-    ArtifactConflictError,
+    AlarmError,
     ConstraintRefusedError,
     InvalidCallError,
-    PlanConflictError,
     PlanNotStoredError,
 )
-from ledger.store.ledger import Ledger, StoredArtifact
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import StoredArtifact
 from tests.support.ledgers.store import TinyPlan, connection_to
 from tests.support.proxies.postgres import relay_to
 
@@ -58,7 +58,7 @@ async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_l
         replace(plan, checksum="0" * 64),
     )
     for other in changed:
-        with pytest.raises(PlanConflictError):
+        with pytest.raises(AlarmError):
             await other.store(ledger)
         assert await ledger.get_plan(other.checksum) is None
     with pytest.raises(PlanNotStoredError):
@@ -70,10 +70,10 @@ async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_l
 async def test_g08_another_body_or_coverage_under_a_stored_checksum_is_an_alarm(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await plan.store(ledger, COVERAGE)
-    with pytest.raises(PlanConflictError):
+    with pytest.raises(AlarmError):
         await replace(plan, body=b'{"format_version":4}').store(ledger, COVERAGE)
     for coverage in (None, COVERAGE[:1], COVERAGE[::-1]):
-        with pytest.raises(PlanConflictError):
+        with pytest.raises(AlarmError):
             await plan.store(ledger, coverage)
 
 
@@ -197,7 +197,7 @@ async def test_g01_an_artifact_is_stored_once_with_its_raw_bytes(ledger: Ledger,
     assert isinstance(stored, StoredArtifact)
     assert (stored.manifest, stored.digest, stored.checksum) == (values["manifest"], "a" * 64, plan.checksum)
     for change in ({"manifest": b"{}"}, {"digest": "b" * 64}, {"source": "other"}):
-        with pytest.raises(ArtifactConflictError):
+        with pytest.raises(AlarmError):
             await ledger.store_artifact(**(values | change))
     await ledger.store_artifact(**(values | {"run_id": "another run", "manifest": b"{}"}))
 

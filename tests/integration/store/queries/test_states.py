@@ -13,7 +13,7 @@ from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.core.binding import DestinationBinding
 from ledger.projections.registry import PROJECTIONS
-from ledger.store.db.sql_files import query
+from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from scripts.paths import ROOT
@@ -86,7 +86,7 @@ async def test_the_state_is_read_from_indexes_of_what_is_open_and_of_checkpoints
     async with connection_to(ledger_dsns["admin"]) as admin:
         await admin.execute(FILL if filled else "select 1")
         await admin.execute("set enable_seqscan = off; set plan_cache_mode = force_generic_plan")
-        await admin.execute(f"prepare states as {query('binding_states')}")
+        await admin.execute(f"prepare states as {get_query('binding_states')}")
         plan = "\n".join(row[0] for row in await admin.fetch("explain (analyze, costs off, buffers) execute states"))
     for index in ("inbox_open", "event_checkpoint"):
         assert re.search(rf"using {index}( |$)", plan, re.MULTILINE), plan

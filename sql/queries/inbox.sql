@@ -3,39 +3,38 @@
 select command_id, inbox_id, first, "position" from ledger.submit_commit_v1($1, $2, $3, $4, $5, $6);
 
 -- name: submit_commits
--- The same for several of one binding, in their order. One statement: the binding's row is never locked while the
--- client is waited for.
+-- Submit several commits in order. A single statement never holds the binding's lock while waiting for the client.
 select s.command_id, s.inbox_id, s.first, s."position"
 from unnest($2::uuid[], $3::text[], $4::uuid[], $5::integer[], $6::text[])
     with ordinality c(command_id, body, event_id, schema_version, event_body, place)
 cross join lateral ledger.submit_commit_v1($1, c.command_id, c.body, c.event_id, c.schema_version, c.event_body) s
 order by c.place;
 
--- name: submit_order
+-- name: submit_command
 -- Put a resume or a stop into the inbox.
 select command_id, inbox_id, first, "position" from ledger.submit_command_v1($1, $2, $3, $4, $5);
 
 -- name: open_commands
--- What waits on a binding, in the order in which it came.
+-- A binding's open commands, oldest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at
 from ledger.inbox where binding_id = $1 and state = 'open' order by inbox_id;
 
 -- name: pending_stop
--- The open stop order of a run.
+-- A run's open stop command.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at
 from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'stop' and state = 'open';
 
--- name: order_by_id
--- One order, open or closed.
+-- name: command_by_id
+-- One command in any state.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at
 from ledger.inbox where binding_id = $1 and command_id = $2;
 
 -- name: run_commit
--- The commit of a run as it was taken.
+-- The body of a run's commit.
 select body from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
--- name: run_marks
--- Everything about a run but its operations, in order.
+-- name: lifecycle_events
+-- A run's lifecycle events, in order.
 select kind, position from ledger.event
 where binding_id = $1 and run_id between $2 and $2
   and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
@@ -43,7 +42,7 @@ where binding_id = $1 and run_id between $2 and $2
 order by run_id, position;
 
 -- name: run_outcomes
--- For each operation of a run its last outcome.
+-- The latest outcome of each operation of a run.
 select distinct on (operation_id) operation_id, kind, ordinal, attempt, position
 from ledger.event
 where binding_id = $1 and run_id between $2 and $2
@@ -51,20 +50,20 @@ where binding_id = $1 and run_id between $2 and $2
 order by operation_id, attempt desc;
 
 -- name: refuse_message
--- Record that a message cannot become an order.
+-- Record an invalid Kafka message.
 select ledger.refuse_message_v1($1, $2, $3, $4, $5, $6, $7, $8, $9);
 
 -- name: message_refusal
--- Why the message in this place could not become an order, where it could not.
+-- The reason why the message at this offset was refused.
 select reason from ledger.intake_refusal where topic = $1 and partition = $2 and "offset" = $3;
 
--- name: committed_order
--- The commit of a run with the columns by which it is looked up.
+-- name: commit_row
+-- A run's commit with its lookup columns.
 select body, commit_id, plan_checksum, artifact_digest, source, position
 from ledger.inbox where binding_id = $1 and run_id = $2 and kind = 'commit';
 
--- name: ring
--- Tell the writers of these bindings that something was ordered. A hint: it need not outlive a crash of the server.
+-- name: notify_writers
+-- Wake the writers of these bindings. The notification does not need to be durable.
 select pg_catalog.set_config('synchronous_commit', 'off', true),
     pg_catalog.count(pg_catalog.pg_notify('apply_ledger_commands', id::text))
 from pg_catalog.unnest($1::bigint[]) as id;
