@@ -34,6 +34,7 @@ from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.producer import CLIENT_ERRORS
+from ledger.kafka.topic_id import fetch_topic_id
 from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.db.errors import TransientStoreError
 from ledger.store.queries.records import MessageLocation
@@ -41,7 +42,10 @@ from ledger.store.queries.records import MessageLocation
 _log = structlog.get_logger(__name__)
 _TRANSIENT_ERRORS = (KafkaTimeoutError, IllegalStateError)
 """Transient errors that aiokafka does not mark as retriable: unreachable brokers and revoked partitions."""
+_METADATA_MAX_AGE_MS = 10_000
+"""How soon new partitions are noticed. aiokafka's default is five minutes."""
 
+_Batches = dict[TopicPartition, list[ConsumerRecord[bytes, bytes]]]
 HandleMessage = Callable[[ReceivedMessage], Awaitable[object]]
 Heartbeat = Callable[[], None]
 HandleBatch = Callable[[Sequence[ReceivedMessage], Heartbeat], Awaitable[object]]
@@ -69,6 +73,7 @@ class Intake:
         self._clock = clock
         self._last_heartbeat = clock()
         self._rebalances = _RebalanceCounter()
+        self._topic_id: str | None = None
         self.is_member = False
         """Whether the consumer has joined its group."""
 
@@ -154,6 +159,7 @@ class Intake:
             request_timeout_ms=_to_ms(settings.request_timeout),
             session_timeout_ms=_to_ms(settings.session_timeout),
             heartbeat_interval_ms=_to_ms(settings.heartbeat_interval),
+            metadata_max_age_ms=_METADATA_MAX_AGE_MS,
             max_poll_records=settings.poll_records,
             **settings.security.build_client_options(),
         )
@@ -167,37 +173,73 @@ class Intake:
         return consumer
 
     async def _poll_until(self, consumer: AIOKafkaConsumer, stop: asyncio.Event) -> None:
+        """Poll until ``stop`` is set or the topic is deleted, which requires a new consumer."""
+        self._topic_id = None
+        seek_epoch: int | None = None
+        warned = False
         while not stop.is_set():
-            try:
-                batches = await consumer.getmany(timeout_ms=_to_ms(self._settings.poll_wait))
-            except NoOffsetForPartitionError:
-                await self._begin_at_the_beginning(consumer, stop)
-                continue
-            except OffsetOutOfRangeError as exc:
-                raise _vanished_offsets_error(exc) from exc
-            self._last_heartbeat = self._clock()
             epoch = self._rebalances.epoch
-            for partition, records in batches.items():
-                await self._process_records(consumer, partition, records, epoch, stop)
-
-    async def _begin_at_the_beginning(self, consumer: AIOKafkaConsumer, stop: asyncio.Event) -> None:
-        """A group that never committed begins with the first message. The client itself must not choose: its settings
-        for that jump over messages that are gone as well, without a word. Brokers that go away meanwhile are asked
-        again, as in a poll.
-        """
-        try:
-            async with asyncio.timeout(self._settings.call_within):
-                for partition in consumer.assignment():
-                    if await consumer.committed(partition) is None:
-                        first = await consumer.beginning_offsets([partition])
-                        consumer.seek(partition, first[partition])
-        except (KafkaError, TimeoutError) as exc:
-            if isinstance(exc, KafkaError) and not (exc.retriable or isinstance(exc, _TRANSIENT_ERRORS)):
-                raise
-            _log.warning("where the topic begins was not told; it is asked again", why=type(exc).__name__)
+            try:
+                if seek_epoch != epoch:
+                    await self._check_topic_id(consumer)
+                    await self._seek_to_committed(consumer)
+                    seek_epoch = epoch
+                for partition, records in (await self._fetch(consumer, epoch)).items():
+                    await self._process_records(consumer, partition, records, epoch, stop)
+                warned = False
+            except UnknownTopicOrPartitionError:
+                _log.warning("topic deleted or re-created, restarting the consumer", topic=self._settings.topic)
+                return
+            except NoOffsetForPartitionError:
+                seek_epoch = None
+            except (KafkaError, TimeoutError) as exc:
+                if isinstance(exc, KafkaError) and not (exc.retriable or isinstance(exc, _TRANSIENT_ERRORS)):
+                    raise
+                if not warned:
+                    _log.warning("Kafka request failed, retrying", error=type(exc).__name__)
+                # Fetched records may have been dropped, so read again from the committed offsets.
+                seek_epoch, warned = None, True
+                self._heartbeat()
+                await wait_unless_stopped(stop, self._settings.retry_wait)
             self._heartbeat()
-            await wait_unless_stopped(stop, self._settings.retry_wait)
+
+    async def _fetch(self, consumer: AIOKafkaConsumer, epoch: int) -> _Batches:
+        """Poll once, and confirm afterwards that the result comes from the expected topic."""
+        try:
+            # Never put a timeout around this call: cancelling it disables aiokafka's own poll watchdog.
+            batches: _Batches = await consumer.getmany(timeout_ms=_to_ms(self._settings.poll_wait))
+        except OffsetOutOfRangeError as exc:
+            await self._check_topic_id(consumer)
+            if self._rebalances.epoch != epoch:
+                return {}  # The offsets of the new assignment have not been checked yet.
+            raise _vanished_offsets_error(exc) from exc
+        await self._check_topic_id(consumer)
+        return batches
+
+    async def _check_topic_id(self, consumer: AIOKafkaConsumer) -> None:
+        """Raise ``UnknownTopicOrPartitionError`` if the topic that this consumer started with no longer exists."""
+        async with asyncio.timeout(self._settings.call_within):
+            topic_id = await fetch_topic_id(consumer._client, self._settings.topic)
+        if self._topic_id not in (None, topic_id):
+            raise UnknownTopicOrPartitionError(self._settings.topic)
+        self._topic_id = topic_id
         self._heartbeat()
+
+    async def _seek_to_committed(self, consumer: AIOKafkaConsumer) -> None:
+        """Seek to each committed offset, or to the start if there is none or it belongs to a deleted topic.
+
+        ``auto_offset_reset`` cannot do this, because it would also skip expired messages silently. An offset without a
+        topic id was set by an operator or by version 0.1.0, and is trusted.
+        """
+        async with asyncio.timeout(self._settings.call_within):
+            partitions = list(consumer.assignment())
+            # The public committed() drops the metadata that holds the topic id.
+            offsets = await consumer._coordinator.fetch_committed_offsets(partitions)
+            for partition in partitions:
+                offset, topic_id = offsets.get(partition, (-1, ""))
+                if offset < 0 or (topic_id and topic_id != self._topic_id):
+                    offset = (await consumer.beginning_offsets([partition]))[partition]
+                consumer.seek(partition, offset)
 
     async def _process_records(
         self,
@@ -247,9 +289,10 @@ class Intake:
 
     async def _commit(self, consumer: AIOKafkaConsumer, offsets: dict[TopicPartition, int]) -> None:
         """Commit offsets. A failure only causes a redelivery, which the inbox ignores (FF30, FF31)."""
+        tagged = {partition: (offset, self._topic_id) for partition, offset in offsets.items()}
         try:
             async with asyncio.timeout(self._settings.call_within):
-                await consumer.commit(offsets)
+                await consumer.commit(tagged)
         except (KafkaError, TimeoutError) as exc:
             _log.warning("offset commit failed, messages may be redelivered", error=type(exc).__name__)
         self._last_heartbeat = self._clock()

@@ -63,6 +63,23 @@ class CommitTopic:
         finally:
             await admin.close()
 
+    async def delete(self) -> None:
+        admin = AIOKafkaAdminClient(bootstrap_servers=self.brokers)
+        await admin.start()
+
+        async def is_deleted() -> bool:
+            return self.name not in await admin.list_topics()
+
+        try:
+            await admin.delete_topics([self.name])
+            await until_true(is_deleted)
+        finally:
+            await admin.close()
+
+    async def recreate(self) -> None:
+        await self.delete()
+        await self.create()
+
     async def put(
         self, messages: Sequence[Message | tuple[bytes | None, bytes | None, Sequence[tuple[str, bytes]]]]
     ) -> None:

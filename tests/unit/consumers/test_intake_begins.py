@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiokafka import TopicPartition
@@ -29,6 +30,7 @@ class BeginningClient:
     def __init__(self, trouble: BaseException, stop: asyncio.Event) -> None:
         self.trouble: BaseException | None = trouble
         self.stop_polling = stop
+        self._client = self._coordinator = self
         self.position: int | None = None
 
     def subscribe(self, topics: list[str], listener: Any) -> None:
@@ -49,8 +51,8 @@ class BeginningClient:
         self.stop_polling.set()
         return {}
 
-    async def committed(self, partition: TopicPartition) -> int | None:
-        return None
+    async def fetch_committed_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, Any]:
+        return {}
 
     async def beginning_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
         trouble, self.trouble = self.trouble, None
@@ -67,6 +69,7 @@ async def begun(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> int 
     stop = asyncio.Event()
     client = BeginningClient(trouble, stop)
     monkeypatch.setattr(reading, "AIOKafkaConsumer", lambda **_options: client)
+    monkeypatch.setattr(reading, "fetch_topic_id", AsyncMock(return_value="topic-id"))
 
     async def take(message: Any) -> None:
         raise AssertionError(message)
