@@ -62,7 +62,7 @@ LINES = (
         "consumers/writer/admission/plan_checks.py",
         "if raw.artifact_digest == self.commit.artifact_digest:",
         "if True:",
-        "tests/unit/consumers/test_gate.py",
+        "tests/unit/consumers/writer/admission/test_admit.py",
     ),
     LoadBearing(
         "G1 read once",
@@ -76,7 +76,7 @@ LINES = (
         "consumers/writer/apply.py",
         "await self._recorder.commit(in_flight=mark, meanwhile=begin)",
         "await self._recorder.commit(in_flight=None)",
-        "tests/unit/consumers/test_apply_loop.py",
+        "tests/unit/consumers/writer/test_apply.py",
     ),
     LoadBearing(
         "C15 duplicate id refusal",
@@ -125,7 +125,7 @@ LINES = (
         "consumers/writer/apply.py",
         'if operation.action == "delete":',
         "if False:",
-        "tests/unit/consumers/test_apply_loop.py",
+        "tests/unit/consumers/writer/test_apply.py",
     ),
     LoadBearing(
         "G2 guard before the send",

@@ -12,7 +12,7 @@ import pytest
 
 from tests.resilience.faults.checker_scenario import World, sound_world
 from tests.resilience.faults.facts import Facts, Freeze
-from tests.resilience.faults.soak.accounts import Message, check_binding, check_commits, check_events
+from tests.resilience.faults.soak.reconciliation import Message, check_binding, check_commits, check_events
 from tests.resilience.faults.soak.script import script_of
 from tests.resilience.faults.soak.soak import Soak
 

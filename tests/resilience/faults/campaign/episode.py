@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import asyncpg
 
+from tests.resilience.faults.campaign.drain import come_to_rest
 from tests.resilience.faults.campaign.findings import Findings, nodes_of
 from tests.resilience.faults.campaign.operator_process import OperatorTask
 from tests.resilience.faults.campaign.operator_process import run as run_operator
-from tests.resilience.faults.campaign.rest import come_to_rest
 from tests.resilience.faults.campaign.runs import Committed, make_runs
 from tests.resilience.faults.campaign.script import Script, Timed, WriterScript
 from tests.resilience.faults.campaign.writer_process import WriterTask

@@ -23,12 +23,12 @@ from producers.runs.publish import PublishSettings
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.resilience.faults.campaign.findings import nodes_of
 from tests.resilience.faults.facts import Facts, Node, rows_of, unsigned_request_of
-from tests.resilience.faults.soak.accounts import check_binding, check_commits, check_events
+from tests.resilience.faults.soak.drain import Place, come_to_rest, messages_of, resume_what_failed
+from tests.resilience.faults.soak.injector import Breaker
 from tests.resilience.faults.soak.plans import add_known, make_run, place_of
-from tests.resilience.faults.soak.rest import Place, come_to_rest, messages_of, resume_what_failed
+from tests.resilience.faults.soak.reconciliation import check_binding, check_commits, check_events
 from tests.resilience.faults.soak.script import BINDINGS, LEASE, REQUEST_TIMEOUT, SESSION, SOURCES, WORKERS, Script
 from tests.resilience.faults.soak.sources import Published, commit_all
-from tests.resilience.faults.soak.strikes import Breaker
 from tests.resilience.faults.soak.workers import WorkerProcess
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully

@@ -14,8 +14,8 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from ledger.core.binding import DestinationBinding
 from ledger.store.db.errors import RunFinishedError, RunStillOpenError, StoreError
 from ledger.store.ledger import Ledger
-from tests.resilience.faults.soak.accounts import Message
 from tests.resilience.faults.soak.plans import POLICY
+from tests.resilience.faults.soak.reconciliation import Message
 
 _ENDED = (
     "select b.url, b.branch, e.run_id from (select distinct on (binding_id, run_id) binding_id, run_id, kind from"
