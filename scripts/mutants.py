@@ -197,7 +197,7 @@ LINES = (
     LoadBearing(
         "G8 state of an order",
         "ledger/audit/verification/inbox.py",
-        "if order.state not in expected:",
+        "if command.state not in expected:",
         "if False:",
         "tests/integration/audit/verification/test_commands.py",
     ),

@@ -15,7 +15,7 @@ the marker remains, and the next writer records the operation as unknown.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -72,7 +72,7 @@ class ApplyLoop:
         policy: Policy,
         settings: WriterSettings,
         command_inbox_id: int | None = None,
-        notes: Mapping[str, str] | None = None,
+        build_note: Callable[[PlannedOperation], str | None] = lambda _: None,
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
         clock: Clock = suspend_clock,
@@ -81,7 +81,7 @@ class ApplyLoop:
 
         Set ``prepare_early`` only if the destination's requests wait for the guard. An operation is then prepared while
         the database stores its in-flight marker. ``command_inbox_id`` is the command to close with the terminal event.
-        ``notes`` are added to the outcomes of applied operations, by operation id.
+        ``build_note`` returns the note for the outcome of an applied operation.
         """
         self._operations = operations
         self._prepare_early = prepare_early
@@ -95,7 +95,13 @@ class ApplyLoop:
         self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
         self._dispatcher = Dispatcher(
-            destination, guard, recorder.keeper, control, notes=notes or {}, failpoints=self._failpoints, clock=clock
+            destination,
+            guard,
+            recorder.keeper,
+            control,
+            build_note=build_note,
+            failpoints=self._failpoints,
+            clock=clock,
         )
         self._current: Attempt | None = None
         self._prefetched: tuple[int, PlannedOperation] | None = None

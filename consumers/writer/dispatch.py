@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from consumers.writer.outcomes import (
@@ -35,17 +35,17 @@ class Dispatcher:
         keeper: LeaseKeeper,
         control: RunControl,
         *,
-        notes: Mapping[str, str],
+        build_note: Callable[[PlannedOperation], str | None],
         failpoints: FailpointHook,
         clock: Clock,
     ) -> None:
-        """Set up the dispatcher. ``notes`` are added to successful outcomes, by operation id."""
+        """Set up the dispatcher. ``build_note`` returns the note for a successful outcome."""
         self._destination = destination
         self._peers = destination.new_peer_resolver()
         self._guard = guard
         self._keeper = keeper
         self._control = control
-        self._notes = notes
+        self._build_note = build_note
         self._failpoints = failpoints
         self._clock = clock
         self._run_started_at = clock()
@@ -112,7 +112,7 @@ class Dispatcher:
             node_id,
             sent_ms=int((sent_at - self._run_started_at) * 1000),
             duration_ms=int((self._clock() - sent_at) * 1000),
-            note=self._notes.get(operation.operation_id),
+            note=self._build_note(operation),
         )
 
     def _write(self, operation: PlannedOperation) -> Coroutine[Any, Any, str]:

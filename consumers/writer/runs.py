@@ -347,7 +347,7 @@ class _Execution:
             policy=policy,
             settings=self._executor.settings,
             command_inbox_id=self._command.inbox_id,
-            notes=admitted.notes,
+            build_note=admitted.build_note,
             failpoints=self._executor.failpoints,
             observe=self._executor.observe,
             clock=self._executor.clock,

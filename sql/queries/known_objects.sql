@@ -3,7 +3,7 @@
 
 -- name: known_kinds
 -- The kinds in up to $2 plan lines.
-select distinct pg_catalog.substring(known.line, '"kind":"([^"]*)"') as kind
+select distinct pg_catalog.substring(known.line, '"kind":"([^"]*)","operation_id"') as kind
 from (
     select o.line
     from (select plan_checksum from ledger.inbox where binding_id = $1 and kind = 'commit' order by inbox_id desc) i

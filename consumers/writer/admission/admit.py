@@ -23,10 +23,12 @@ from ledger.core.schema import DestinationSchema
 from ledger.destination import OpenDestination, PlannedWriteDestination
 from ledger.events.catalog import Overlap
 from ledger.events.commit import PlanCommit, Policy
+from ledger.events.notes import add_omitted_fields
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, read_raw_artifact, require_plan_directory
 from ledger.plan.format.errors import PathOutsideRunError, PlanArtifactError
-from ledger.plan.format.model import PlanManifest
+from ledger.plan.format.model import PlanManifest, PlannedOperation
 from ledger.plan.storage.files import require_inside, resolve_inside
+from ledger.plan.validation.validate import unsent_nulls
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,13 @@ class AdmittedPlan:
     overlaps: tuple[Overlap, ...]
     notes: Mapping[str, str]
     """Notes for the outcomes of creates whose object already exists, by operation id."""
+    schema: DestinationSchema
+
+    def build_note(self, operation: PlannedOperation) -> str | None:
+        """Return the note for an applied operation, including the null relationships that were not sent."""
+        kind = self.schema.kinds.get(operation.kind)
+        omitted = () if kind is None else unsent_nulls(operation, kind)
+        return add_omitted_fields(self.notes.get(operation.operation_id), omitted)
 
 
 def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
@@ -128,6 +137,7 @@ class Admission:
             waits_for_guard=opened.waits_for_guard,
             overlaps=tuple(match.overlap for match in overlaps),
             notes=build_create_notes(overlaps),
+            schema=opened.schema,
         )
 
     async def _check_staleness(self, manifest: PlanManifest) -> list[Finding]:

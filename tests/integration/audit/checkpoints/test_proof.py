@@ -213,6 +213,7 @@ def _iter_paths(value: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[Any, .
 
 
 @pytest.mark.rules("G8", "G11")
+@pytest.mark.slow
 async def test_g11_fuzzed_proof_never_crashes_verification(ledger: Ledger) -> None:
     proof = await _make_proof(ledger)
     facts = _check(proof).facts

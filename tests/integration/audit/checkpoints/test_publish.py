@@ -132,6 +132,7 @@ _CHANGED = {
 
 @pytest.mark.rules("G8", "G11")
 @pytest.mark.parametrize("change", _CHANGED.values(), ids=_CHANGED)
+@pytest.mark.slow
 async def test_g08_modified_recorded_checkpoint_blocks_signing(
     scenario_dsns: dict[str, str], ledger: Ledger, change: str
 ) -> None:

@@ -79,6 +79,7 @@ def _change_actor_and_keep_body_text(events: list[dict[str, Any]]) -> None:
     ],
     ids=["actor", "actor-beside", "missing", "cut", "time", "link"],
 )
+@pytest.mark.slow
 async def test_g08_documented_verifier_detects_changes(exported: Path, change: Change, message: str) -> None:
     path = exported / "export" / "events.ndjson"
     events = [json.loads(line) for line in path.read_bytes().splitlines()]

@@ -119,6 +119,7 @@ _FOREIGN_KEYS = {
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("statements", _FOREIGN_KEYS.values(), ids=_FOREIGN_KEYS)
+@pytest.mark.slow
 async def test_g08_weakened_foreign_key_is_detected(scenario_dsns: dict[str, str], statements: tuple[str, ...]) -> None:
     """Disabling all triggers also disables foreign keys, which an attacker may forget to enable again."""
     guards = await _verify_after(scenario_dsns, *statements)
@@ -155,6 +156,7 @@ _FUNCTIONS = {
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize(("statement", "name"), _FUNCTIONS.values(), ids=_FUNCTIONS)
+@pytest.mark.slow
 async def test_g08_changed_function_is_detected(scenario_dsns: dict[str, str], statement: str, name: str) -> None:
     guards = await _verify_after(scenario_dsns, statement)
     assert [finding.checked for finding in guards.findings] == [f"the function ledger.{name}"]

@@ -231,6 +231,7 @@ _PLAN_EDITS = {
 
 @pytest.mark.rules("G8", "G1")
 @pytest.mark.parametrize("statement", _PLAN_EDITS.values(), ids=_PLAN_EDITS)
+@pytest.mark.slow
 async def test_g08_edited_plan_is_detected(recorded_dsns: dict[str, str], statement: str) -> None:
     await edit(recorded_dsns, statement)
 
