@@ -131,6 +131,7 @@ def _get_key_fields(kind: Kind) -> set[str]:
 
 
 def select_fields(kind: Kind, names: set[str]) -> FieldSelection:
+    """Return a selection of the named fields, without secret attributes."""
     ordered = sorted(names)
     relationships = [kind.relationships[name] for name in ordered if name in kind.relationships]
     return FieldSelection(

@@ -1,58 +1,54 @@
-"""Restore test: sends every applied operation of a ledger to an empty destination again, and compares the result.
+"""Restore test: replay a binding's applied operations onto an empty destination and compare the result.
 
-It shows that yesterday can be rebuilt from the ledger alone. Nothing of it is recorded. Ids are the destination's, so
-they are others: an update is keyed by the id that the rebuilt object has now. What the ledger cannot rebuild is named
-and passed over, never guessed: an object that was there before its first write through this ledger.
+Nothing is recorded. The target assigns its own node ids, so updates are redirected to the restored objects. An object
+that existed before the ledger first wrote to it cannot be restored; it is reported and left out of the comparison.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+import hashlib
+import json
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
+from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
+from consumers.infrahub.client.settings import InfrahubSettings
+from consumers.simulation.destination import NullGuard
+from consumers.simulation.observed import select_fields
+from ledger.audit.history.outcomes import iter_outcomes
+from ledger.audit.history.spill import ObjectSpill
+from ledger.audit.history.state import ObjectState, iter_states
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import (
-    DestinationReader,
-    ObservedObject,
-    OutcomeUnknownError,
-    PeerResolver,
-    PlannedWriteDestination,
-    ProvenUnwrittenError,
-)
-from ledger.plan.format.canonical import object_key
-from ledger.plan.format.model import PlannedOperation
+from ledger.core.schema import DestinationSchema, Kind
+from ledger.destination import DestinationReader, ObservedObject, PlannedWriteDestination, ProvenUnwrittenError
+from ledger.plan.format.canonical import canonical_json_bytes, object_key
+from ledger.plan.format.model import DECODED, PlannedOperation
+from ledger.plan.validation.normal_form import normal_form
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import BindingRow
 
-MAX_NAMED = 100
-"""Objects that are named in full; the rest is counted."""
+MAX_LISTED = 100
+"""Number of failures, and of differences, that a result lists. The rest are only counted."""
 
-
-class DrillTargetNotEmptyError(ApplyLedgerError):
-    """The target of a restore test contains objects of the kinds that would be written."""
-
-    exit_code = ExitCode.REFUSED
+_EXPECTED, _ACTUAL = 0, 1
+_USE_EMPTY_TARGET = "use an empty branch, or start a sandbox with `apply-ledger sandbox`"
 
 
-class DrillOntoRecordedDestinationError(ApplyLedgerError):
-    """The target of a restore test is a destination of this ledger, with real data."""
+class RestoreTargetInUseError(ApplyLedgerError):
+    """The target of a restore test is not empty, or the ledger writes to it."""
 
     exit_code = ExitCode.REFUSED
 
 
-@dataclass(frozen=True, slots=True)
-class AppliedOperation:
-    """One operation that was applied: the event's position and node id, and the plan's operation."""
-
-    position: int
-    run_id: str
-    node_id: str
-    operation: PlannedOperation
+class NothingToRebuildError(ApplyLedgerError):
+    """No operation was applied up to the position of the restore test."""
 
 
 @dataclass(frozen=True, slots=True)
-class NotRebuilt:
-    """An operation that could not be asserted again, and why."""
+class RestoreFailure:
+    """An applied operation that could not be replayed."""
 
     position: int
     run_id: str
@@ -60,110 +56,220 @@ class NotRebuilt:
     identity: Mapping[str, Any]
     why: str
 
-    def document(self) -> dict[str, Any]:
-        """For machines."""
-        return {
-            "position": self.position,
-            "run_id": self.run_id,
-            "kind": self.kind,
-            "identity": dict(self.identity),
-            "why": self.why,
-        }
-
 
 @dataclass(slots=True)
-class Drill:
-    """Asserts applied operations in order.
+class RestoreResult:
+    """The result of a restore test. The field names are the keys of its JSON form.
 
     Attributes:
-        destination: where to.
-        asserted: how many operations were written.
-        failures: how many could not be.
-        not_rebuilt: the first of those.
-        ids: node ids of then to those of now.
-        keys: object keys to node ids of now.
-        spoiled: object keys of objects with an operation that could not be asserted.
+        record: The binding whose events were replayed.
+        position: The position up to which they were replayed.
+        onto: The target binding.
+        asserted: The number of replayed operations.
+        not_rebuilt_total: The number of operations that could not be replayed.
+        equal: The number of objects that match the ledger.
+        different: The number of objects that do not.
+        passed_over: The number of objects that were not restored, and so not compared.
+        not_rebuilt: The first failures.
+        differences: The ``kind``, ``identity`` and differing ``fields`` of the first mismatches.
     """
 
-    destination: PlannedWriteDestination
+    record: str
+    position: int
+    onto: str
     asserted: int = 0
-    failures: int = 0
-    not_rebuilt: list[NotRebuilt] = field(default_factory=list)
-    ids: dict[str, str] = field(default_factory=dict)
-    keys: dict[bytes, str] = field(default_factory=dict)
-    spoiled: set[bytes] = field(default_factory=set)
-    _peers: PeerResolver | None = None
-
-    async def take(self, applied: AppliedOperation) -> None:
-        """Assert the next operation.
-
-        Raises:
-            OutcomeUnknownError: the answer was lost; what is there now is not known, so the drill ends.
-        """
-        operation = applied.operation
-        key = object_key(operation.kind, operation.identity)
-        if operation.action == "update":
-            now = self.keys.get(key) or self.ids.get(operation.destination_id or "")
-            if now is None:
-                self._passed_over(applied, key, "it was there before its first write, and only the ledger is read")
-                return
-            operation = operation.model_copy(update={"destination_id": now})
-        try:
-            node_id = await self.destination.apply_planned_operation(operation=operation, peers=self.peers)
-        except OutcomeUnknownError:
-            raise
-        except ProvenUnwrittenError as exc:
-            self._passed_over(applied, key, f"{type(exc).__name__}: {exc.found}")
-            return
-        self.asserted += 1
-        self.ids[applied.node_id] = node_id
-        self.keys[key] = node_id
+    not_rebuilt_total: int = 0
+    equal: int = 0
+    different: int = 0
+    passed_over: int = 0
+    not_rebuilt: list[RestoreFailure] = field(default_factory=list)
+    differences: list[dict[str, Any]] = field(default_factory=list)
 
     @property
-    def peers(self) -> PeerResolver:
-        """Finds what an operation refers to, once for the whole drill."""
-        if self._peers is None:
-            self._peers = self.destination.new_peer_resolver()
-        return self._peers
-
-    def _passed_over(self, applied: AppliedOperation, key: bytes, why: str) -> None:
-        self.failures += 1
-        self.spoiled.add(key)
-        if len(self.not_rebuilt) < MAX_NAMED:
-            operation = applied.operation
-            self.not_rebuilt.append(
-                NotRebuilt(applied.position, applied.run_id, operation.kind, operation.identity, why)
-            )
+    def passed(self) -> bool:
+        """Whether every operation was replayed and every object matches."""
+        return not self.different and not self.not_rebuilt_total
 
 
-class DrillGuard:
-    """The guard of requests that are not recorded: there is no lease to check and no mark to wait for."""
-
-    async def ready(self) -> None:
-        """Nothing is marked."""
-
-    def before_send(self, *, write: bool = True) -> None:
-        """Let every request go."""
-
-
-async def require_empty(reader: DestinationReader, kinds: set[str]) -> None:
-    """A drill shows something only where nothing stood before.
+async def run_restore_test(
+    ledger: Ledger, row: BindingRow, target: InfrahubSettings, *, until: int, progress: Callable[[int], None]
+) -> RestoreResult:
+    """Replay the operations applied up to position ``until`` onto ``target``, then compare.
 
     Raises:
-        DrillTargetNotEmptyError: there are objects of these kinds.
+        RestoreTargetInUseError: The target has events in this ledger, or objects of the kinds to restore.
+        NothingToRebuildError: No operation was applied.
+        OutcomeUnknownError: A response was lost, so the target's content is unknown.
     """
-    there = {kind: count for kind, count in (await reader.counts(sorted(kinds))).items() if count}
-    if there:
-        raise DrillTargetNotEmptyError(
-            checked=f"what stands in {reader.binding}",
-            expected="no object of the kinds that are asserted",
-            found=", ".join(f"{count:,} of {kind}" for kind, count in there.items()),
-            next_action="name an empty branch of an empty Infrahub, or a fresh sandbox: apply-ledger sandbox",
+    await _require_unrecorded(ledger, target)
+    kinds = {state.kind async for state in iter_states(ledger, row, until=until)}
+    if not kinds:
+        raise NothingToRebuildError(
+            f"Nothing was applied to {row.binding} up to position {until:,}.",
+            checked=f"the events of {row.binding}",
+            expected="an applied operation",
+            found="none",
+            next_action="pass a later position or time to --at",
+        )
+    result = RestoreResult(str(row.binding), until, str(target.binding))
+    opener = InfrahubOpener(lambda _: target)
+    async with (
+        open_reader(target) as reader,
+        opener(target.binding, run_id="restore-test", guard=NullGuard()) as opened,
+    ):
+        await _require_empty(reader, sorted(kind for kind in kinds if kind and opened.schema.node(kind)))
+        restorer = _Restorer(cast(PlannedWriteDestination, opened.writes))
+        async for outcome, line in iter_outcomes(ledger, row, until=until):
+            if outcome.kind != "operation.applied":
+                continue
+            operation = PlannedOperation.model_validate_json(line, context=DECODED)
+            if problem := await restorer.replay(operation, outcome.node_id):
+                result.not_rebuilt_total += 1
+                if len(result.not_rebuilt) < MAX_LISTED:
+                    run_id = outcome.run_id or ""
+                    failure = RestoreFailure(outcome.position, run_id, operation.kind, operation.identity, problem)
+                    result.not_rebuilt.append(failure)
+            else:
+                result.asserted += 1
+            progress(result.asserted + result.not_rebuilt_total)
+        with ObjectSpill() as spill:
+            comparison = _Comparison(restorer, opened.schema, spill, result)
+            async for state in iter_states(ledger, row, until=until):
+                await comparison.expect(state)
+            await comparison.compare(reader)
+    return result
+
+
+async def _require_unrecorded(ledger: Ledger, target: InfrahubSettings) -> None:
+    if any(row.binding.same_as(target.binding) and row.head_position for row in await ledger.list_bindings()):
+        raise RestoreTargetInUseError(
+            f"Cannot restore onto {target.binding}, because this ledger writes to it.",
+            checked="the target of the restore test",
+            expected="a destination without events",
+            found="a destination of this ledger",
+            next_action=_USE_EMPTY_TARGET,
         )
 
 
-async def observed_objects(reader: DestinationReader, fields: Mapping[str, Any]) -> AsyncIterator[ObservedObject]:
-    """Every object of the kinds in ``fields`` (kind to selection), as it is there now."""
-    for kind in sorted(fields):
-        async for item in reader.read(kind, fields[kind]):
-            yield item
+async def _require_empty(reader: DestinationReader, kinds: list[str]) -> None:
+    counts = await reader.counts(kinds)
+    if existing := ", ".join(f"{count:,} {kind}" for kind, count in counts.items() if count):
+        raise RestoreTargetInUseError(
+            f"Cannot restore onto {reader.binding}, because it already has objects ({existing}).",
+            checked="the target of the restore test",
+            expected="no objects of the kinds to restore",
+            found=existing,
+            next_action=_USE_EMPTY_TARGET,
+        )
+
+
+class _Restorer:
+    """Writes operations to the target and tracks the node ids that it assigns."""
+
+    def __init__(self, destination: PlannedWriteDestination) -> None:
+        self.peers = destination.new_peer_resolver()
+        self.ids_by_key: dict[bytes, str] = {}
+        self.failed_keys: set[bytes] = set()
+        self._ids_by_original_id: dict[str, str] = {}
+        self._destination = destination
+
+    async def replay(self, operation: PlannedOperation, original_id: str) -> str | None:
+        """Write one operation. Return the reason if that is not possible."""
+        key = object_key(operation.kind, operation.identity)
+        if operation.action == "update":
+            node_id = self.ids_by_key.get(key) or self._ids_by_original_id.get(operation.destination_id or "")
+            if node_id is None:
+                self.failed_keys.add(key)
+                return "the object was created outside this ledger"
+            operation = operation.model_copy(update={"destination_id": node_id})
+        try:
+            node_id = await self._destination.apply_planned_operation(operation=operation, peers=self.peers)
+        except ProvenUnwrittenError as exc:
+            self.failed_keys.add(key)
+            return f"{exc.code}: {exc.found}"
+        self.ids_by_key[key] = self._ids_by_original_id[original_id] = node_id
+        return None
+
+
+@dataclass(slots=True)
+class _Comparison:
+    """Compares recorded and restored objects in bounded memory, and adds the totals to ``result``."""
+
+    restorer: _Restorer
+    schema: DestinationSchema
+    spill: ObjectSpill
+    result: RestoreResult
+    _fields: dict[str, set[str]] = field(default_factory=dict)
+
+    async def expect(self, state: ObjectState) -> None:
+        """Add the recorded state of one object."""
+        node_id = self.restorer.ids_by_key.get(state.object_key)
+        kind = None if state.kind is None else self.schema.node(state.kind)
+        if node_id is None or kind is None or state.object_key in self.restorer.failed_keys:
+            self.result.passed_over += 1
+            return
+        self._fields.setdefault(kind.kind, set()).update(state.fields)
+        values = {name: await self._normalise_expected(kind, name, value) for name, value in state.fields.items()}
+        self._store(_EXPECTED, node_id, {"kind": kind.kind, "identity": state.identity, "values": values})
+
+    async def compare(self, reader: DestinationReader) -> None:
+        """Read the target and compare. A missing or unexpected object counts as a difference."""
+        for kind, fields in sorted(self._fields.items()):
+            async for item in reader.read(kind, select_fields(self.schema.kinds[kind], fields)):
+                record = {"kind": item.kind, "identity": {"id": item.id}, "values": self._normalise_actual(item)}
+                self._store(_ACTUAL, item.id, record)
+        for _, records in self.spill.iter_objects():
+            sides = {side: json.loads(data) for side, data in records}
+            self._compare_object(sides.get(_EXPECTED, {}), sides.get(_ACTUAL, {}))
+
+    def _store(self, side: int, node_id: str, record: dict[str, Any]) -> None:
+        key = hashlib.sha256(canonical_json_bytes([record["kind"], node_id])).digest()
+        self.spill.put(key, side, canonical_json_bytes(record))
+
+    def _compare_object(self, expected: Mapping[str, Any], actual: Mapping[str, Any]) -> None:
+        if expected and actual:
+            fields = {
+                name: {"asserted": value, "found": actual["values"].get(name)}
+                for name, value in expected["values"].items()
+                if value != actual["values"].get(name)
+            }
+        else:
+            fields = {"": {"asserted": bool(expected), "found": bool(actual)}}
+        if not fields:
+            self.result.equal += 1
+            return
+        self.result.different += 1
+        if len(self.result.differences) < MAX_LISTED:
+            record = expected or actual
+            self.result.differences.append({"kind": record["kind"], "identity": record["identity"], "fields": fields})
+
+    async def _normalise_expected(self, kind: Kind, name: str, value: Any) -> Any:
+        """Return an attribute in normal form, or a relationship as the sorted ids of its peers on the target."""
+        if name in kind.relationships:
+            references = value if isinstance(value, list) else [value]
+            return sorted(
+                [await self._resolve_peer(peer["peer_kind"], peer["identity"]) for peer in references if peer]
+            )
+        attribute = kind.attributes.get(name)
+        return value if attribute is None else normal_form(attribute, value, kind=kind.kind)
+
+    async def _resolve_peer(self, peer_kind: str, identity: Mapping[str, Any]) -> str:
+        """Return a peer's id on the target. A peer that no run wrote is looked up by its identity."""
+        for kind in self.schema.concrete_kinds(peer_kind) or (peer_kind,):
+            if node_id := self.restorer.ids_by_key.get(object_key(kind, identity)):
+                return node_id
+        try:
+            return await self.restorer.peers.resolve(
+                peer_kind=peer_kind, identity=identity, referring_operation_id="the restore test"
+            )
+        except ProvenUnwrittenError:
+            return "missing peer"
+
+    def _normalise_actual(self, item: ObservedObject) -> dict[str, Any]:
+        attributes = self.schema.kinds[item.kind].attributes
+        values: dict[str, Any] = {
+            name: normal_form(attributes[name], value, kind=item.kind) for name, value in item.attributes.items()
+        }
+        values |= {name: [] if peer is None else [peer.id] for name, peer in item.one.items()}
+        values |= {name: sorted(peer.id for peer in peers) for name, peers in item.many.items()}
+        return values

@@ -11,7 +11,9 @@ from ledger.app.context import Context, LogReporter, Reporter
 from ledger.settings.installation import Settings, load_settings
 
 if TYPE_CHECKING:
+    from ledger.app.audit.service import Audit
     from ledger.app.plans import Plans
+    from ledger.app.simulation import Simulation
 
 
 class Application:
@@ -46,3 +48,17 @@ class Application:
         from ledger.app.plans import Plans
 
         return Plans(self.context)
+
+    @cached_property
+    def audit(self) -> Audit:
+        """Verify the ledger, query its history and produce evidence."""
+        from ledger.app.audit.service import Audit
+
+        return Audit(self.context)
+
+    @cached_property
+    def simulation(self) -> Simulation:
+        """Run dry runs and restore tests."""
+        from ledger.app.simulation import Simulation
+
+        return Simulation(self.context)

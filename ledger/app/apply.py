@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from ledger.app.context import ProgressCallback, build_infrahub_settings, get_dsns, get_schema_cache
+from ledger.app.context import ProgressCallback, build_infrahub_settings, describe_ledger, get_dsns, get_schema_cache
 from ledger.app.lookup import find_run_directory
 from ledger.app.queries.run_models import Run
 from ledger.app.queries.runs import build_open_command
 from ledger.app.runs import load_run
 from ledger.cli.terminal.output import stderr
 from ledger.cli.terminal.progress import progress
-from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
@@ -77,7 +76,7 @@ async def carry_out(
     """
     from ledger.store.ledger import ApiLedger
 
-    say_ledger(settings)
+    stderr.print(describe_ledger(settings), style="dim")
     dsns = await get_dsns(settings)
     ends = _Ends(asyncio.Event(), asyncio.Event())
     async with await ApiLedger.open(dsns.writer) as ledger:

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from platformdirs.unix import Unix
 from pydantic import SecretStr
@@ -132,6 +133,33 @@ def require_ledger(settings: Settings) -> None:
         found="none",
         next_action="check APPLY_LEDGER_DATA_DIR and APPLY_LEDGER_DSN, or run `apply-ledger plan` to create one",
     )
+
+
+def describe_ledger(settings: Settings) -> str:
+    """Return the ledger's folder or address, without secrets."""
+    if settings.dsn is None:
+        return f"the embedded ledger in {get_embedded_server(settings).status().folder}"
+    return f"the ledger of {redact_dsn(settings.dsn.get_secret_value())}"
+
+
+def redact_dsn(dsn: str) -> str:
+    """Return a DSN without its password and without parameters that could hold a secret (G12).
+
+    A malformed DSN is hidden entirely: an unescaped ``/``, ``?`` or ``#`` can move the password into any part of it.
+    """
+    hidden = "an address that is not postgresql://USER@HOST:PORT/DATABASE"
+    try:
+        parts = urlsplit(dsn)
+        host, port = parts.hostname or "", f":{parts.port}" if parts.port else ""
+    except ValueError:
+        return hidden
+    if parts.scheme not in ("postgresql", "postgres") or "@" in parts.path + parts.query + parts.fragment:
+        return hidden
+    address = f"[{host}]{port}" if ":" in host else host + port
+    user = f"{parts.username}@" if parts.username else ""
+    public = {"host", "port", "dbname", "user", "sslmode"}
+    query = urlencode([(name, value) for name, value in parse_qsl(parts.query) if name in public])
+    return f"{parts.scheme}://{user}{address}{parts.path}{f'?{query}' if query else ''}"
 
 
 def is_occupied(folder: Path) -> bool:

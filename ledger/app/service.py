@@ -145,9 +145,9 @@ def _checkpoints(settings: Settings) -> CheckpointPolicy | None:
     if settings.checkpoint_events is None and settings.checkpoint_seconds is None:
         return None
     from consumers.service.checkpoints import CheckpointPolicy
-    from ledger.cli.commands.checkpoint import key_folder
+    from ledger.audit.checkpoints.keys import KeyFolder
 
-    keys = key_folder(settings)
+    keys = KeyFolder(settings.checkpoint_keys)
     keys.load_signing_keys()
     return CheckpointPolicy(
         settings.checkpoint_events,

@@ -11,7 +11,6 @@ from types import ModuleType
 
 COMMANDS: Mapping[str, Sequence[str]] = {
     "plan": ("plan", "show"),
-    "dry_run": ("rehearse",),
     "commit": ("commit", "apply", "resume", "stop"),
     "runs": ("runs",),
     "replay": ("replay",),

@@ -74,7 +74,7 @@ async def _serve(
 ) -> int:
     from ledger.api.serving import Connections, listen, open_api, serve_until
     from ledger.app.api_orders import CommandOrders
-    from ledger.cli.commands.checkpoint import key_folder
+    from ledger.audit.checkpoints.keys import KeyFolder
     from ledger.cli.terminal.invocation import create_stop_event
     from ledger.dashboard.application import Dashboard
     from ledger.runtime.http_server import Certificate, get_listener_url
@@ -90,7 +90,7 @@ async def _serve(
                 limits=settings.api,
                 orders=orders,
                 local=local,
-                keys=key_folder(settings),
+                keys=KeyFolder(settings.checkpoint_keys),
                 pages=Dashboard,
             )
             async with opened as (app, service):

@@ -20,6 +20,14 @@ from ledger.app.queries.run_models import Run
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.submit import PlacedCommit, order_resume, place_commit, until_taken
 from ledger.app.validation import refuse_secrets, require_reason
+from ledger.cli.commands.dry_run import (
+    DetailOption,
+    DryRunOption,
+    KindOption,
+    SchemaOption,
+    check_dry_run_options,
+    run_dry_run,
+)
 from ledger.cli.terminal.invocation import get_settings, run_async, run_traced
 from ledger.cli.terminal.options import (
     ActorOption,
@@ -108,9 +116,18 @@ def apply(
     allow_destination_change: AllowChangeOption = False,
     config_file: ConfigFileOption = None,
     wait_timeout: WaitTimeoutOption = None,
+    dry_run: DryRunOption = False,
+    schema: SchemaOption = None,
+    detail: DetailOption = False,
+    kind: KindOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Commit a reviewed plan and wait for its end; if no process serves the destination, be its writer."""
+    check_dry_run_options(context)
+    if dry_run:
+        return run_dry_run(
+            context, run, expected_checksum, config_file, output, schema=schema, kind=kind, detail=detail
+        )
     policy = _policy(on_unknown, on_crash, on_overlap, allow_stale, allow_destination_change)
     settings = get_settings(context)
     require_reason(settings, reason)

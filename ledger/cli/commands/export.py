@@ -1,34 +1,27 @@
-"""``export`` and ``prove``: files that somebody else can check without this database."""
+"""The ``export`` and ``prove`` commands, which write evidence that can be verified offline."""
 
 from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated
 
 import typer
 
-from ledger.app.context import open_ledger, require_ledger
-from ledger.app.lookup import parse_run_id, select_binding
-from ledger.cli.commands.checkpoint import key_folder
-from ledger.cli.terminal.invocation import get_settings, run_async
-from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
-from ledger.cli.terminal.output import OutputFormat, print_next, stderr, write_document, write_records, write_rows
-from ledger.cli.terminal.progress import progress
+from ledger.audit.export.layout import EVENT_ROW_GROUP_SIZE
+from ledger.cli.commands.checkpoint import get_keys
+from ledger.cli.terminal.invocation import call_app
+from ledger.cli.terminal.options import BranchOption, OutputOption, RunArgument, UrlOption
+from ledger.cli.terminal.output import OutputFormat, print_line, print_next, print_warning, write_result, write_rows
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from ledger.audit.export.layout import ExportManifest
-    from ledger.settings.installation import Settings
-
-EXPORT_COLUMNS = ("folder", "binding", "events", "plans", "head_position", "checkpoint")
+from ledger.plan.storage.files import write_durably
 
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("export", short_help="Export the record of a binding to files.")(export)
-    app.command("prove", short_help="Write a proof of one operation's outcome to a file.")(prove)
+    app.command("export", short_help="Export events, runs and plans to files.")(export)
+    app.command("prove", short_help="Write a proof of one operation's outcome.")(prove)
 
 
 def export(
@@ -38,17 +31,18 @@ def export(
     branch: BranchOption = None,
     row_group: Annotated[
         int, typer.Option("--row-group", min=1, max=1_000_000, help="Events per row group of the Parquet file.")
-    ] = 50_000,
-    lines: Annotated[bool, typer.Option("--ndjson/--no-ndjson", help="Also write the events as NDJSON.")] = True,
+    ] = EVENT_ROW_GROUP_SIZE,
+    ndjson: Annotated[bool, typer.Option("--ndjson/--no-ndjson", help="Also write the events as NDJSON.")] = True,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Write the whole record of one binding to files: events, runs, plans with coverage reports, the last checkpoint.
+    """Export the events, runs, plans and latest checkpoint of one binding.
 
-    `verify --export DIR` checks them without database or service; DuckDB and other tools can read them.
+    `verify --export DIR` checks the files offline. DuckDB and other Parquet tools can query them.
     """
-    settings = get_settings(context)
-    require_ledger(settings)
-    manifest = run_async(_export(settings, folder, url, branch, row_group, lines=lines))
+    manifest = call_app(
+        context, lambda app: app.audit.export(folder, url=url, branch=branch, row_group_size=row_group, ndjson=ndjson)
+    )
+    signed = any(file.path == "checkpoint.note" for file in manifest.files)
     row = {
         "folder": str(folder),
         "binding": f"{manifest.url} [{manifest.branch}]",
@@ -56,87 +50,50 @@ def export(
         "plans": len(manifest.plans),
         "head_position": manifest.head_position,
         "head_hash": manifest.head_hash,
-        "checkpoint": any(file.path == "checkpoint.note" for file in manifest.files),
+        "checkpoint": signed,
         "files": len(manifest.files),
     }
-    write_rows([row], form=output, stream="exports", columns=EXPORT_COLUMNS)
-    if not row["checkpoint"]:
-        stderr.print(
-            "without a checkpoint nobody can tell this export from a forged one. If any was ever published of this"
-            " binding, find out why the log has none, and publish none before: it would sign what the log is now"
+    write_rows([row], form=output, stream="exports", columns=("folder", "binding", "events", "plans", "checkpoint"))
+    if not signed:
+        print_warning(
+            "The export has no checkpoint, so its authenticity cannot be verified. "
+            "If one was published before, find out why it is missing before you publish another."
         )
     print_next(
-        shlex.join(
-            ["apply-ledger", "verify", "--export", str(folder), *(_key_options(settings) if row["checkpoint"] else [])]
-        )
+        f"apply-ledger verify --export {shlex.quote(str(folder))}{_format_key_options(context) if signed else ''}"
     )
     return ExitCode.DONE
 
 
-def _key_options(settings: Settings) -> list[str]:
-    """The public keys that sign here, as whoever gets the files has to name them; without one nothing is proven."""
-    signing = [known.key for known in key_folder(settings).list_keys() if known.signs]
-    return [word for public in signing for word in ("--key", public.to_text())]
-
-
-async def _export(
-    settings: Settings, folder: Path, url: str | None, branch: str | None, group: int, *, lines: bool
-) -> ExportManifest:
-    from ledger.audit.export.writer import export_binding
-
-    async with open_ledger(settings) as ledger:
-        row = await select_binding(ledger, url, branch)
-        with progress("events") as report:
-            return await export_binding(
-                ledger,
-                row,
-                folder,
-                row_group_size=group,
-                ndjson=lines,
-                progress=lambda done, total: report("exporting", done, total),
-            )
-
-
 def prove(
     context: typer.Context,
-    run: Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or a run id.")],
-    operation: Annotated[str, typer.Argument(metavar="OPERATION", help="The operation's id.")],
-    to: Annotated[Path, typer.Option("--to", help="The file to write.")] = Path("proof.json"),
+    run: RunArgument,
+    operation: Annotated[str, typer.Argument(metavar="OPERATION", help="The operation ID.")],
+    to: Annotated[Path, typer.Option("--to", help="The file to create.")] = Path("proof.json"),
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Write a proof of one operation's outcome to a file, without the rest of its plan.
+    """Write a proof of one operation's outcome, without revealing the rest of its plan.
 
-    The file contains the operation's line, its outcomes, the commit and any resumptions, and for each of them the hash
-    path to a signed checkpoint. `verify --proof FILE --key KEY` checks it on any machine. An existing file is never
-    replaced.
+    The proof links the operation, its outcomes and the commit to a signed checkpoint. `verify --proof FILE --key KEY`
+    checks it offline.
     """
-    from ledger.audit.checkpoints.proof import encode_proof
-    from ledger.plan.storage.files import write_durably
-
-    settings = get_settings(context)
-    require_ledger(settings)
     if to.exists():
         raise UsageError(
-            checked=f"the file {to}",
-            expected="a file that is not there yet",
-            found="one that is there",
-            next_action="name another one with --to",
+            f"The file {to} already exists.",
+            checked="--to",
+            expected="a new file",
+            found=str(to),
+            next_action="choose another path with --to",
         )
-    proof = run_async(_prove(settings, parse_run_id(run), operation))
-    write_durably(to, encode_proof(proof))
-    summary = {"file": str(to), **proof["about"]}
-    if output is OutputFormat.JSON:
-        write_document(summary)
-    elif output is OutputFormat.NDJSON:
-        write_records([summary], stream="proofs")
-    else:
-        write_rows([summary], form=output, stream="proofs", columns=("file", "run_id", "operation_id", "events"))
-    print_next(shlex.join(["apply-ledger", "verify", "--proof", str(to), *_key_options(settings)]))
+    proof = call_app(context, lambda app: app.audit.prove(run, operation))
+    write_durably(to, proof.content)
+    if output is OutputFormat.TABLE:
+        print_line(f"Wrote the proof of {operation} to {to}.")
+    write_result({"file": str(to), **proof.summary}, output, stream="proofs")
+    print_next(f"apply-ledger verify --proof {shlex.quote(str(to))}{_format_key_options(context)}")
     return ExitCode.DONE
 
 
-async def _prove(settings: Settings, run_id: str, operation_id: str) -> dict[str, Any]:
-    from ledger.audit.checkpoints.proof import prove_operation
-
-    async with open_ledger(settings) as ledger:
-        return await prove_operation(ledger, await select_binding(ledger, None, None, run_id), run_id, operation_id)
+def _format_key_options(context: typer.Context) -> str:
+    """Return the ``--key`` options that the recipient of the files needs."""
+    return "".join(f" --key {item.key.to_text()}" for item in call_app(context, get_keys).list_keys() if item.signs)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.app.context import get_dsns, require_ledger
+from ledger.app.context import describe_ledger, get_dsns, require_ledger
 from ledger.app.lookup import find_run_binding, get_replan_command, parse_run_id
 from ledger.app.queries.models import BindingHead
 from ledger.app.queries.run_models import Run, RunView
@@ -23,7 +23,6 @@ from ledger.cli.terminal.output import (
     write_rows,
 )
 from ledger.cli.terminal.runs import format_binding, show_result
-from ledger.cli.terminal.verification_record import say_ledger
 from ledger.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -68,7 +67,7 @@ def list_runs(
     shown = [run.model_dump(mode="json") for run in rows[:limit]]
     left_out = set() if len(bindings) > 1 else {"destination"}
     if output is OutputFormat.TABLE:
-        say_ledger(settings)
+        stderr.print(describe_ledger(settings), style="dim")
         for binding in bindings:
             stderr.print(
                 format_binding(binding, sum(len(run.open_commands) for run in rows if run.binding_id == binding.id))

@@ -222,3 +222,8 @@ def print_warning(message: str) -> None:
 def print_next(command: str) -> None:
     """Print the command to run next."""
     stderr.print(Text.assemble(("next: ", "dim"), (command, "bold")))
+
+
+def print_line(text: str, style: str = "") -> None:
+    """Print one line of a result to stdout, escaped and unwrapped."""
+    get_stdout_console().print(Text(escape_text(text), style=style), soft_wrap=True)

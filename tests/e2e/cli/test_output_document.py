@@ -64,7 +64,7 @@ def _calls(told: Told) -> Mapping[str, tuple[Call, Call]]:
     return {
         "plan": twice("plan", "--config-file", "config.yml"),
         "show": twice("show", told.run),
-        "rehearse": twice("rehearse", told.run),
+        "apply --dry-run": twice("apply", "--dry-run", told.run),
         "commit": twice("commit", told.run, *checked),
         "apply": twice("apply", told.run, *checked),
         "runs": twice("runs"),

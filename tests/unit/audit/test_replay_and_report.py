@@ -6,10 +6,10 @@ import json
 
 import pytest
 
+from ledger.app.audit.models import VerificationInfo
 from ledger.audit import Break, LedgerTamperedError, Level, LevelReport, Status, VerifyReport, event_to_dict
 from ledger.audit.model.report import LEVEL_DESCRIPTIONS, LEVEL_UNITS, MAX_FINDINGS
-from ledger.cli.terminal.verification_record import recorded
-from ledger.cli.terminal.verify_report import print_report
+from ledger.cli.terminal.verification import print_report
 from ledger.core.exit_codes import ExitCode
 from tests.support.ledgers.events import BRANCH, RUN, URL, EventLog
 
@@ -129,11 +129,11 @@ def test_printed_report_shows_first_break_and_counts(
     for number in range(MAX_FINDINGS + 5):
         level.add("ChainHash", "A check failed.", checked="event", expected="a", found="b", position=7 + number)
     report = VerifyReport(URL, BRANCH, 9, bytes(32), 9, (level, LevelReport(Level.PLANS)))
-    print_report(report, recorded("a ledger", [], {}))
+    print_report(report, VerificationInfo("a ledger"))
     shown = capsys.readouterr()
-    assert "DOES NOT HOLD" in shown.out
+    assert "Verification FAILED" in shown.out
     assert "first break: event 7, ChainHash (chain)" in shown.out
     assert "1,234 events" in shown.out
     assert "0 plans" in shown.out
     assert str(MAX_FINDINGS + 5) in shown.out
-    assert "and 5 more findings on the level chain" in shown.out
+    assert "and 5 more findings of the chain check" in shown.out

@@ -1,4 +1,4 @@
-"""What a table of events says of each: who, why, where; whatever somebody put into a body."""
+"""The details column of the events table."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from ledger.cli.terminal.events import event_words
+from ledger.cli.terminal.replay import summarize_event
 
 
 @pytest.mark.parametrize(
-    ("kind", "body", "words"),
+    ("kind", "body", "expected"),
     [
         (
             "writer.opened",
@@ -40,5 +40,5 @@ from ledger.cli.terminal.events import event_words
         ("operation.applied", [1], ""),
     ],
 )
-def test_an_event_is_told_in_words(kind: str, body: Any, words: str) -> None:
-    assert event_words(kind, body) == words
+def test_summarizes_valid_and_malformed_bodies(kind: str, body: Any, expected: str) -> None:
+    assert summarize_event(kind, body) == expected

@@ -1,0 +1,1 @@
+"""Audit use cases: verify the ledger, query its history and produce evidence."""

@@ -1,0 +1,217 @@
+"""Dry runs and restore tests. Neither records anything in the ledger."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from consumers.infrahub.adapter.connection import open_reader
+from consumers.sandbox.server import load_schema_document
+from consumers.simulation.destination import open_dry_run
+from consumers.simulation.dry_run import DryRun, DryRunSummary, Effect
+from consumers.simulation.observed import (
+    collect_kinds,
+    fetch_objects,
+    has_snapshot,
+    read_snapshot_objects,
+    restrict_schema,
+)
+from consumers.simulation.restore_test import RestoreResult, run_restore_test
+from consumers.writer.admission.plan_checks import PlanChecks
+from consumers.writer.state.errors import DryRunRefusedError
+from ledger.app.context import Context, build_infrahub_settings
+from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
+from ledger.audit.history.window import Bound, resolve_upper_bound
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema, parse_schema
+from ledger.destination import ObservedObject
+from ledger.events.commit import PlanCommit, Policy
+from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact
+from ledger.settings.installation import DestinationSettings, Settings
+from producers.runs.commit import build_commit
+
+__all__ = ["Baseline", "DryRunResult", "Effect", "RestoreResult", "Simulation"]
+
+
+@dataclass(frozen=True, slots=True)
+class Baseline:
+    """The schema and objects that a dry run starts from, with a description of where each came from."""
+
+    schema_document: Mapping[str, Any]
+    schema: DestinationSchema
+    schema_source: str
+    objects: Sequence[ObservedObject]
+    objects_source: str
+
+
+@dataclass(frozen=True, slots=True)
+class DryRunResult:
+    """The result of a dry run.
+
+    Attributes:
+        run: The plan's name, ``<sync-name>/<run-id>``.
+        commit: The commit that was simulated.
+        baseline: The starting point.
+        summary: The totals over all operations.
+        effects: The effect of each operation of the requested kind, in plan order.
+        notes: Gaps in the baseline that may make the prediction inaccurate.
+    """
+
+    run: str
+    commit: PlanCommit
+    baseline: Baseline = field(repr=False)
+    summary: DryRunSummary = field(default_factory=DryRunSummary)
+    effects: list[Effect] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def passed(self) -> bool:
+        """Whether no operation would be refused."""
+        return self.summary.stopped_at is None
+
+
+class Simulation:
+    """Runs plans, or the ledger's history, against a temporary destination."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._settings = context.settings
+
+    async def dry_run(
+        self,
+        run: str,
+        *,
+        expected_checksum: str | None = None,
+        config_file: Path | None = None,
+        schema_file: Path | None = None,
+        kind: str | None = None,
+    ) -> DryRunResult:
+        """Apply a saved plan to an in-memory copy of its destination.
+
+        Args:
+            run: ``<sync-name>/<run-id>``, or a run ID.
+            expected_checksum: The checksum that the plan must have.
+            config_file: The sync's configuration file, if it has moved.
+            schema_file: A saved response of ``GET /api/schema``. With it, the destination is not contacted.
+            kind: Keep only the effects on this kind. All operations are still run and counted.
+
+        Raises:
+            DryRunRefusedError: The writer would refuse the plan before its first write.
+            ConfigurationError: The plan's destination is not declared.
+        """
+        run_dir = find_run_directory(self._settings.cache_dir, run)
+        artifact = parse_artifact(read_raw_artifact(run_dir))
+        commit = build_commit(
+            run_dir,
+            actor="dry-run",
+            reason="",
+            policy=Policy(),
+            clock=lambda: datetime.now(UTC),
+            expected_checksum=expected_checksum,
+            configuration=config_file,
+        )
+        require_kind(kind, {operation.kind for operation in artifact.operations})
+        baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file)
+        checks = PlanChecks(binding=commit.binding, commit=commit, policy=commit.policy)
+        findings, _ = checks.run(artifact.raw, baseline.schema)
+        if findings:
+            raise DryRunRefusedError(run_id=commit.run_id, findings=findings)
+        result = DryRunResult(get_run_name(run_dir), commit, baseline)
+        await self._simulate(artifact, result, kind)
+        return result
+
+    async def restore_test(
+        self, target: DestinationBinding, *, url: str | None = None, branch: str | None = None, at: Bound | None = None
+    ) -> RestoreResult:
+        """Replay the applied operations of one binding onto an empty branch, and compare it with the ledger.
+
+        Args:
+            target: An empty branch on a declared server.
+            url: The URL of the binding to restore, if the ledger has several.
+            branch: Its branch.
+            at: The last position or time to restore, by default the latest.
+
+        Raises:
+            ConfigurationError: The target's server is not declared.
+            RestoreTargetInUseError: The target is not empty, or this ledger writes to it.
+        """
+        connection = build_infrahub_settings(self._settings, resolve_restore_target(self._settings, target))
+        ledger = await self._context.get_existing_ledger()
+        row = await select_binding(ledger, url, branch)
+        until = await resolve_upper_bound(ledger, row, at)
+        with self._context.reporter.progress("operations") as report:
+            return await run_restore_test(
+                ledger, row, connection, until=until, progress=lambda done: report("restoring", done, None)
+            )
+
+    async def _load_baseline(
+        self, run_dir: Path, artifact: PlanArtifact, binding: DestinationBinding, schema_file: Path | None
+    ) -> Baseline:
+        # A plan for an empty destination has a coverage report but no snapshot files.
+        observed = has_snapshot(run_dir) or artifact.manifest.coverage is not None
+        if schema_file is not None:
+            document = load_schema_document(schema_file)
+            schema, source = parse_schema(document), f"{schema_file} (the destination was not contacted)"
+            if not observed:
+                return Baseline(document, schema, source, [], "an empty destination (the plan has no snapshot)")
+        else:
+            async with open_reader(build_infrahub_settings(self._settings, self._settings.declared(binding))) as reader:
+                document = dict(await reader.schema_document())
+                schema, source = parse_schema(document), "the destination"
+                if not observed:
+                    with self._context.reporter.progress("objects") as report:
+                        objects = await fetch_objects(
+                            reader, schema, artifact.operations, lambda done: report("reading", done, None)
+                        )
+                    return Baseline(document, schema, source, objects, source)
+        objects = list(read_snapshot_objects(run_dir, schema))
+        return Baseline(
+            document, schema, source, objects, f"the plan's snapshot of {artifact.manifest.created_at[:19]}Z"
+        )
+
+    async def _simulate(self, artifact: PlanArtifact, result: DryRunResult, kind: str | None) -> None:
+        baseline, commit, operations = result.baseline, result.commit, artifact.operations
+        kinds = collect_kinds(baseline.schema, operations) | {item.kind for item in baseline.objects}
+        document = restrict_schema(baseline.schema_document, kinds)
+        with self._context.reporter.progress("operations") as report:
+
+            def collect(effect: Effect) -> None:
+                result.summary.add(effect)
+                if kind in (None, effect.operation.kind):
+                    result.effects.append(effect)
+                report("dry run", result.summary.operations, len(operations))
+
+            async with open_dry_run(document, baseline.objects, run_id=commit.run_id, on_effect=collect) as sandbox:
+                target = sandbox.destination
+                await DryRun(
+                    operations, target, binding=commit.binding, run_id=commit.run_id, on_skip=target.report_skip
+                ).run()
+        if sandbox.seeded.unknown:
+            result.notes.append(f"No longer in the schema: {', '.join(sorted(sandbox.seeded.unknown))}.")
+        for relationship, count in sorted(sandbox.seeded.dangling.items()):
+            result.notes.append(f"Peers of {relationship} missing from the snapshot: {count:,}.")
+
+
+def resolve_restore_target(settings: Settings, target: DestinationBinding) -> DestinationSettings:
+    """Return the settings for a branch on a declared server. A token is never sent to any other server (G12).
+
+    The branch itself need not be declared. If it is, its own declaration takes precedence.
+    """
+    for declared in sorted(settings.destination, key=lambda destination: destination.branch != target.branch):
+        candidate = declared.model_copy(update={"branch": target.branch})
+        if candidate.names(target):
+            return candidate
+    url = target.normalised().url
+    raise ConfigurationError(
+        f"Cannot restore onto {url}, because it is not a declared destination.",
+        checked="the target of the restore test",
+        expected=" or ".join(sorted({declared.binding.url for declared in settings.destination}))
+        or "a declared server",
+        found=url,
+        next_action="add a [[destination]] with this URL and its token to apply-ledger.toml, "
+        "or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN if that file declares none",
+    )

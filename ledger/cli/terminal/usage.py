@@ -1,0 +1,42 @@
+"""Rejection of options that a command would otherwise ignore."""
+
+from __future__ import annotations
+
+import typer
+
+from ledger.core.errors import UsageError
+
+
+def allow_only(context: typer.Context, mode: str, *allowed: str) -> None:
+    """Raise ``UsageError`` if the option ``mode`` is given with any option except ``allowed`` and ``--output``."""
+    given = _list_given_options(context)
+    extra = ", ".join(option for option in given if option not in (mode, "--output", *allowed))
+    if mode in given and extra:
+        raise UsageError(
+            f"{mode} cannot be combined with {extra}.",
+            checked=f"the options used with {mode}",
+            expected=f"only {', '.join(allowed)}",
+            found=extra,
+            next_action=f"remove {extra}",
+        )
+
+
+def require_with(context: typer.Context, option: str, *required: str) -> None:
+    """Raise ``UsageError`` if ``option`` is given without any of the ``required`` options."""
+    given = _list_given_options(context)
+    if option in given and not any(name in given for name in required):
+        alternatives = " or ".join(required)
+        raise UsageError(
+            f"{option} requires {alternatives}.",
+            checked=f"the options used with {option}",
+            expected=alternatives,
+            found=", ".join(given),
+            next_action=f"add {alternatives}, or remove {option}",
+        )
+
+
+def _list_given_options(context: typer.Context) -> list[str]:
+    sources = {param.opts[0]: context.get_parameter_source(param.name or "") for param in context.command.params}
+    return [
+        name for name, source in sources.items() if name.startswith("--") and source and source.name == "COMMANDLINE"
+    ]
