@@ -22,7 +22,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.audit.checkpoints.verifier import load_trusted_checkpoint
 from ledger.audit.history.state import iter_states
 from ledger.audit.verification.verify import verify_binding
-from ledger.cli.main import CYCLE_SEARCH
+from ledger.cli.main import GC_THRESHOLDS
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
@@ -35,7 +35,7 @@ _KEY = SigningKey("bench", Ed25519PrivateKey.from_private_bytes(bytes(range(32))
 def measure(setting: Setting) -> Sequence[Figure]:
     """Events in a second of each, their ratios to reading, and the memory of both audits."""
     before = gc.get_threshold()
-    gc.set_threshold(*CYCLE_SEARCH)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         return asyncio.run(_measure(setting))
     finally:
@@ -128,7 +128,7 @@ async def _read_more(dsn: str) -> int:
 
 def apart(dsn: str, name: str, note: str) -> int:
     """One audit in a process of its own."""
-    gc.set_threshold(*CYCLE_SEARCH)
+    gc.set_threshold(*GC_THRESHOLDS)
     return asyncio.run(_verified(dsn, note=note) if name == "verify" else _folded(dsn))
 
 

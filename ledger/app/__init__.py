@@ -3,8 +3,8 @@
 Example::
 
     async with Application.open() as app:
-        plan = await app.plans.create(Path("config.yml"))
-        result = await app.runs.apply(plan.run, expected_checksum=plan.checksum)
+        plan = await app.plans.create("config.yml")
+        result = await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)
 """
 
 from __future__ import annotations

@@ -12,7 +12,10 @@ from ledger.settings.installation import Settings, load_settings
 
 if TYPE_CHECKING:
     from ledger.app.audit.service import Audit
+    from ledger.app.database import Database
+    from ledger.app.doctor import Doctor
     from ledger.app.plans import Plans
+    from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
 
 
@@ -62,3 +65,24 @@ class Application:
         from ledger.app.simulation import Simulation
 
         return Simulation(self.context)
+
+    @cached_property
+    def doctor(self) -> Doctor:
+        """Check the installation."""
+        from ledger.app.doctor import Doctor
+
+        return Doctor(self.context)
+
+    @cached_property
+    def service(self) -> ServiceRunner:
+        """Run the service and create its Kafka topics."""
+        from ledger.app.service import ServiceRunner
+
+        return ServiceRunner(self.context)
+
+    @cached_property
+    def database(self) -> Database:
+        """Migrate and stop the database."""
+        from ledger.app.database import Database
+
+        return Database(self.context)

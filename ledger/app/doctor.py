@@ -1,123 +1,194 @@
-"""``doctor``: the source of a sync, if one is named."""
+"""Read-only checks of an installation: destinations, source, ledger, Kafka and the artifact store."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
+from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from ledger.cli.commands.kafka import topic_settings
+from consumers.infrahub.doctor import open_destination_checks
+from consumers.service.topics import Verdict, check_topics
+from ledger.app.context import (
+    Context,
+    build_infrahub_settings,
+    get_embedded_server,
+    is_occupied,
+    ledger_exists,
+    require_ledger,
+)
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, warning
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.schema import DestinationSchema
+from ledger.settings.installation import DestinationSettings
+from ledger.store.diagnostics import DatabaseDiagnostics
+from producers.config.binding import resolve_binding, resolve_file_token
+from producers.config.loader import LoadedConfiguration, load_configuration
+from producers.config.settings import expand_variables
+from producers.extract.mapping import compile_mapping
+from producers.sources import Source, get_location, open_source
 
-if TYPE_CHECKING:
-    from producers.config.loader import LoadedConfiguration
-    from producers.sources import Source
-
-
-async def of_source(loaded: LoadedConfiguration | None) -> AsyncGenerator[CheckResult, None]:
-    """Whether the source takes its settings and has every endpoint; rows are counted where it can, and not read."""
-    if loaded is None:
-        return
-    look = _Look(loaded)
-    checks = [Check("settings", look.settings), Check("endpoints", look.endpoints, needs=("settings",))]
-    async with aclosing(run_checks(f"the source of {loaded.config.name}", checks)) as found:
-        async for result in found:
-            yield result
+Results = AsyncGenerator[CheckResult, None]
 
 
-class _Look:
-    """The checks of one source, which is opened by the first of them."""
+class Doctor:
+    """Checks an installation. Available as ``app.doctor``."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._settings = context.settings
+
+    async def check(self, config_file: Path | None = None, *, branch: str | None = None) -> Results:
+        """Yield the result of each check as soon as it is known.
+
+        Args:
+            config_file: Check this sync's source, destination and kinds instead of all declared destinations.
+            branch: The branch of the sync's destination.
+
+        Raises:
+            ConfigurationError: ``config_file`` is invalid. Any other problem is a failed check.
+        """
+        loaded = None if config_file is None else load_configuration(config_file)
+        try:
+            destinations = self._select_destinations(loaded, branch)
+        except ApplyLedgerError as exc:
+            yield CheckResult("destinations", "declared", _diagnose(exc))
+            destinations = []
+        groups = [self._check_destination(destination, loaded) for destination in destinations]
+        if loaded is not None:
+            groups.append(_SourceChecks(loaded).run())
+        for group in (*groups, self._check_ledger(), self._check_kafka(), self._check_artifact_store()):
+            async with aclosing(group) as results:
+                async for result in results:
+                    yield result
+
+    def _select_destinations(
+        self, loaded: LoadedConfiguration | None, branch: str | None
+    ) -> Sequence[DestinationSettings]:
+        if loaded is not None:
+            return [self._settings.declared(resolve_binding(loaded.config, environ=os.environ, branch_flag=branch))]
+        if branch is not None:
+            raise UsageError(
+                "--branch applies to a sync, but none is named.",
+                checked="--branch",
+                expected="--config-file or --name",
+                found="neither",
+                next_action="run `apply-ledger doctor --config-file FILE --branch BRANCH`",
+            )
+        return self._settings.require_destinations()
+
+    async def _check_destination(self, destination: DestinationSettings, loaded: LoadedConfiguration | None) -> Results:
+        subject = str(destination.binding)
+        try:
+            token = None if loaded is None else resolve_file_token(loaded.config, environ=os.environ)
+            infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
+        except ApplyLedgerError as exc:
+            yield CheckResult(subject, "settings", _diagnose(exc))
+            return
+        async with (
+            open_destination_checks(infrahub, None if loaded is None else partial(_get_identifiers, loaded)) as checks,
+            aclosing(run_checks(subject, checks)) as results,
+        ):
+            async for result in results:
+                yield result
+
+    async def _check_ledger(self) -> Results:
+        subject = "the ledger"
+        if self._settings.dsn is None:
+            folder = get_embedded_server(self._settings).status().folder
+            subject += f" ({folder}, embedded)"
+            if not ledger_exists(self._settings) and not is_occupied(folder):
+                yield CheckResult(subject, "database", good("none yet; plan and apply create one"))
+                return
+        try:
+            require_ledger(self._settings)
+            dsns = await self._context.get_dsns()
+        except ApplyLedgerError as exc:
+            yield CheckResult(subject, "database", _diagnose(exc))
+            return
+        diagnostics = DatabaseDiagnostics(dsns.writer, dsns.projector)
+        try:
+            async with aclosing(run_checks(subject, diagnostics.checks())) as results:
+                async for result in results:
+                    yield result
+        finally:
+            await diagnostics.close()
+
+    async def _check_kafka(self) -> Results:
+        kafka = self._settings.kafka
+        if not kafka.is_configured:
+            return
+        subject = f"Kafka at {kafka.brokers}"
+        try:
+            checks = await check_topics(kafka.build_topic_settings())
+        except ApplyLedgerError as exc:
+            yield CheckResult(subject, "brokers", _diagnose(exc))
+            return
+        yield CheckResult(subject, "brokers", good("reachable"))
+        for check in checks:
+            if check.verdict is Verdict.HOLDS:
+                diagnosis = good(check.found)
+            else:
+                severity = warning if check.verdict is Verdict.WEAK else failure
+                diagnosis = severity(f"{check.found}; needed: {check.expected}", check.next_action)
+            yield CheckResult(subject, check.checked, diagnosis)
+
+    async def _check_artifact_store(self) -> Results:
+        store = self._settings.artifact_root
+        if isinstance(store, Path):
+            return
+        try:
+            await asyncio.to_thread(store.has_run, "doctor/no-such-run")
+            diagnosis = good("readable; write access was not tested")
+        except ApplyLedgerError as exc:
+            diagnosis = _diagnose(exc)
+        yield CheckResult(f"runs in {store}", "bucket", diagnosis)
+
+
+class _SourceChecks:
+    """Checks that a source accepts its settings and has every mapped endpoint. Rows are counted but not read."""
 
     def __init__(self, loaded: LoadedConfiguration) -> None:
-        self._loaded = loaded
-        self._opened: Source | None = None
+        self._config = loaded.config
+        self._base_directory = loaded.base_directory
 
-    async def settings(self) -> Diagnosis:
-        """The plug-in is there and takes the settings."""
-        from producers.config.settings import expand_variables
-        from producers.sources import get_location, open_source
+    def run(self) -> Results:
+        checks = [
+            Check("settings", lambda: asyncio.to_thread(self._check_settings)),
+            Check("endpoints", lambda: asyncio.to_thread(self._check_endpoints), needs=("settings",)),
+        ]
+        return run_checks(f"the source of {self._config.name}", checks)
 
-        config = self._loaded.config
-        self._opened = await asyncio.to_thread(
-            open_source,
-            config.source.name,
-            settings=expand_variables(config.source.settings, os.environ),
-            base_directory=self._loaded.base_directory,
-        )
-        return good(get_location(self._opened) or f"{config.source.name} takes them")
+    @cached_property
+    def _source(self) -> Source:
+        settings = expand_variables(self._config.source.settings, os.environ)
+        return open_source(self._config.source.name, settings=settings, base_directory=self._base_directory)
 
-    async def endpoints(self) -> Diagnosis:
-        """Each endpoint of the mapping is there; an empty one is worth a look, because a plan takes it for a fact."""
-        names = dict.fromkeys(entry.mapping for entry in self._loaded.config.schema_mapping if entry.mapping)
-        counts: Mapping[str, int | None] = {name: await asyncio.to_thread(self._count, name) for name in names}
+    def _check_settings(self) -> Diagnosis:
+        return good(get_location(self._source) or f"accepted by {self._config.source.name}")
+
+    def _check_endpoints(self) -> Diagnosis:
+        names = dict.fromkeys(entry.mapping for entry in self._config.schema_mapping if entry.mapping)
+        counts = {name: self._source.count(name) for name in names}
         rows = sum(count or 0 for count in counts.values())
-        told = f"{_plural(rows, 'row')} in {_plural(len(counts), 'endpoint')}"
-        empty = [name for name, count in counts.items() if count == 0]
-        if empty:
-            return warning(
-                f"no row in {', '.join(empty)}; {told}",
-                "if that is not so at the source, find out why",
-            )
-        unknown = sum(count is None for count in counts.values())
-        more = f", {unknown:,} of which do not tell how many" if unknown else ""
-        return good(f"{told}{more}")
-
-    def _count(self, endpoint: str) -> int | None:
-        if self._opened is None:
-            raise RuntimeError("the endpoints are looked at behind the settings")
-        return self._opened.count(endpoint)
+        summary = f"{_format_count(rows, 'row')} in {_format_count(len(counts), 'endpoint')}"
+        if empty := [name for name, count in counts.items() if count == 0]:
+            return warning(f"no rows in {', '.join(empty)}; {summary}", "check that these endpoints should be empty")
+        uncounted = sum(count is None for count in counts.values())
+        return good(f"{summary}, of which {uncounted:,} cannot be counted" if uncounted else summary)
 
 
-def _plural(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+def _get_identifiers(loaded: LoadedConfiguration, schema: DestinationSchema) -> Mapping[str, Sequence[str]]:
+    """Return the identifying fields of each kind that a sync writes."""
+    mapping = compile_mapping(loaded.config, schema)
+    return {kind: tuple(mapping.get_identifiers(kind)) for kind in mapping.kinds}
 
 
-if TYPE_CHECKING:
-    from ledger.settings.installation import Settings
+def _diagnose(error: ApplyLedgerError) -> Diagnosis:
+    return failure(error.findings[0].summary, error.next_action)
 
 
-async def of_kafka(settings: Settings) -> AsyncGenerator[CheckResult, None]:
-    """What the guarantees need of the brokers, one result for each thing; nothing where no brokers are configured."""
-    if not settings.kafka.is_configured:
-        return
-    from consumers.service.topics import Verdict, check_topics
-
-    subject = f"Kafka at {settings.kafka.brokers}"
-    try:
-        checks = await check_topics(topic_settings(settings.kafka))
-    except ApplyLedgerError as exc:
-        yield CheckResult(subject, "brokers", failure(f"{exc.checked}: {exc.found}", exc.next_action))
-        return
-    yield CheckResult(subject, "brokers", good("they answer"))
-    for check in checks:
-        found = f"{check.found}; needed: {check.expected}"
-        if check.verdict is Verdict.HOLDS:
-            yield CheckResult(subject, check.checked, good(check.found))
-        elif check.verdict is Verdict.WEAK:
-            yield CheckResult(subject, check.checked, warning(found, check.next_action))
-        else:
-            yield CheckResult(subject, check.checked, failure(found, check.next_action))
-
-
-if TYPE_CHECKING:
-    from ledger.settings.installation import Settings
-
-_NOBODYS_RUN = "doctor/no-such-run"
-
-
-async def of_store(settings: Settings) -> AsyncGenerator[CheckResult, None]:
-    """Whether the bucket is there and may be read; nothing where runs are in a folder. Nothing is written."""
-    store = settings.artifact_root
-    if isinstance(store, Path):
-        return
-    subject = f"runs in {store}"
-    try:
-        await asyncio.to_thread(store.has_run, _NOBODYS_RUN)
-    except ApplyLedgerError as exc:
-        yield CheckResult(subject, "bucket", failure(f"{exc.checked}: {exc.found}", exc.next_action))
-    else:
-        yield CheckResult(subject, "bucket", good("it exists and can be read; `commit` shows if it takes runs"))
+def _format_count(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ledger.core.binding import normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
@@ -12,10 +13,12 @@ from ledger.core.text import escape_text, with_close_match
 from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable_error
 from ledger.review import EndpointCount, PlanOrigin
-from ledger.store.ledger import ApiLedger
-from ledger.store.queries.records import BindingRow
 from producers.errors import RunDirectoryError
 from producers.runs.run_directory import read_run_record
+
+if TYPE_CHECKING:
+    from ledger.store.ledger import ApiLedger
+    from ledger.store.queries.records import BindingRow
 
 MAX_SUGGESTIONS = 5
 """Number of recent plans that are listed when a plan is not found."""

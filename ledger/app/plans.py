@@ -1,93 +1,312 @@
-"""Facts from the ledger for a review: who wrote objects last, what others wrote since, whether the plan is stale."""
+"""Creating and reviewing plans. Neither writes to a destination."""
 
 from __future__ import annotations
 
-from datetime import UTC
+import asyncio
+import os
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ledger.app.context import Context, get_embedded_server, is_occupied, ledger_exists, open_ledger
-from ledger.cli.terminal.output import stderr
-from ledger.core.errors import ApplyLedgerError
+from pydantic import BaseModel, ConfigDict
+
+from consumers.writer.admission.overlaps import find_overlaps
+from consumers.writer.admission.staleness import check_staleness
+from ledger.app.context import (
+    Context,
+    build_infrahub_settings,
+    get_embedded_server,
+    get_schema_cache,
+    is_occupied,
+    ledger_exists,
+)
+from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.destination import IncompleteExtractionError
+from ledger.plan import SavedPlan, read_saved_plan
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.format.model import APPLICABLE_FORMATS
+from ledger.review import LastWriter, PlanOrigin, ReviewContext
+from ledger.store.db.errors import LedgerUnavailableError
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import BindingRow
+from producers.config.binding import resolve_binding, resolve_file_token
+from producers.config.loader import LoadedConfiguration, find_configuration, load_configuration
+from producers.errors import RunDirectoryError
+from producers.runs.guards import count_snapshot_rows
+from producers.runs.run_directory import EndpointRows, read_run_record
 
 if TYPE_CHECKING:
-    from ledger.core.binding import DestinationBinding
-    from ledger.core.errors import ApplyLedgerError, Finding
-    from ledger.plan import SavedPlan
-    from ledger.review import ReviewContext
-    from ledger.settings.installation import Settings
-    from ledger.store.ledger import Ledger
+    from producers.planning.sync import PlannedRun
+
+_RECENT_EVENTS = 1_000
+"""Number of events that are searched for a run that wrote during planning."""
 
 
-async def what_the_ledger_says(settings: Settings, saved: SavedPlan) -> ReviewContext:
-    """What the ledger knows beside a plan; nothing without a ledger."""
-    from ledger.review import ReviewContext
-    from ledger.store.db.errors import LedgerUnavailableError
+class Plan(BaseModel):
+    """A newly saved plan, as ``plan --output json`` prints it.
 
-    binding: DestinationBinding | None = saved.manifest.destination_binding
-    if binding is None or not ledger_exists(settings):
-        _warn_of_a_closed_folder(settings)
+    Attributes:
+        run: ``<sync-name>/<run-id>``, the name by which other methods find the plan.
+        plan_checksum: The value to pass as ``expected_checksum`` after the review.
+        counts: The number of objects per action, such as ``create`` or ``unchanged``.
+        filtered_rows: The number of rows that filters excluded, by mapping entry.
+        source_rows: Row counts by endpoint.
+        findings: The errors of rows that ``continue_on_error`` skipped.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    run: str
+    run_id: str
+    run_dir: Path
+    plan_checksum: str
+    counts: dict[str, int]
+    operations_count: int
+    filtered_rows: dict[str, int]
+    source_rows: dict[str, EndpointRows]
+    findings: tuple[Finding, ...]
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the plan creates or updates anything."""
+        return bool(self.counts.get("create") or self.counts.get("update"))
+
+
+@dataclass(frozen=True, slots=True)
+class Review:
+    """A saved plan with everything that a reviewer needs.
+
+    Attributes:
+        run: ``<sync-name>/<run-id>``.
+        plan: The manifest, the operations and any integrity problems.
+        ledger: Last writers, overlaps with other sources, and staleness.
+        origin: The configuration and rows that the plan was made from.
+    """
+
+    run: str
+    plan: SavedPlan
+    ledger: ReviewContext
+    origin: PlanOrigin
+
+    @property
+    def needs_replan(self) -> bool:
+        """Whether the plan is damaged, stale or in a format that cannot be applied."""
+        unsupported = self.plan.manifest.format_version not in APPLICABLE_FORMATS
+        return bool(self.plan.problems or self.ledger.stale or unsupported)
+
+    @property
+    def replan_command(self) -> str:
+        """The shell command that plans from the same origin again."""
+        return format_plan_command(self.origin)
+
+
+class Plans:
+    """Creates and reviews plans. Available as ``app.plans``."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._settings = context.settings
+        self._reporter = context.reporter
+
+    def find_config(self, name: str, directory: Path = Path()) -> Path:
+        """Return the configuration file of the sync called ``name`` below ``directory``."""
+        return find_configuration(directory, name)
+
+    async def create(
+        self,
+        config_file: Path | str,
+        *,
+        branch: str | None = None,
+        source_settings: Mapping[str, str] | None = None,
+        continue_on_error: bool = False,
+        allow_rowcount_drop: bool = False,
+        allow_rowcount_drop_of: Collection[str] = (),
+        concurrent_load: bool = True,
+    ) -> Plan:
+        """Compare a source with its destination and save the differences as a plan.
+
+        Args:
+            config_file: The sync's configuration file.
+            branch: The destination's branch, unless the file sets one.
+            source_settings: Overrides for the source's settings.
+            continue_on_error: Skip invalid rows instead of failing.
+            allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
+            allow_rowcount_drop_of: Allow such a drop for these kinds only.
+            concurrent_load: Read source and destination at the same time.
+
+        Raises:
+            ConfigurationError: The file is invalid, or its destination is not declared.
+            ApplyLedgerError: A side cannot be read completely, or rows are invalid.
+        """
+        # A review needs neither the Infrahub SDK nor the planner, which take a second to import.
+        from consumers.infrahub.adapter.connection import open_reader
+        from producers.planning.sync import PlanOptions, make_plan
+
+        loaded = load_configuration(Path(config_file), source_settings=source_settings or {})
+        for warning in loaded.warnings:
+            self._reporter.warning(warning)
+        for kind in allow_rowcount_drop_of:
+            require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
+        destination = self._settings.declared(self._resolve_binding(loaded, branch))
+        token = resolve_file_token(loaded.config, environ=os.environ)
+        infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
+        async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+            # Take the position first, so that writes during the read count as newer than the plan.
+            position, baseline = await self._read_baseline(reader.binding, loaded.config.name)
+            options = PlanOptions(
+                continue_on_error=continue_on_error,
+                allow_rowcount_drop=allow_rowcount_drop,
+                allow_rowcount_drop_of=frozenset(allow_rowcount_drop_of),
+                concurrent_load=concurrent_load,
+                baseline=baseline,
+                ledger_position=position,
+            )
+            with self._reporter.progress("objects") as report:
+                planned = await make_plan(
+                    loaded,
+                    reader,
+                    root=self._settings.cache_dir,
+                    options=options,
+                    clock=lambda: datetime.now(UTC),
+                    progress=lambda state: report(state.phase, state.done, state.total),
+                    explain=partial(self._explain_incomplete_read, reader.binding, position),
+                )
+        for warning in planned.warnings[len(loaded.warnings) :]:
+            self._reporter.warning(warning)
+        return _build_plan(planned)
+
+    async def review(self, run: str) -> Review:
+        """Read a saved plan and compare it with the ledger, if there is one.
+
+        Raises:
+            RunNotFoundError: There is no such plan.
+            PlanArtifactError: The plan cannot be read.
+        """
+        run_dir = find_run_directory(self._settings.cache_dir, run)
+        plan = await asyncio.to_thread(read_saved_plan, run_dir)
+        return Review(get_run_name(run_dir), plan, await self._load_review_context(plan), read_plan_origin(run_dir))
+
+    def _resolve_binding(self, loaded: LoadedConfiguration, branch: str | None) -> DestinationBinding:
+        """Return the sync's destination, with a warning if the environment overrides the file."""
+        binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)
+        url = loaded.config.destination.settings.get("url")
+        if isinstance(url, str) and "$" not in url:
+            try:
+                url = normalise_url(url)
+            except ConfigurationError:
+                url = "an invalid URL"
+            if url != binding.url:
+                self._reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
+        return binding
+
+    async def _read_baseline(
+        self, binding: DestinationBinding, source: str
+    ) -> tuple[int | None, dict[str, int] | None]:
+        """Return the binding's position and the rows per kind in the source's last applied plan."""
+        try:
+            ledger = await self._context.get_ledger()
+            row = await ledger.get_binding(binding)
+            if row is None:
+                return 0, None
+            manifest = await ledger.get_last_applied_manifest(row.id, source)
+        except LedgerUnavailableError as exc:
+            self._warn_unreachable(exc, "Every write by another source will count as newer than this plan.")
+            return None, None
+        if manifest is None:
+            return row.head_position, None
+        return row.head_position, count_snapshot_rows(parse_manifest(decode_manifest(manifest)).source_snapshot)
+
+    async def _load_review_context(self, plan: SavedPlan) -> ReviewContext:
+        binding = plan.manifest.destination_binding
+        if not ledger_exists(self._settings):
+            folder = get_embedded_server(self._settings).status().folder
+            if is_occupied(folder):
+                self._reporter.warning(
+                    f"{folder} contains no ledger that this user can read. Writes by other sources are not shown."
+                )
+        elif binding is not None:
+            try:
+                ledger = await self._context.get_ledger()
+                return await _compare_with_ledger(ledger, self._settings.recorded_as(binding), plan)
+            except LedgerUnavailableError as exc:
+                self._warn_unreachable(exc, "The plan was not checked for overlaps or staleness.")
         return ReviewContext()
-    try:
-        return await _words_of_the_ledger(settings, saved, binding)
-    except LedgerUnavailableError as exc:
-        warn_of_no_ledger("who else wrote these objects, and whether this plan is stale, is not known", exc)
-        return ReviewContext()
 
+    def _warn_unreachable(self, error: LedgerUnavailableError, consequence: str) -> None:
+        self._reporter.warning(f"The ledger cannot be reached ({error.found}). {consequence}")
 
-def _warn_of_a_closed_folder(settings: Settings) -> None:
-    """No ledger at all is how everybody begins; one that cannot be looked at must not pass for that."""
-    folder = None if settings.dsn is not None else get_embedded_server(settings).status().folder
-    if folder is not None and is_occupied(folder):
-        what = "has no ledger, or none that this user may read: writes of other sources are not known"
-        stderr.print(f"warning: {folder} {what}", style="yellow")
-
-
-async def _words_of_the_ledger(settings: Settings, saved: SavedPlan, binding: DestinationBinding) -> ReviewContext:
-    from consumers.writer.admission.overlaps import find_overlaps
-    from ledger.review import LastWriter, ReviewContext
-
-    async with open_ledger(settings) as ledger:
-        row = await ledger.get_binding(settings.recorded_as(binding))
-        if row is None:
-            return ReviewContext(last_writers={})
-        writers = await ledger.get_last_writers(row.id, None)
-        position = _position_of(saved)
-        source = saved.manifest.source
-        found = (
-            await find_overlaps(ledger, row.id, source=source, after_position=position, operations=saved.operations)
-            if position is not None and source is not None
-            else []
-        )
-        return ReviewContext(
-            last_writers={
-                key: LastWriter(write.source, write.run_id, write.position) for key, write in writers.items()
-            },
-            overlaps=[item.overlap for item in found],
-            stale=await _stale_findings(ledger, row.id, saved, position),
-            committed=await ledger.get_run_commit(row.id, saved.manifest.run_id) is not None,
+    async def _explain_incomplete_read(
+        self, binding: DestinationBinding, position: int | None, error: IncompleteExtractionError
+    ) -> IncompleteExtractionError:
+        """Add to ``error`` the run that has written to the destination since ``position``, if there is one."""
+        if position is None:
+            return error
+        try:
+            ledger = await self._context.get_ledger()
+            row = await ledger.get_binding(binding)
+            concurrent = None if row is None else await _find_concurrent_run(ledger, row, position)
+        except ApplyLedgerError:  # Do not hide the original error.
+            return error
+        if concurrent is None:
+            return error
+        run_id, description = concurrent
+        return IncompleteExtractionError(
+            f"Run {run_id} changed the destination while it was being read.",
+            checked=error.checked,
+            expected=error.expected,
+            found=f"{error.found}; {description}",
+            next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`)",
         )
 
 
-def _position_of(saved: SavedPlan) -> int | None:
-    """Where the ledger stood; a plan made elsewhere has no run.json of ours: then nothing is claimed about overlaps."""
-    from producers.errors import RunDirectoryError
-    from producers.runs.run_directory import read_run_record
+def _build_plan(planned: PlannedRun) -> Plan:
+    return Plan(
+        run=get_run_name(planned.run_dir),
+        run_id=planned.run_id,
+        run_dir=planned.run_dir,
+        plan_checksum=planned.manifest.plan_checksum,
+        counts=dict(planned.counts),
+        operations_count=planned.manifest.operations_count,
+        filtered_rows=dict(planned.filtered_rows),
+        source_rows=dict(planned.source_rows),
+        findings=planned.findings,
+    )
 
+
+async def _compare_with_ledger(ledger: Ledger, binding: DestinationBinding, plan: SavedPlan) -> ReviewContext:
+    row = await ledger.get_binding(binding)
+    if row is None:
+        return ReviewContext(last_writers={})
     try:
-        return read_run_record(saved.run_dir).ledger_position
-    except RunDirectoryError:
-        return None
+        position = read_run_record(plan.run_dir).ledger_position
+    except RunDirectoryError:  # A plan from another tool has no run.json.
+        position = None
+    source = plan.manifest.source
+    overlaps = (
+        await find_overlaps(ledger, row.id, source=source, after_position=position, operations=plan.operations)
+        if position is not None and source is not None
+        else []
+    )
+    writes = await ledger.get_last_writers(row.id, None)
+    return ReviewContext(
+        last_writers={key: LastWriter(write.source, write.run_id, write.position) for key, write in writes.items()},
+        overlaps=[item.overlap for item in overlaps],
+        stale=await _find_staleness(ledger, row.id, plan, position),
+        committed=await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None,
+    )
 
 
-async def _stale_findings(ledger: Ledger, binding_id: int, saved: SavedPlan, position: int | None) -> list[Finding]:
-    """What the gate would say of a stale plan; a run that was applied to its end is no plan to apply any more."""
-    from consumers.writer.admission.staleness import check_staleness
-
-    manifest = saved.manifest
+async def _find_staleness(ledger: Ledger, binding_id: int, plan: SavedPlan, position: int | None) -> list[Finding]:
+    """Return the findings with which admission would refuse the plan as stale. An applied plan has none."""
+    manifest = plan.manifest
     if manifest.source is None:
         return []
-    stale = await check_staleness(
+    error = await check_staleness(
         ledger,
         binding_id,
         source=manifest.source,
@@ -95,76 +314,25 @@ async def _stale_findings(ledger: Ledger, binding_id: int, saved: SavedPlan, pos
         ledger_position=position,
         created_at=manifest.created_at,
     )
-    if stale is None or (await ledger.get_run_snapshot(binding_id, manifest.run_id)).terminal == "run.applied":
+    if error is None or (await ledger.get_run_snapshot(binding_id, manifest.run_id)).terminal == "run.applied":
         return []
-    return list(stale.findings)
+    return list(error.findings)
 
 
-def warn_of_no_ledger(what: str, exc: ApplyLedgerError) -> None:
-    """Say what is not known because the ledger cannot be reached."""
-    stderr.print(f"warning: the ledger cannot be reached, {what} ({exc.found})", style="yellow")
-
-
-if TYPE_CHECKING:
-    from ledger.core.binding import DestinationBinding
-    from ledger.settings.installation import Settings
-    from ledger.store.ledger import Ledger
-    from ledger.store.queries.records import BindingRow
-
-_LOOKED_AT = 1_000
-"""Outcomes among the last so many events: the newest writer is among them."""
-
-
-async def with_the_writer(
-    settings: Settings, binding: DestinationBinding, position: int | None, refusal: IncompleteExtractionError
-) -> IncompleteExtractionError:
-    """The refusal, with the run that wrote since ``position``; as it is where the ledger knows of none.
-
-    Args:
-        settings: of this installation.
-        binding: the destination.
-        position: where its log stood before anything was read; None where no ledger was reachable.
-        refusal: by which the destination could not be read completely.
-    """
-    if position is None:
-        return refusal
-    try:
-        async with open_ledger(settings) as ledger:
-            row = await ledger.get_binding(binding)
-            told = None if row is None else await _newest_writer(ledger, row, position)
-    except ApplyLedgerError:  # the refusal itself is what matters, and it is whole without this
-        return refusal
-    if told is None:
-        return refusal
-    run_id, words = told
-    return IncompleteExtractionError(
-        checked=refusal.checked,
-        expected=refusal.expected,
-        found=f"{refusal.found}; {words}",
-        next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`); nothing was planned",
-    )
-
-
-async def _newest_writer(ledger: Ledger, row: BindingRow, position: int) -> tuple[str, str] | None:
-    """The run and what is said of it: the one whose operation is in flight, else the last one that wrote since."""
-    since = max(position, row.head_position - _LOOKED_AT)
-    outcomes = await ledger.list_recent_outcomes(row.id, scan_limit=row.head_position - since)
-    in_flight = row.in_flight.run_id if row.in_flight is not None and row.has_live_lease else None
-    run_id = in_flight or (outcomes[0].run_id if outcomes else None)
-    if run_id is None:
-        return None
+async def _find_concurrent_run(ledger: Ledger, row: BindingRow, position: int) -> tuple[str, str] | None:
+    """Return the ID and a description of the run in flight, or else of the last run that wrote after ``position``."""
+    if row.in_flight is not None and row.has_live_lease:
+        run_id, activity = row.in_flight.run_id, "is being applied to this destination"
+        if starts := await ledger.list_resumptions(row.id, run_id):
+            activity += f", since {starts[-1].recorded_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    else:
+        outcomes = await ledger.list_recent_outcomes(
+            row.id, scan_limit=min(row.head_position - position, _RECENT_EVENTS)
+        )
+        if not outcomes:
+            return None
+        run_id = outcomes[0].run_id
+        activity = f"last wrote to this destination at {outcomes[0].recorded_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
     commit = await ledger.get_run_commit(row.id, run_id)
     source = "" if commit is None else f" of source {commit.source}"
-    started = await ledger.list_resumptions(row.id, run_id)
-    if in_flight is None:
-        last = outcomes[0].recorded_at.astimezone(UTC)
-        return run_id, f"run {run_id}{source} wrote here meanwhile, last at {last:%Y-%m-%dT%H:%M:%SZ}"
-    began = f", since {started[-1].recorded_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if started else ""
-    return run_id, f"run {run_id}{source} is being applied to this destination{began}"
-
-
-class Plans:
-    """Creates and reviews plans."""
-
-    def __init__(self, context: Context) -> None:
-        self._context = context
+    return run_id, f"run {run_id}{source} {activity}"

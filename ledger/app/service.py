@@ -1,169 +1,143 @@
-"""Putting the service together from the settings: which parts, for which destinations, with metrics and health."""
+"""The long-running service and its Kafka topics."""
 
 from __future__ import annotations
 
 import asyncio
-import signal
-from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from consumers.service.checkpoints import CheckpointPolicy
+from consumers.service.metrics import ServiceMetrics
+from consumers.service.sampler import LedgerSampler
+from consumers.service.service import Service
+from consumers.service.status import StatusServer
+from consumers.service.supervisor import Component
+from consumers.service.topics import TopicState, create_topics
+from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import new_writer
-from ledger.app.context import get_dsns, get_embedded_server
-from ledger.cli.terminal.output import stderr
-from ledger.core.errors import ConfigurationError
-from ledger.core.exit_codes import ExitCode
+from ledger.app.context import Context, get_embedded_server
+from ledger.audit.checkpoints.keys import KeyFolder
+from ledger.plan.storage.private_copy import get_temp_folder
+from ledger.plan.storage.private_folder import remove_abandoned
+from ledger.store.db.notifications import CommandListener
 from ledger.store.embedded.server import keep_running
 
-if TYPE_CHECKING:
-    from consumers.service.checkpoints import CheckpointPolicy
-    from consumers.service.sampler import LedgerSampler
-    from consumers.service.service import Service
-    from consumers.service.status import StatusServer
-    from consumers.service.supervisor import Component
-    from ledger.settings.installation import Settings
-    from ledger.store.embedded.server import Dsns
 
+class ServiceRunner:
+    """Runs the service and creates its topics. Available as ``app.service``."""
 
-@dataclass(frozen=True, slots=True)
-class WantedParts:
-    """What one process is to do. ``metrics_port`` None: no metrics, no health; 0: a free port."""
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._settings = context.settings
 
-    intake: bool = True
-    writers: bool = True
-    relay: bool = True
-    metrics_port: int | None = None
-    metrics_host: str = "127.0.0.1"
+    async def run(
+        self,
+        stop: asyncio.Event,
+        *,
+        intake: bool = True,
+        writers: bool = True,
+        relay: bool = True,
+        metrics_port: int | None = None,
+        metrics_host: str = "127.0.0.1",
+    ) -> None:
+        """Serve every declared destination until ``stop`` is set. Unfinished runs stay open for the next writer.
 
+        Args:
+            stop: Ends the service after the operations in flight.
+            intake: Consume commits from Kafka, if it is configured.
+            writers: Apply committed plans.
+            relay: Publish events to Kafka, if it is configured.
+            metrics_port: Serve metrics and health checks on this port. 0 picks a free one.
+            metrics_host: The address for ``metrics_port``.
 
-async def serve(settings: Settings, wanted: WantedParts) -> int:
-    """Run the service until SIGINT or SIGTERM.
+        Raises:
+            ApplyLedgerError: The settings are incomplete, or a component failed for a reason that a restart cannot fix.
+        """
+        if writers or intake:
+            self._settings.require_destinations()
+        if not isinstance(self._settings.artifact_root, Path):
+            await asyncio.to_thread(remove_abandoned, get_temp_folder())
+        service = await self._build_service(intake=intake, writers=writers, relay=relay)
+        components = service.build_components()
+        auxiliary = []
+        if self._settings.dsn is None:
+            auxiliary.append(Component("database", partial(keep_running, get_embedded_server(self._settings))))
+        async with LedgerSampler(service.dsn) as sampler:
+            if metrics_port is not None:
+                status = StatusServer(
+                    metrics_host,
+                    metrics_port,
+                    service.metrics,
+                    components,
+                    liveness=service.check_liveness,
+                    readiness=lambda: service.check_readiness(components),
+                    refresh=partial(service.refresh_metrics, sampler),
+                )
+                auxiliary.append(Component("status", status.run_until))
+                self._context.reporter.info(f"Exposing metrics and health at {status.address}")
+            self._report_startup(service)
+            await service.run_until(stop, components, *auxiliary)
 
-    Raises:
-        ConfigurationError: no part is wanted, or could run.
-        ConfigurationError: no destination is declared, or what Kafka needs is wrong.
-        ConfigurationError: the port for metrics cannot be listened on.
-        ApplyLedgerError: what ended a part, and the service with it.
-    """
-    from consumers.service.sampler import LedgerSampler
-    from consumers.service.supervisor import Component
-    from ledger.plan.storage.private_copy import get_temp_folder
-    from ledger.plan.storage.private_folder import remove_abandoned
-
-    if not settings.destination and (wanted.writers or wanted.intake):
-        raise ConfigurationError(
-            checked="the declared destinations",
-            expected="at least one",
-            found="none",
-            next_action="add a [[destination]] to apply-ledger.toml, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
+    async def create_topics(
+        self, *, partitions: int | None = None, replication: int | None = None, commit_retention_days: int | None = None
+    ) -> list[TopicState]:
+        """Create the missing Kafka topics and return the state of all. Existing topics are checked but not changed."""
+        settings = self._settings.kafka.build_topic_settings(
+            partitions=partitions, replication=replication, commit_retention_days=commit_retention_days
         )
-    if not isinstance(settings.artifact_root, Path):
-        await asyncio.to_thread(remove_abandoned, get_temp_folder())
-    service = _service(settings, await get_dsns(settings), wanted)
-    parts = service.build_components()
-    stop = create_stop_event()
-    more = []
-    if settings.dsn is None:
-        more.append(Component("database", partial(keep_running, get_embedded_server(settings))))
-    async with LedgerSampler(service.dsn) as sampled:
-        if wanted.metrics_port is not None:
-            status = _status(service, parts, sampled, wanted.metrics_host, wanted.metrics_port)
-            more.append(Component("status", status.run_until))
-            stderr.print(f"metrics and health at {status.address}")
-        _say_what_is_served(settings, service)
-        await service.run_until(stop, parts, *more)
-    stderr.print("stopped; open runs are left for the next writer")
-    return ExitCode.DONE
+        return await create_topics(settings)
 
+    async def _build_service(self, *, intake: bool, writers: bool, relay: bool) -> Service:
+        dsns = await self._context.get_dsns()
+        kafka = self._settings.kafka
+        bindings = [destination.binding for destination in self._settings.destination]
+        metrics, balancer, listener = ServiceMetrics(), LoadBalancer(bindings), CommandListener(dsns.writer)
+        return Service(
+            dsn=dsns.writer,
+            declared=bindings,
+            writers=[
+                new_writer(
+                    self._settings,
+                    dsns,
+                    binding,
+                    None,
+                    turns=balancer,
+                    bell=listener,
+                    observe=metrics.create_progress_observer(binding),
+                    recorded=metrics.create_append_observer(binding),
+                )
+                for binding in bindings
+                if writers
+            ],
+            balancer=balancer,
+            listener=listener if writers else None,
+            intake=kafka.intake_settings() if intake and kafka.is_configured else None,
+            relay=kafka.relay_settings() if relay and kafka.is_configured else None,
+            metrics=metrics,
+            checkpoints=self._build_checkpoint_policy() if writers else None,
+        )
 
-def _status(service: Service, parts: Sequence[Component], sampled: LedgerSampler, host: str, port: int) -> StatusServer:
-    from consumers.service.status import StatusServer
+    def _build_checkpoint_policy(self) -> CheckpointPolicy | None:
+        settings = self._settings
+        if settings.checkpoint_events is None and settings.checkpoint_seconds is None:
+            return None
+        keys = KeyFolder(settings.checkpoint_keys)
+        keys.load_signing_keys()  # Report a missing key at startup instead of at the first checkpoint.
+        return CheckpointPolicy(
+            settings.checkpoint_events,
+            settings.checkpoint_seconds,
+            keys.load_signing_keys,
+            settings.checkpoint_dir,
+            known=keys.load_public_keys,
+        )
 
-    return StatusServer(
-        host,
-        port,
-        service.metrics,
-        parts,
-        liveness=service.check_liveness,
-        readiness=lambda: service.check_readiness(parts),
-        refresh=partial(service.refresh_metrics, sampled),
-    )
-
-
-def create_stop_event() -> asyncio.Event:
-    """An event that SIGINT or SIGTERM sets."""
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, stop.set)
-    return stop
-
-
-def _service(settings: Settings, dsns: Dsns, wanted: WantedParts) -> Service:
-    from consumers.service.metrics import ServiceMetrics
-    from consumers.service.service import Service
-    from consumers.writer.balancing import LoadBalancer
-    from ledger.store.db.notifications import CommandListener
-
-    bindings = [destination.binding for destination in settings.destination]
-    checkpoints = _checkpoints(settings) if wanted.writers else None
-    metrics, share, kafka, bell = ServiceMetrics(), LoadBalancer(bindings), settings.kafka, CommandListener(dsns.writer)
-    return Service(
-        dsn=dsns.writer,
-        declared=bindings,
-        writers=[
-            new_writer(
-                settings,
-                dsns,
-                binding,
-                None,
-                turns=share,
-                bell=bell,
-                observe=metrics.create_progress_observer(binding),
-                recorded=metrics.create_append_observer(binding),
-            )
-            for binding in bindings
-            if wanted.writers
-        ],
-        balancer=share,
-        listener=bell if wanted.writers else None,
-        intake=kafka.intake_settings() if wanted.intake and kafka.is_configured else None,
-        relay=kafka.relay_settings() if wanted.relay and kafka.is_configured else None,
-        metrics=metrics,
-        checkpoints=checkpoints,
-    )
-
-
-def _checkpoints(settings: Settings) -> CheckpointPolicy | None:
-    """When this service publishes checkpoints; a missing key is told now, and not after the first thousand events.
-
-    Raises:
-        CannotSignError, KeyUnreadableError: it is to sign, and cannot.
-    """
-    if settings.checkpoint_events is None and settings.checkpoint_seconds is None:
-        return None
-    from consumers.service.checkpoints import CheckpointPolicy
-    from ledger.audit.checkpoints.keys import KeyFolder
-
-    keys = KeyFolder(settings.checkpoint_keys)
-    keys.load_signing_keys()
-    return CheckpointPolicy(
-        settings.checkpoint_events,
-        settings.checkpoint_seconds,
-        keys.load_signing_keys,
-        settings.checkpoint_dir,
-        known=keys.load_public_keys,
-    )
-
-
-def _say_what_is_served(settings: Settings, service: Service) -> None:
-    for writer in service.writers:
-        stderr.print(f"serving {writer.binding}")
-    if service.intake is not None:
-        stderr.print(f"taking commits from topic {service.intake.topic} at {settings.kafka.brokers}")
-    if service.checkpoints is not None:
-        stderr.print(f"publishing checkpoints to {settings.checkpoint_dir}")
-    if service.relay is not None:
-        stderr.print(f"relaying events to topic {service.relay.topic} at {settings.kafka.brokers}")
+    def _report_startup(self, service: Service) -> None:
+        reporter, brokers = self._context.reporter, self._settings.kafka.brokers
+        for writer in service.writers:
+            reporter.info(f"Serving {writer.binding}")
+        if service.intake is not None:
+            reporter.info(f"Consuming commits from topic {service.intake.topic} at {brokers}")
+        if service.checkpoints is not None:
+            reporter.info(f"Publishing checkpoints to {self._settings.checkpoint_dir}")
+        if service.relay is not None:
+            reporter.info(f"Relaying events to topic {service.relay.topic} at {brokers}")

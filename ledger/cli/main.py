@@ -1,4 +1,4 @@
-"""Entry point: builds the application, turns refusals into exit codes, and lets defects keep their traceback."""
+"""The entry point of the command line, which turns expected errors into messages and exit codes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Annotated
 import typer
 from typer.exceptions import TyperException
 
-from ledger.cli.commands import modules
+from ledger.cli.commands import LazyGroup
 from ledger.cli.terminal.invocation import Invocation
 from ledger.cli.terminal.output import print_error, stderr
 from ledger.cli.terminal.streams import prepare_streams
@@ -24,8 +24,8 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.runtime.resources import find_resource_error
 
-CYCLE_SEARCH = (100_000, 20, 50)
-"""When Python looks for unreachable cycles: at this many new objects, and at how many such looks for older ones."""
+GC_THRESHOLDS = (100_000, 20, 50)
+"""Thresholds of the garbage collector. With the defaults, rescanning a large plan takes most of the run time."""
 
 _OUTPUT_ERRORS = frozenset({errno.ENOSPC, errno.EIO, errno.EDQUOT, errno.EFBIG})
 
@@ -33,61 +33,58 @@ _EPILOG = "\b\nExit codes:\n" + "\n".join(
     textwrap.fill(f"  {code.value:>3}  {meaning}", 76, subsequent_indent=" " * 7)
     for code, meaning in EXIT_CODE_DESCRIPTIONS.items()
 )
-"""One a line: ``\\b`` keeps the help from joining them."""
+"""The leading ``\\b`` stops the help formatter from joining the lines."""
 
 
-def application(arguments: Sequence[str] = ()) -> typer.Typer:
-    """The program with the commands that a call with these arguments needs; without any, with all of them."""
+def build_cli() -> typer.Typer:
+    """Return the root command."""
     app = typer.Typer(
         name="apply-ledger",
+        cls=LazyGroup,
         no_args_is_help=True,
         add_completion=True,
-        rich_markup_mode=None,  # its tables cut the names of options on a terminal of 80 columns
+        rich_markup_mode=None,  # Rich's tables truncate option names at 80 columns.
         pretty_exceptions_enable=False,
         help="Plan, review and apply changes to Infrahub from several sources, with a record of every operation.",
         epilog=_EPILOG,
     )
-    app.callback()(_global_options)
-    for module in modules(arguments):
-        module.register(app)
+    app.callback()(_store_global_options)
     return app
 
 
-def _show_version(wanted: bool) -> None:
-    """What support asks for first: the program, the newest migration that it knows, and what runs it."""
-    if wanted:
-        from ledger.store.db.sql_files import load_migrations
+def _show_version(requested: bool) -> None:
+    if requested:
+        from ledger.app.database import get_schema_version
 
-        newest = load_migrations()[-1].version
-        typer.echo(f"apply-ledger {version('apply-ledger')} (schema {newest}, Python {platform.python_version()})")
+        schema = get_schema_version()
+        typer.echo(f"apply-ledger {version('apply-ledger')} (schema {schema}, Python {platform.python_version()})")
         raise typer.Exit
 
 
-def _global_options(
+def _store_global_options(
     context: typer.Context,
     config: Annotated[
         Path | None,
         typer.Option(
-            "--config", help="Settings file; default: ./apply-ledger.toml, then the user's.", show_default=False
+            "--config", help="Settings file. Default: ./apply-ledger.toml, then the user's.", show_default=False
         ),
     ] = None,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log what the service does, on stderr.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log more detail on stderr.")] = False,
     _version: Annotated[
         bool, typer.Option("--version", help="Show the version and exit.", is_eager=True, callback=_show_version)
     ] = False,
 ) -> None:
-    context.obj = Invocation(config=config, verbose=verbose)
+    context.obj = Invocation(config=config, verbose=verbose, command=context.invoked_subcommand)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code.
 
-    A usage error is 64, because 2 means "changes present". A refusal is shown without a traceback; anything that is
-    neither a refusal nor a shortage of the machine is a defect and propagates with its traceback (P141, P142).
+    Usage errors exit with 64, because 2 means that a plan has changes. Expected errors are printed without a traceback.
+    Anything else is a bug and propagates (P141, P142).
     """
-    given = sys.argv[1:] if arguments is None else list(arguments)
     try:
-        result = application(given)(args=given, standalone_mode=False)
+        result = build_cli()(args=arguments, standalone_mode=False)
     except TyperException as exc:
         show = getattr(exc, "show", None)
         if show is not None:
@@ -101,50 +98,48 @@ def main(arguments: Sequence[str] | None = None) -> int:
         stderr.print("interrupted", style="yellow")
         return ExitCode.INTERRUPTED
     except BrokenPipeError:
-        # the reader of our stdout went away (`| head`): nothing is wrong with the ledger
+        # The reader closed the pipe, as `| head` does.
         sys.stderr.close()
         return ExitCode.DONE
     except OSError as exc:
         if exc.errno in _OUTPUT_ERRORS and exc.filename is None:
-            return _output_lost(exc)
-        return _machine_too_small(exc)
+            return _report_output_error(exc)
+        return _report_exhaustion(exc)
     except ApplyLedgerError as exc:
         if exc.exit_code is ExitCode.BUSY and find_resource_error(exc) is not None:
-            return _machine_too_small(exc)  # what this process lacks does not come back by trying again
+            return _report_exhaustion(exc)  # Retrying would not help, so do not exit with BUSY.
         print_error(exc)
         return exc.exit_code
-    except Exception as exc:  # noqa: BLE001 - raised again where the machine is not to blame
-        return _machine_too_small(exc)
+    except Exception as exc:  # noqa: BLE001 - re-raised unless a resource ran out
+        return _report_exhaustion(exc)
     return int(result) if isinstance(result, int) else ExitCode.DONE
 
 
-def _output_lost(exc: OSError) -> int:
-    """What was asked for is done and recorded; only the words about it found no place."""
+def _report_output_error(exc: OSError) -> int:
+    """Report that stdout failed. The work itself is done and recorded."""
     sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
-    stderr.print(f"the output could not be written: {exc.strerror}", style="red")
+    stderr.print(f"error: The output could not be written: {exc.strerror}.", style="red")
     return ExitCode.ERROR
 
 
-def _machine_too_small(exc: Exception) -> int:
-    """A named end where the machine ran short of something; a defect is raised again."""
-    shortage = find_resource_error(exc)
-    if shortage is None:
+def _report_exhaustion(exc: Exception) -> int:
+    """Report that a system resource ran out, or re-raise any other exception."""
+    error = find_resource_error(exc)
+    if error is None:
         raise exc
-    print_error(shortage)
+    print_error(error)
     return ExitCode.ERROR
 
 
 def run() -> None:
-    """The console script."""
+    """Run the console script."""
     prepare_streams()
-    # Plans are millions of objects without a cycle that live to the end of a command. Python's own setting goes through
-    # all of them again and again: that took more time than everything else that is done with a plan.
-    gc.set_threshold(*CYCLE_SEARCH)
+    gc.set_threshold(*GC_THRESHOLDS)
     code = main()
     try:
         sys.stdout.flush()
     except OSError as exc:
-        code = _output_lost(exc)
+        code = _report_output_error(exc)
     sys.exit(code)
 
 

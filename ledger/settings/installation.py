@@ -204,6 +204,18 @@ class Settings(BaseSettings):
             seen |= names
         return self
 
+    def require_destinations(self) -> tuple[DestinationSettings, ...]:
+        """Return the declared destinations, or raise ``ConfigurationError`` if there are none."""
+        if not self.destination:
+            raise ConfigurationError(
+                "No destination is declared.",
+                checked="the declared destinations",
+                expected="at least one",
+                found="none",
+                next_action=f"add a [[destination]] to {FILE_NAME}, or set INFRAHUB_ADDRESS and INFRAHUB_API_TOKEN",
+            )
+        return self.destination
+
     def recorded_as(self, binding: DestinationBinding) -> DestinationBinding:
         """The one binding under which the ledger keeps a destination, whichever of its declared names is given.
 

@@ -13,6 +13,7 @@ from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, SaslMechanism, Secur
 if TYPE_CHECKING:
     from consumers.intake.settings import IntakeSettings
     from consumers.relay.settings import RelaySettings
+    from consumers.service.topics import TopicSettings
     from producers.runs.publish import PublishSettings
 
 
@@ -170,4 +171,19 @@ class KafkaSettings(BaseModel):
             topic=self.events_topic,
             client_id=f"{self.client_id}-relay",
             request_timeout=self.request_timeout,
+        )
+
+    def build_topic_settings(self, **overrides: int | None) -> TopicSettings:
+        """Return the settings for creating and checking topics. An override of None keeps the default."""
+        from consumers.service.topics import TopicSettings
+
+        return TopicSettings.model_validate(
+            {
+                "brokers": self.require_brokers(),
+                "security": self.security(),
+                "client_id": f"{self.client_id}-admin",
+                "commits_topic": self.commits_topic,
+                "events_topic": self.events_topic,
+                **{name: value for name, value in overrides.items() if value is not None},
+            }
         )

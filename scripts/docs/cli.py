@@ -13,7 +13,7 @@ import typer
 from typer.cli import get_docs_for_click
 from typer.main import get_command
 
-from ledger.cli.main import application
+from ledger.cli.main import build_cli
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/cli.md"
@@ -27,7 +27,7 @@ HEAD = (
 
 def render() -> str:
     """The page's text."""
-    program = get_command(application())
+    program = get_command(build_cli())
     program.epilog = None  # the exit codes; they have a page
     text = get_docs_for_click(obj=program, ctx=typer.Context(program, info_name="apply-ledger"), name="apply-ledger")
     body = text.split("\n", 1)[1]  # without its title, which is the page's

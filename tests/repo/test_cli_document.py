@@ -15,7 +15,7 @@ def test_the_page_is_not_stale() -> None:
 def test_every_command_has_a_heading_a_usage_and_its_options() -> None:
     text = render()
     headings = set(re.findall(r"^## `apply-ledger (\w+)`$", text, re.MULTILINE))
-    assert headings == {command for commands in COMMANDS.values() for command in commands}
+    assert headings == set(COMMANDS)
     assert "### `apply-ledger checkpoint key`" in text
     assert "$ apply-ledger apply [OPTIONS] {RUN}" in text
     assert "--expected-checksum" in text

@@ -10,7 +10,7 @@ import typer.main
 import yaml
 from compose_spec import PyCompose
 
-from ledger.cli.main import application
+from ledger.cli.main import build_cli
 from ledger.settings.installation import load_settings
 from scripts.paths import ROOT
 
@@ -74,7 +74,7 @@ def test_whatever_a_service_names_is_there_and_can_come_about() -> None:
 @pytest.mark.parametrize("name", OURS)
 def test_each_command_is_one_of_this_program(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     arguments = [str(argument) for argument in OURS[name]["command"]]
-    command = typer.main.get_command(application())
+    command = typer.main.get_command(build_cli())
     with pytest.raises(SystemExit) as ended:
         command.main([*arguments, "--help"], prog_name="apply-ledger")
     assert ended.value.code == 0

@@ -1,49 +1,83 @@
-"""Maps commands to modules, so that a call imports only the module that it needs.
-
-All of them together take a third of a second to import, which every ``plan`` and ``apply`` would wait for.
-"""
+"""The list of commands. A command's module is imported only when it is called, which keeps ``--help`` fast."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
 from importlib import import_module
-from types import ModuleType
+from typing import TYPE_CHECKING
 
-COMMANDS: Mapping[str, Sequence[str]] = {
-    "plan": ("plan", "show"),
-    "commit": ("commit", "apply", "resume", "stop"),
-    "runs": ("runs",),
-    "replay": ("replay",),
-    "audit": ("verify", "rebuild"),
-    "history": ("history", "blame"),
-    "checkpoint": ("checkpoint",),
-    "export": ("export", "prove"),
-    "doctor": ("doctor",),
-    "service": ("work", "up", "down", "migrate"),
-    "api": ("serve", "token"),
-    "kafka": ("kafka",),
-    "sandbox": ("sandbox",),
+import typer
+from typer.core import TyperGroup
+from typer.main import get_group
+
+from ledger.core.text import with_close_match
+
+if TYPE_CHECKING:
+    from typer._click import Command, Context, HelpFormatter
+
+SECTIONS = {
+    "Plan and apply": (
+        ("plan", "plan", "Compare a source with its destination and save the changes."),
+        ("show", "plan", "Review a saved plan."),
+        ("apply", "commit", "Apply a reviewed plan and wait for the result."),
+        ("commit", "commit", "Queue a reviewed plan without waiting."),
+    ),
+    "Manage runs": (
+        ("runs", "runs", "List runs, or show one."),
+        ("stop", "commit", "Stop a run after the current operation."),
+        ("resume", "commit", "Continue a run that stopped, failed or was refused."),
+    ),
+    "Audit": (
+        ("history", "history", "Show every recorded change to an object."),
+        ("blame", "history", "Show which run last set each field of an object."),
+        ("replay", "replay", "Read the event log, or the state at a position."),
+        ("verify", "audit", "Check that the ledger has not been altered."),
+        ("checkpoint", "checkpoint", "Sign the state of the ledger, and manage the keys."),
+        ("export", "export", "Export the ledger for offline verification."),
+        ("prove", "export", "Prove that an operation is in the ledger."),
+    ),
+    "Run the service": (
+        ("work", "service", "Apply committed plans until stopped."),
+        ("serve", "api", "Serve the dashboard and the HTTP API."),
+        ("up", "service", "Start the embedded database and run `work`."),
+        ("down", "service", "Stop the embedded database."),
+    ),
+    "Set up and maintain": (
+        ("doctor", "doctor", "Check the destinations, the ledger and Kafka."),
+        ("migrate", "service", "Update the database schema."),
+        ("rebuild", "audit", "Rebuild the projections from the event log."),
+        ("token", "api", "Create, list and revoke API tokens."),
+        ("kafka", "service", "Create and check the Kafka topics."),
+        ("sandbox", "sandbox", "Serve an in-memory Infrahub for testing."),
+    ),
 }
-"""Commands by module of this package, in the order in which the help lists them."""
+"""The name, module and summary of each command, by section of the help."""
 
-_WITH_A_VALUE = "--config"
-_ALONE = ("--verbose", "-v")
-
-
-def command_of(arguments: Sequence[str]) -> str | None:
-    """The command that is called; None where the global options before it are none that are known here."""
-    left = list(arguments)
-    while left:
-        first = left.pop(0)
-        if first == _WITH_A_VALUE:
-            del left[:1]
-        elif first not in _ALONE and not first.startswith(f"{_WITH_A_VALUE}="):
-            return first
-    return None
+COMMANDS = {name: (module, summary) for commands in SECTIONS.values() for name, module, summary in commands}
 
 
-def modules(arguments: Sequence[str]) -> list[ModuleType]:
-    """The modules that a call needs: that of its command, or all, for help and for words that are no command."""
-    called = command_of(arguments)
-    wanted = [name for name, commands in COMMANDS.items() if called in commands]
-    return [import_module(f"ledger.cli.commands.{name}") for name in wanted or COMMANDS]
+class LazyGroup(TyperGroup):
+    """The root command, which loads subcommands on demand and lists them in sections."""
+
+    def list_commands(self, ctx: Context) -> list[str]:
+        """Return the names of all commands."""
+        return list(COMMANDS)
+
+    def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
+        """Import and return a command."""
+        if cmd_name not in COMMANDS:
+            if ctx.resilient_parsing:
+                return None
+            ctx.fail(f"No such command: {with_close_match(cmd_name, COMMANDS)}")
+        module, summary = COMMANDS[cmd_name]
+        app = typer.Typer(rich_markup_mode=None)
+        import_module(f"{__name__}.{module}").register(app)
+        command = get_group(app).commands[cmd_name]
+        command.short_help = summary
+        return command
+
+    def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:
+        """Write the sections of the help."""
+        width = max(map(len, COMMANDS))
+        for title, commands in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), summary) for name, _, summary in commands])

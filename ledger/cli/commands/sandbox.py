@@ -1,4 +1,4 @@
-"""``sandbox``: a small Infrahub on this machine, for trying things out."""
+"""The ``sandbox`` command."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from ledger.core.exit_codes import ExitCode
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("sandbox", short_help="Serve a small in-memory Infrahub for tests.")(sandbox)
+    app.command("sandbox")(sandbox)
 
 
 def sandbox(
     schema: Annotated[
-        Path, typer.Option("--schema", help="File with an Infrahub's answer to GET /api/schema; tests/data has one.")
+        Path, typer.Option("--schema", help="A saved response to GET /api/schema. examples/data has one.")
     ],
     host: Annotated[str, typer.Option("--host", help="Address to listen on.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port; 0 takes a free one.")] = 8000,
+    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Port. 0 picks a free one.")] = 8000,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Serve an in-memory Infrahub sandbox until Ctrl-C.
@@ -34,17 +34,17 @@ def sandbox(
     """
     from consumers.sandbox.server import serve
 
-    given = os.environ.get("INFRAHUB_API_TOKEN", "").strip()
-    token = given or secrets.token_urlsafe(24)
+    configured_token = os.environ.get("INFRAHUB_API_TOKEN", "").strip()
+    token = configured_token or secrets.token_urlsafe(24)
 
-    def started(url: str) -> None:
+    def announce(url: str) -> None:
         if output is not OutputFormat.TABLE:
             write_record_line({"url": url, "pid": os.getpid()})
             sys.stdout.flush()
-        stderr.print(f"sandbox Infrahub at {url}; all data is lost when it stops")
-        if not given:
-            # a token of a throw-away server on this machine, made a moment ago: showing it is how one gets in
+        stderr.print(f"Serving a sandbox Infrahub at {url}; all data is lost when it stops.")
+        if not configured_token:
+            # The token is safe to print: it was just generated for this temporary server.
             print_next(f"export INFRAHUB_ADDRESS={url} INFRAHUB_API_TOKEN={token}")
 
-    serve(host, port, schema, token, started=started)
+    serve(host, port, schema, token, started=announce)
     return ExitCode.DONE

@@ -22,27 +22,31 @@ from typing import Any, TypeVar
 import structlog
 import typer
 
-from ledger.app.application import Application
+import ledger.app
 from ledger.cli.terminal.progress import TerminalReporter
+from ledger.core.text import escape_text
 from ledger.runtime.resources import find_resource_error
 from ledger.runtime.tracing import export_spans
 from ledger.settings.installation import LogLevel, Settings, load_settings
 
 T = TypeVar("T")
 
+_SERVICES = ("work", "up", "serve")
+
 
 @dataclass
 class Invocation:
-    """The global options of one call of the program."""
+    """The command name and global options of one call of the program."""
 
     config: Path | None
     verbose: bool
+    command: str | None = None
 
     @cached_property
     def settings(self) -> Settings:
         """The settings. Reading them for the first time also configures logging."""
         settings = load_settings(config=self.config)
-        configure_logging("info" if self.verbose else settings.log_level)
+        configure_logging("info" if self.verbose else settings.log_level, structured=self.command in _SERVICES)
         return settings
 
 
@@ -52,7 +56,9 @@ def get_settings(context: typer.Context) -> Settings:
     return invocation.settings
 
 
-def call_app(context: typer.Context, use_case: Callable[[Application], Awaitable[T]], *, traced: bool = False) -> T:
+def call_app(
+    context: typer.Context, use_case: Callable[[ledger.app.Application], Awaitable[T]], *, traced: bool = False
+) -> T:
     """Open the application, await ``use_case`` and return its result.
 
     With ``traced``, spans are exported to the OpenTelemetry collector that the environment names.
@@ -60,7 +66,7 @@ def call_app(context: typer.Context, use_case: Callable[[Application], Awaitable
     settings = get_settings(context)
 
     async def call() -> T:
-        async with Application.open(settings, reporter=TerminalReporter()) as app:
+        async with ledger.app.Application.open(settings, reporter=TerminalReporter()) as app:
             return await use_case(app)
 
     with export_spans(os.environ) if traced else nullcontext():
@@ -86,13 +92,19 @@ def create_stop_event(*signals: signal.Signals) -> asyncio.Event:
     return stop
 
 
-def configure_logging(level: LogLevel) -> None:
-    """Log to stderr, as text on a terminal and as JSON lines elsewhere. Libraries log warnings and errors only."""
+def configure_logging(level: LogLevel, *, structured: bool = True) -> None:
+    """Log to stderr. Libraries log warnings and errors only.
+
+    A ``structured`` log has timestamps, and is JSON unless stderr is a terminal. Otherwise, entries look like the other
+    messages of a command.
+    """
     logging.basicConfig(level=logging.WARNING, stream=sys.stderr, format="%(levelname)s %(name)s: %(message)s")
     for handler in logging.getLogger().handlers:
         handler.addFilter(_drop_resource_traceback)
     renderer: structlog.typing.Processor = structlog.processors.JSONRenderer()
-    if sys.stderr.isatty():
+    if not structured:
+        renderer = _render_plain
+    elif sys.stderr.isatty():
         # The default exception formatter prints local variables, which include tokens (G12).
         renderer = structlog.dev.ConsoleRenderer(
             colors="NO_COLOR" not in os.environ, exception_formatter=structlog.dev.plain_traceback
@@ -108,6 +120,14 @@ def configure_logging(level: LogLevel) -> None:
         wrapper_class=structlog.make_filtering_bound_logger(logging.getLevelNamesMapping()[level.upper()]),
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
     )
+
+
+def _render_plain(_logger: object, _method: str, entry: structlog.typing.EventDict) -> str:
+    del entry["timestamp"]
+    message, traceback = f"{entry.pop('level')}: {entry.pop('event')}", entry.pop("exception", None)
+    fields = ", ".join(f"{name}={value}" for name, value in entry.items())
+    line = escape_text(f"{message} ({fields})" if fields else message)
+    return f"{line}\n{traceback}" if traceback else line
 
 
 def _drop_resource_traceback(record: logging.LogRecord) -> bool:

@@ -1,47 +1,68 @@
-"""Options of the orders ``commit``, ``apply``, ``resume`` and ``stop``."""
+"""Options that several commands share."""
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from ledger.cli.terminal.output import OutputFormat
 from ledger.core.errors import UsageError
 
+if TYPE_CHECKING:
+    from ledger.app import Application
+
+_AS_COMMITTED = "See `apply`. Default: as committed."
+
+
+def _require_finite(seconds: float | None) -> float | None:
+    if seconds is not None and not math.isfinite(seconds):
+        raise typer.BadParameter(f"{seconds} is not a number of seconds.")
+    return seconds
+
+
 OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
 RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="<sync-name>/<run-id>, or just the run ID.")]
 UrlOption = Annotated[str | None, typer.Option("--url", help="Only the destination with this URL.")]
 BranchOption = Annotated[str | None, typer.Option("--branch", help="Only the destination with this branch.")]
+
+# Selecting a sync
+NameOption = Annotated[str | None, typer.Option("--name", help="Name of a sync below --directory.")]
+ConfigFileOption = Annotated[Path | None, typer.Option("--config-file", help="The sync's configuration file.")]
+DirectoryOption = Annotated[
+    Path | None, typer.Option("--directory", help="Where to search for --name. Default: the current directory.")
+]
+SyncBranchOption = Annotated[str | None, typer.Option("--branch", help="Branch of the sync's destination.")]
+
+# Committing a plan
 ChecksumOption = Annotated[
     str | None,
-    typer.Option("--expected-checksum", help="The reviewed plan checksum, as `show` prints it; required in scripts."),
+    typer.Option("--expected-checksum", help="Checksum of the reviewed plan, from `show`. Required in scripts."),
 ]
-
-
-def _storable(text: str | None) -> str | None:
-    """What a shell passes on in another encoding has no place in an event."""
-    if text is not None and any("\ud800" <= character <= "\udfff" for character in text):
-        raise UsageError(
-            checked="--reason and --actor",
-            expected="text in UTF-8",
-            found="bytes that are not UTF-8",
-            next_action="give it in UTF-8; check the locale of this terminal",
-        )
-    return text
-
-
-MAX_WAIT = 366 * 24 * 3600.0
-"""Seconds. Also what keeps ``nan`` and ``inf`` out."""
-
-ReasonOption = Annotated[
-    str, typer.Option("--reason", callback=_storable, help="Reason for the order; it is recorded.")
-]
+ReasonOption = Annotated[str, typer.Option("--reason", help="Reason to record in the ledger, such as a change number.")]
 ActorOption = Annotated[
-    str | None,
-    typer.Option("--actor", callback=_storable, help="Who gives the order (not authenticated); default: this user."),
+    str | None, typer.Option("--actor", help="Name to record in the ledger (not authenticated). Default: this user.")
 ]
+TargetUrlOption = Annotated[
+    str | None, typer.Option("--url", help="Destination to write to. Default: INFRAHUB_ADDRESS, then the plan's.")
+]
+TargetBranchOption = Annotated[str | None, typer.Option("--branch", help="Branch to write to. Default: the plan's.")]
+MovedConfigOption = Annotated[
+    Path | None, typer.Option("--config-file", help="The sync's configuration file, if it has moved since planning.")
+]
+WaitTimeoutOption = Annotated[
+    float | None,
+    typer.Option(
+        "--wait-timeout",
+        min=0,
+        callback=_require_finite,
+        help="Stop waiting after this many seconds and exit with 8. The run stays open.",
+    ),
+]
+
+# The policy of a commit
 OnUnknown = Literal["stop", "converge"]
 OnCrash = Literal["resume", "stop"]
 OnOverlap = Literal["warn", "refuse"]
@@ -57,38 +78,46 @@ OnOverlapOption = Annotated[
     typer.Option("--on-overlap", help="If another source has since written the same objects: warn, or refuse."),
 ]
 AllowStaleOption = Annotated[
-    bool, typer.Option("--allow-stale", help="Apply although this source has applied a newer plan since.")
+    bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
 ]
 AllowChangeOption = Annotated[
-    bool, typer.Option("--allow-destination-change", help="Apply to another destination than the plan was made for.")
+    bool,
+    typer.Option("--allow-destination-change", help="Apply even if the plan was made for a different destination."),
 ]
-OnUnknownAgain = Annotated[
-    OnUnknown | None, typer.Option("--on-unknown", help="As for commit; default: as committed.", show_default=False)
+
+# Changes to that policy when resuming
+OnUnknownOverride = Annotated[OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED)]
+OnCrashOverride = Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)]
+OnOverlapOverride = Annotated[OnOverlap | None, typer.Option("--on-overlap", help=_AS_COMMITTED)]
+AllowStaleOverride = Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)]
+AllowChangeOverride = Annotated[
+    bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)
 ]
-OnCrashAgain = Annotated[
-    OnCrash | None, typer.Option("--on-crash", help="As for commit; default: as committed.", show_default=False)
-]
-OnOverlapAgain = Annotated[
-    OnOverlap | None, typer.Option("--on-overlap", help="As for commit; default: as committed.", show_default=False)
-]
-AllowStaleAgain = Annotated[
-    bool | None,
-    typer.Option("--allow-stale/--no-allow-stale", help="As for commit; default: as committed.", show_default=False),
-]
-AllowChangeAgain = Annotated[
-    bool | None,
-    typer.Option(
-        "--allow-destination-change/--no-allow-destination-change",
-        help="As for commit; default: as committed.",
-        show_default=False,
-    ),
-]
-ConfigFileOption = Annotated[
-    Path | None, typer.Option("--config-file", help="The sync's configuration file, if it was moved.")
-]
-WaitTimeoutOption = Annotated[
-    float | None,
-    typer.Option(
-        "--wait-timeout", min=0, max=MAX_WAIT, help="Maximum wait in seconds; then the run stays open (exit code 8)."
-    ),
-]
+
+
+def select_config(app: Application, name: str | None, config_file: Path | None, directory: Path | None) -> Path:
+    """Return the configuration file that ``--name`` or ``--config-file`` selects, or raise ``UsageError``."""
+    if name is None and directory is not None:
+        raise build_unused_option_error("--directory", "without --name")
+    if name is None and config_file is not None:
+        return config_file
+    if name is not None and config_file is None:
+        return app.plans.find_config(name, directory or Path())
+    raise UsageError(
+        "No sync is named." if name is None else "--name and --config-file cannot be combined.",
+        checked="--name and --config-file",
+        expected="exactly one of them",
+        found="neither" if name is None else "both",
+        next_action="give either --config-file FILE or --name NAME",
+    )
+
+
+def build_unused_option_error(option: str, condition: str) -> UsageError:
+    """Return the error for an option that would be ignored. ``condition`` is a phrase such as "with --no-wait"."""
+    return UsageError(
+        f"{option} has no effect {condition}.",
+        checked=option,
+        expected="options that apply together",
+        found=f"{option} {condition}",
+        next_action=f"omit {option}",
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from typing import TYPE_CHECKING
 
 from rich.progress import (
     BarColumn,
@@ -18,8 +19,10 @@ from rich.progress import (
 )
 from rich.text import Text
 
-from ledger.app.context import ProgressCallback
 from ledger.cli.terminal.output import print_warning, stderr
+
+if TYPE_CHECKING:
+    from ledger.app.context import ProgressCallback
 
 LINE_INTERVAL = 10.0
 """Seconds between two progress lines when stderr is not a terminal."""

@@ -1,7 +1,7 @@
-"""stdout and stderr: data that cannot be written is an error, messages for people are not.
+"""Setup of stdout and stderr.
 
-A log on a full disk or a pipe that nobody reads must not end a run in the middle: what is said about an operation would
-decide what becomes of it. So stderr forgets what it cannot write.
+Failing to write data is an error. Failing to write a message is not: a full log disk or a closed pipe must not interrupt
+a run.
 """
 
 from __future__ import annotations
@@ -11,27 +11,26 @@ import os
 import sys
 
 
-class ForgivingOutput(io.RawIOBase):
-    """Writes to a descriptor; what the operating system does not take is dropped."""
+class BestEffortOutput(io.RawIOBase):
+    """Writes to a file descriptor and ignores errors. It never closes the descriptor."""
 
     def __init__(self, descriptor: int) -> None:
-        """The descriptor stays open when this is closed."""
         self._descriptor = descriptor
 
     def fileno(self) -> int:
-        """The descriptor, which is used to find the size of the terminal."""
+        """Return the file descriptor."""
         return self._descriptor
 
     def isatty(self) -> bool:
-        """Whether a person reads along."""
+        """Return whether the descriptor is a terminal."""
         return os.isatty(self._descriptor)
 
     def writable(self) -> bool:
-        """Always."""
+        """Return True."""
         return True
 
-    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # typeshed's Buffer is 3.12's
-        """All of the data, as far as anybody can tell."""
+    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # Buffer needs Python 3.12
+        """Write ``data``, or discard it if the write fails."""
         try:
             return os.write(self._descriptor, data)
         except OSError:
@@ -39,15 +38,15 @@ class ForgivingOutput(io.RawIOBase):
 
 
 def prepare_streams() -> None:
-    """A closed stream is an empty one, and what a terminal's encoding cannot show is shown escaped."""
+    """Replace closed streams with /dev/null, and escape characters that the encoding cannot represent."""
     sys.stdout = sys.stdout or open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     if sys.stderr is None:
-        sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - likewise
+        sys.stderr = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115 - open until the process ends
         return
     sys.stderr = io.TextIOWrapper(
-        io.BufferedWriter(ForgivingOutput(sys.stderr.fileno())),
+        io.BufferedWriter(BestEffortOutput(sys.stderr.fileno())),
         encoding=sys.stderr.encoding,
         errors="backslashreplace",
         line_buffering=True,

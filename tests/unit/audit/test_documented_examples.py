@@ -29,9 +29,7 @@ def _strip_parameters(path: str) -> str:
 @pytest.mark.parametrize("row", ROWS, ids=[row[0] for row in ROWS])
 def test_documented_interfaces_exist(row: list[str]) -> None:
     _, command, function, http = row
-    assert {text.split()[0] for text in _find_code_spans(command)} <= {
-        name for names in COMMANDS.values() for name in names
-    }
+    assert {text.split()[0] for text in _find_code_spans(command)} <= set(COMMANDS)
     for dotted in _find_code_spans(function):
         module, _, name = dotted.rpartition(".")
         target = getattr(importlib.import_module(module), name)

@@ -1,62 +1,43 @@
-"""A call imports the module of its command and finds all of them where it names none."""
+"""The list of commands and their lazy loading."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Sequence
+from importlib import import_module
 
 import pytest
 import typer
-import typer.core
-import typer.main
+from typer.main import get_group
 
-from ledger.cli.commands import COMMANDS, command_of, modules
-from ledger.cli.main import application
-
-
-def names(app: typer.Typer) -> list[str]:
-    root = typer.main.get_command(app)
-    assert isinstance(root, typer.core.TyperGroup)
-    return sorted(root.commands)
+from ledger.cli.commands import COMMANDS, SECTIONS
+from ledger.cli.main import main
 
 
-def test_the_table_says_what_each_module_adds() -> None:
-    for module, commands in COMMANDS.items():
+def test_every_registered_command_is_listed() -> None:
+    for module in {module for module, _ in COMMANDS.values()}:
         app = typer.Typer()
-        (found,) = modules((commands[0],))
-        found.register(app)
-        assert found.__name__ == f"ledger.cli.{module}"
-        added = [command.name for command in app.registered_commands] + [group.name for group in app.registered_groups]
-        assert added == list(commands)
+        import_module(f"ledger.cli.commands.{module}").register(app)
+        assert set(get_group(app).commands) == {name for name in COMMANDS if COMMANDS[name][0] == module}
 
 
-@pytest.mark.parametrize(
-    ("arguments", "command"),
-    [
-        (("plan", "show"), "plan"),
-        (("--config", "show", "plan"), "plan"),
-        (("--config=show", "-v", "plan"), "plan"),
-        (("--verbose", "--config", "x", "runs", "list"), "runs"),
-        (("--help",), "--help"),
-        (("--config", "plan"), None),
-        (("-v",), None),
-        ((), None),
-    ],
-)
-def test_the_command_stands_behind_the_global_options(arguments: Sequence[str], command: str | None) -> None:
-    assert command_of(arguments) == command
+def test_help_groups_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--help"]) == 0
+    text = capsys.readouterr().out
+    for title, commands in SECTIONS.items():
+        section = text.split(f"{title}:\n")[1].split("\n\n")[0]
+        assert all(f"  {name} " in section for name, _, _ in commands)
 
 
-@pytest.mark.parametrize("arguments", [(), ("--help",), ("plna",), ("-x", "plan"), ("--config", "plan")])
-def test_where_no_command_is_known_all_are_there(arguments: Sequence[str]) -> None:
-    assert names(application(arguments)) == sorted(name for commands in COMMANDS.values() for name in commands)
+def test_unknown_command_suggests_close_match(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["aply"]) == 64
+    assert "did you mean apply" in capsys.readouterr().err
 
 
-def test_a_plan_waits_for_the_modules_of_no_other_command() -> None:
-    code = "import sys; from ledger.cli.main import main; main(['plan', '--help']); print(*sys.modules)"
-    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    loaded = ran.stdout.splitlines()[-1].split()
-    assert "ledger.cli.commands.plan" in loaded
-    assert not {f"ledger.cli.{module}" for module in COMMANDS if module != "plan_commands"} & set(loaded)
-    assert not {"asyncpg", "infrahub_sdk", "ledger.audit", "opentelemetry.sdk"} & set(loaded)
+@pytest.mark.parametrize(("arguments", "modules"), [(["--help"], set()), (["plan", "--help"], {"plan"})])
+def test_help_imports_no_heavy_library(arguments: list[str], modules: set[str]) -> None:
+    code = f"import sys; from ledger.cli.main import main; main({arguments}); print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    loaded = set(result.stdout.splitlines()[-1].split())
+    assert {name.rpartition(".")[2] for name in loaded if name.startswith("ledger.cli.commands.")} == modules
+    assert not {"asyncpg", "infrahub_sdk", "ledger.audit", "opentelemetry.sdk", "pyarrow", "fastapi"} & loaded

@@ -80,14 +80,14 @@ def test_where_folding_is_not_enough_columns_are_left_out_as_ever(monkeypatch: p
 
 
 def _commands() -> list[tuple[str, ...]]:
-    root = typer.main.get_command(program.application())
+    root = typer.main.get_command(program.build_cli())
     return [(), *((name,) for name in root.commands), ("runs", "show")]  # type: ignore[attr-defined] # root is a group
 
 
 @pytest.mark.parametrize("command", _commands(), ids=" ".join)
 def test_the_help_of_each_command_names_its_options_in_full_at_80_columns(command: tuple[str, ...]) -> None:
     narrow = {"COLUMNS": "80", "TERMINAL_WIDTH": "80"}
-    shown = CliRunner().invoke(program.application(), [*command, "--help"], env=narrow)
+    shown = CliRunner().invoke(program.build_cli(), [*command, "--help"], env=narrow)
     assert shown.exit_code == 0
     assert "…" not in shown.output
     # dots that say "and more of these" are no cut
