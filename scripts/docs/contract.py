@@ -1,4 +1,4 @@
-"""Makes ``docs/development/generated/contract.md``: what the sandbox is compared with a real server in, and where the two may differ.
+"""Generate ``docs/development/generated/contract.md``: the contract cases and the known differences.
 
 ``python -m scripts.docs.contract`` writes the page; a test fails while the page is stale.
 """
@@ -11,9 +11,9 @@ from typing import Any
 
 from scripts.paths import ROOT
 from tests.contract.harness.catalog import CASES, Case, groups
-from tests.contract.harness.known_differences import INTENDED
+from tests.contract.harness.known_differences import KNOWN_DIFFERENCES
 from tests.contract.harness.not_compared import NOT_COMPARED
-from tests.contract.harness.recording import read_answers, recorded_version
+from tests.contract.harness.recording import read_recording, recorded_version
 
 PAGE = ROOT / "docs/development/generated/contract.md"
 
@@ -43,9 +43,9 @@ Record anew after a change of cases or of the pinned server, with a test server'
 
 def render() -> str:
     """The page."""
-    answers = read_answers()
+    answers = read_recording()
     steps = sum(len(transcript) for transcript in answers.values())
-    head = _HEAD.format(version=recorded_version(), cases=len(CASES), steps=steps, intended=len(INTENDED))
+    head = _HEAD.format(version=recorded_version(), cases=len(CASES), steps=steps, intended=len(KNOWN_DIFFERENCES))
     lines = [
         head + "## What is compared",
         "",
@@ -54,7 +54,7 @@ def render() -> str:
     ]
     lines += [_group(name, cases, answers) for name, cases in groups()]
     lines += ["", "## Intended differences", "", "| case | place | why |", "| --- | --- | --- |"]
-    lines += [f"| {entry.case} | `{entry.where}` | {entry.reason} |" for entry in INTENDED]
+    lines += [f"| {entry.case} | `{entry.where}` | {entry.reason} |" for entry in KNOWN_DIFFERENCES]
     lines += ["", "## Not compared", "", "| what | why | in its place |", "| --- | --- | --- |"]
     lines += [f"| {_cell(item.what)} | {_cell(item.why)} | {_cell(item.instead)} |" for item in NOT_COMPARED]
     lines += [
@@ -66,12 +66,12 @@ def render() -> str:
     ]
     lines += ["| case | shows |", "| --- | --- |"]
     lines += [
-        f"| {case.name} | {_cell(case.shows.removeprefix('[haz] '))} |" for case in CASES.values() if _hurts(case)
+        f"| {case.name} | {_cell(case.description.removeprefix('[haz] '))} |" for case in CASES.values() if _hurts(case)
     ]
     lines += ["", "## All cases", ""]
     for name, cases in groups():
         lines += [f"### {name}", "", "| case | shows |", "| --- | --- |"]
-        lines += [f"| {case.label} | {_cell(case.shows)} |" for case in cases]
+        lines += [f"| {case.label} | {_cell(case.description)} |" for case in cases]
         lines.append("")
     return "\n".join(lines).rstrip() + "\n"
 
@@ -92,7 +92,7 @@ def _codes(step: dict[str, Any]) -> list[str]:
 
 
 def _hurts(case: Case) -> bool:
-    return case.shows.startswith("[haz]")
+    return case.description.startswith("[haz]")
 
 
 def _cell(text: str) -> str:

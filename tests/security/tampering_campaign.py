@@ -28,7 +28,7 @@ from ledger.audit.export.verifier import verify_export
 from ledger.audit.export.writer import export_binding
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from tests.support.fakes.unbatched_ledger import OneByOne
+from tests.support.fakes.unbatched_ledger import UnbatchedLedger
 from tests.support.ledgers.audit_scenario import record_audit_scenario
 from tests.support.ledgers.forged_exports import ForgedExport, forge
 from tests.support.ledgers.inbox_scenario import record_inbox_scenario
@@ -135,7 +135,7 @@ async def _run_trial(
         await admin.close()
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
         reports = [await verify_binding(ledger, BINDING, checkpoints=trusted) for trusted in ([], [external])]
-        unbatched: Any = OneByOne(ledger)
+        unbatched: Any = UnbatchedLedger(ledger)
         if [await verify_binding(unbatched, BINDING, checkpoints=trusted) for trusted in ([], [external])] != reports:
             raise AssertionError(f"{edit.description}: the batched and unbatched reports differ")
     without_checkpoint, with_checkpoint = (

@@ -1,1 +1,4 @@
-"""The destination's contract: conversations that run alike against the sandbox and against a real Infrahub."""
+"""Contract cases, which run unchanged against the sandbox and a real Infrahub.
+
+A case's function name is its key in the recording. "[haz]" marks behavior that is hazardous for a client.
+"""

@@ -1,9 +1,9 @@
-"""Credentials, permissions, and the REST side."""
+"""Credentials, permissions and the REST API."""
 
 from __future__ import annotations
 
 from tests.contract.harness.case import case
-from tests.contract.harness.session import Talk, values
+from tests.contract.harness.session import Session, values
 
 _WRITE = "mutation A($data: ProbeTagUpsertInput!) { ProbeTagUpsert(data: $data) { ok object { id } } }"
 _READ = 'query { ProbeTag(name__value: "not there") { count } }'
@@ -14,30 +14,30 @@ _READS = {
     "values": "count edges { node { id name { value } } }",
     "peers": "count edges { node { id tags { count edges { node { id } } } } }",
 }
-"""From what tells least of an object to what tells most."""
+"""Selections, from the least to the most revealing."""
 _JSON = {"content-type": "application/json"}
 
 
-def _read_all(t: Talk, headers: dict[str, str], *, branch: str | None = None) -> None:
-    """Read an object that is there."""
+def _read_all(t: Session, headers: dict[str, str], *, branch: str | None = None) -> None:
+    """Read an existing object."""
     tag = t.write("ProbeTagUpsert", values(name=t.name("tag")), branch=branch).id
     site = {**values(name=t.name("site"), asset=t.name("site")), "tags": [{"id": tag}]}
     t.write("ProbeSiteUpsert", site, branch=branch)
-    for call, below in _READS.items():
-        text = f"query R($name: String) {{ ProbeSite(name__value: $name) {{ {below} }} }}"
+    for call, selection in _READS.items():
+        text = f"query R($name: String) {{ ProbeSite(name__value: $name) {{ {selection} }} }}"
         t.post(text, {"name": t.name("site")}, branch=branch, headers=headers, call=call)
 
 
 @case("access")
-def none(t: Talk) -> None:
-    """Without a credential: reads are answered, writes are not."""
+def none(t: Session) -> None:
+    """An anonymous client can read, but not write."""
     _read_all(t, _JSON)
     t.post(_WRITE, {"data": values(name=t.name())}, headers=_JSON, call="a write")
     t.find("ProbeTag", {"name__value": t.name()}, "id")
 
 
 @case("access")
-def wrong_key(t: Talk) -> None:
+def wrong_key(t: Session) -> None:
     """A wrong key is refused for reads too."""
     headers = {**_JSON, "X-INFRAHUB-KEY": "wrong"}
     t.post(_READ, headers=headers, call="a read")
@@ -45,7 +45,7 @@ def wrong_key(t: Talk) -> None:
 
 
 @case("access")
-def wrong_bearer(t: Talk) -> None:
+def wrong_bearer(t: Session) -> None:
     """A wrong bearer token."""
     headers = {**_JSON, "Authorization": "Bearer wrong"}
     t.post(_READ, headers=headers, call="a read")
@@ -53,27 +53,27 @@ def wrong_bearer(t: Talk) -> None:
 
 
 @case("access")
-def empty_key(t: Talk) -> None:
+def empty_key(t: Session) -> None:
     """An empty key."""
     t.post(_WRITE, {"data": values(name=t.name())}, headers={**_JSON, "X-INFRAHUB-KEY": ""}, call="a write")
 
 
-def _of_reader(t: Talk) -> dict[str, str]:
-    return {**_JSON, "X-INFRAHUB-KEY": t.place.reader_token}
+def _of_reader(t: Session) -> dict[str, str]:
+    return {**_JSON, "X-INFRAHUB-KEY": t.target.reader_token}
 
 
 @case("access")
-def expired_token(t: Talk) -> None:
-    """A token of the API that has expired is a wrong one."""
-    headers = {**_JSON, "X-INFRAHUB-KEY": t.place.old_token}
+def expired_token(t: Session) -> None:
+    """An expired API token is treated as invalid."""
+    headers = {**_JSON, "X-INFRAHUB-KEY": t.target.old_token}
     t.post(_READ, headers=headers, call="a read")
     t.post(_WRITE, {"data": values(name=t.name())}, headers=headers, call="a write")
     t.send("GET", "/api/schema/summary", headers=headers, call="summary")
 
 
 @case("access")
-def account_without_a_role_reads(t: Talk) -> None:
-    """An account without a role may count objects and make a branch; what it may see of an object, and of a schema."""
+def account_without_a_role_reads(t: Session) -> None:
+    """An account without a role can count objects and create a branch, but has limited read access."""
     _read_all(t, _of_reader(t))
     reply = t.send("GET", "/api/schema/summary", headers=_of_reader(t), call="summary", shown=False)
     t.note("summary", reply.status)
@@ -83,8 +83,8 @@ def account_without_a_role_reads(t: Talk) -> None:
 
 
 @case("access")
-def account_without_a_role_reads_main(t: Talk) -> None:
-    """The same on the default branch, and what is there for nobody."""
+def account_without_a_role_reads_main(t: Session) -> None:
+    """Reads by an account without a role on the default branch."""
     _read_all(t, _of_reader(t), branch="main")
     t.post(_READ, branch="main", headers=_of_reader(t), call="what is not there")
     text = 'query { ProbeTag(name__value: "not there") { edges { node { name { value } } } } }'
@@ -94,8 +94,8 @@ def account_without_a_role_reads_main(t: Talk) -> None:
 
 
 @case("access")
-def account_without_a_role_writes_to_a_branch(t: Talk) -> None:
-    """[haz] HTTP 403 with data null and no path: nothing ran, and each write names the permissions that it needs."""
+def account_without_a_role_writes_to_a_branch(t: Session) -> None:
+    """[haz] A forbidden write returns HTTP 403 with null data and no path, and lists the missing permissions."""
     tag = t.write("ProbeTagUpsert", values(name=t.name("there"))).id
     inputs = {
         "ProbeTagUpsert": values(name=t.name()),
@@ -117,33 +117,33 @@ def account_without_a_role_writes_to_a_branch(t: Talk) -> None:
 
 
 @case("access")
-def account_without_a_role_writes_to_main(t: Talk) -> None:
-    """On the default branch that is what is said, whatever is written."""
+def account_without_a_role_writes_to_main(t: Session) -> None:
+    """Every forbidden write on the default branch gets the same message."""
     t.post(_WRITE, {"data": values(name=t.name())}, branch="main", headers=_of_reader(t), call="a write")
     t.find("ProbeTag", {"name__value": t.name()}, "id", branch="main")
 
 
 @case("access")
-def account_without_a_role_and_a_bad_document(t: Talk) -> None:
-    """Which is said first: no permission, or an unknown field."""
-    for branch in ("main", t.place.branch):
+def account_without_a_role_and_a_bad_document(t: Session) -> None:
+    """Precedence of a missing permission and an unknown field."""
+    for branch in ("main", t.target.branch):
         t.post(_WRITE, {"data": values(nothing=1)}, branch=branch, headers=_of_reader(t), call="an unknown field")
 
 
 @case("access")
-def none_beside_a_bad_document(t: Talk) -> None:
-    """Which is said first: no credential, or an unknown field."""
+def none_beside_a_bad_document(t: Session) -> None:
+    """Precedence of a missing credential and an unknown field."""
     t.post(_WRITE, {"data": values(nothing=1)}, headers=_JSON, call="a write")
 
 
 @case("access")
-def wrong_key_on_an_unknown_branch(t: Talk) -> None:
-    """Which is said first: a wrong key, or an unknown branch."""
+def wrong_key_on_an_unknown_branch(t: Session) -> None:
+    """Precedence of an invalid token and an unknown branch."""
     t.post(_READ, branch="nope", headers={**_JSON, "X-INFRAHUB-KEY": "wrong"}, call="a read")
 
 
 @case("access")
-def schema_without_a_key(t: Talk) -> None:
+def schema_without_a_key(t: Session) -> None:
     """The schema is readable without a key; with a wrong one it is not."""
     for label, headers in (("none", {}), ("wrong", {"X-INFRAHUB-KEY": "wrong"})):
         reply = t.send("GET", "/api/schema", call=f"schema, key: {label}", headers=headers, shown=False)
@@ -151,15 +151,15 @@ def schema_without_a_key(t: Talk) -> None:
 
 
 @case("access")
-def schema_of_an_unknown_branch(t: Talk) -> None:
-    """The schema of a branch that is not there."""
+def schema_of_an_unknown_branch(t: Session) -> None:
+    """The schema of an unknown branch."""
     t.send("GET", "/api/schema?branch=nope", call="schema of nope")
 
 
 @case("access")
-def schema_hash(t: Talk) -> None:
-    """The summary's hash is the schema's own, and that of a new branch is the one of main."""
-    for branch in ("main", t.place.branch):
+def schema_hash(t: Session) -> None:
+    """The summary has the schema's hash, which a new branch shares with main."""
+    for branch in ("main", t.target.branch):
         reply = t.send("GET", f"/api/schema/summary?branch={branch}", call="summary", shown=False)
         whole = t.send("GET", f"/api/schema?branch={branch}", call="schema", shown=False)
         t.note("keys", sorted(reply.document))
@@ -167,18 +167,18 @@ def schema_hash(t: Talk) -> None:
 
 
 @case("access")
-def schema_hash_of_an_unknown_branch(t: Talk) -> None:
-    """The summary of a branch that is not there."""
+def schema_hash_of_an_unknown_branch(t: Session) -> None:
+    """The schema summary of an unknown branch."""
     t.send("GET", "/api/schema/summary?branch=nope", call="summary of nope")
 
 
 @case("access")
-def info(t: Talk) -> None:
-    """Version and deployment id answer without a token."""
+def info(t: Session) -> None:
+    """The version and deployment id are readable without a token."""
     t.send("GET", "/api/info", call="info", headers={})
 
 
 @case("access")
-def unknown_route(t: Talk) -> None:
-    """A path that is not there."""
+def unknown_route(t: Session) -> None:
+    """An unknown path."""
     t.send("GET", "/api/nothing", call="an unknown route")

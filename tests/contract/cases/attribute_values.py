@@ -1,4 +1,4 @@
-"""Every kind of attribute with its edges: sent as a variable, read back, sent again."""
+"""Edge cases of every attribute kind: sent, read back and sent again."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ from typing import Any
 
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.session import Talk, values
+from tests.contract.harness.session import Session, values
 
 
-def _sent(field: str, value: Any) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _sent(field: str, value: Any) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         read = f"{field} {{ value }}"
-        reply = t.write("ProbeValueUpsert", values(name=t.name(), **{field: value}), below=f"ok object {{ id {read} }}")
+        reply = t.write(
+            "ProbeValueUpsert", values(name=t.name(), **{field: value}), selection=f"ok object {{ id {read} }}"
+        )
         if not reply.ok:
             return
         before = t.read("ProbeValue", reply.id, f"{field} {{ value updated_at }}").node
@@ -21,7 +23,7 @@ def _sent(field: str, value: Any) -> Callable[[Talk], None]:
         after = t.read("ProbeValue", reply.id, f"{field} {{ value updated_at }}").node
         t.note("the same value again moved a time", before != after)
 
-    return hold
+    return run
 
 
 for _field, _values in VALUES.items():
@@ -55,17 +57,21 @@ _CHANGES: tuple[tuple[str, str, Any, Any], ...] = (
 )
 
 
-def _changed(field: str, before: Any, after: Any) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _changed(field: str, before: Any, after: Any) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         read = f"{field} {{ value updated_at }}"
-        made = t.write("ProbeValueUpsert", values(name=t.name(), **{field: before})).id
-        first = t.read("ProbeValue", made, read).node
+        created = t.write("ProbeValueUpsert", values(name=t.name(), **{field: before})).id
+        first = t.read("ProbeValue", created, read).node
         t.write(
-            "ProbeValueUpsert", {"id": made, **values(**{field: after})}, below=f"ok object {{ {field} {{ value }} }}"
+            "ProbeValueUpsert",
+            {"id": created, **values(**{field: after})},
+            selection=f"ok object {{ {field} {{ value }} }}",
         )
-        t.note("a time moved", first[field]["updated_at"] != t.read("ProbeValue", made, read).node[field]["updated_at"])
+        t.note(
+            "a time moved", first[field]["updated_at"] != t.read("ProbeValue", created, read).node[field]["updated_at"]
+        )
 
-    return hold
+    return run
 
 
 for _field, _label, _before, _after in _CHANGES:
@@ -82,15 +88,15 @@ _KEYS: tuple[tuple[str, str, str], ...] = (
 )
 
 
-def _two_keys(first: str, second: str) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _two_keys(first: str, second: str) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         for text in (first, second):
             t.write("ProbeTagUpsert", values(name=t.name(text)))
         for text in (first, second):
             t.find("ProbeTag", {"name__value": t.name(text)}, "name { value }")
             t.find("ProbeTag", {"hfid": [t.name(text)]}, "name { value }")
 
-    return hold
+    return run
 
 
 for _label, _first, _second in _KEYS:
@@ -98,73 +104,73 @@ for _label, _first, _second in _KEYS:
 
 
 @case("keys")
-def spelling_of_an_address(t: Talk) -> None:
-    """A key with a normal form: another spelling is the same object; a look-up needs the normal form."""
-    t.write("ProbeAddressUpsert", values(address="2001:db8::77"), below="ok object { id hfid }")
-    t.write("ProbeAddressUpsert", values(address="2001:DB8:0::77/128"), below="ok object { id hfid }")
+def spelling_of_an_address(t: Session) -> None:
+    """A write normalizes the key, but a filter needs the normalized form."""
+    t.write("ProbeAddressUpsert", values(address="2001:db8::77"), selection="ok object { id hfid }")
+    t.write("ProbeAddressUpsert", values(address="2001:DB8:0::77/128"), selection="ok object { id hfid }")
     for text in ("2001:db8::77", "2001:db8::77/128", "2001:DB8::77/128"):
         t.find("ProbeAddress", {"address__value": text}, "hfid")
 
 
 @case("keys")
-def text_null_as_a_key(t: Talk) -> None:
-    """[haz] The text NULL as a key: reads back null, and is found by what it was sent as."""
-    made = t.write("ProbeTagUpsert", values(name="NULL"), below="ok object { id hfid name { value } }")
-    t.read("ProbeTag", made.id, "hfid display_label name { value }")
+def text_null_as_a_key(t: Session) -> None:
+    """[haz] The key "NULL" reads back as null, but is found by its original text."""
+    created = t.write("ProbeTagUpsert", values(name="NULL"), selection="ok object { id hfid name { value } }")
+    t.read("ProbeTag", created.id, "hfid display_label name { value }")
     t.write("ProbeTagUpsert", values(name="NULL"))
     t.find("ProbeTag", {"hfid": ["NULL"]}, "hfid")
-    t.write("ProbeTagDelete", {"id": made.id})
+    t.write("ProbeTagDelete", {"id": created.id})
 
 
 @case("keys")
-def empty_key(t: Talk) -> None:
+def empty_key(t: Session) -> None:
     """An empty text as a key."""
-    made = t.write("ProbeTagUpsert", values(name=""), below="ok object { id hfid }")
-    t.write("ProbeTagUpsert", values(name=""), below="ok object { id hfid }")
+    created = t.write("ProbeTagUpsert", values(name=""), selection="ok object { id hfid }")
+    t.write("ProbeTagUpsert", values(name=""), selection="ok object { id hfid }")
     t.find("ProbeTag", {"name__value": ""}, "hfid display_label")
-    t.write("ProbeTagDelete", {"id": made.id})
+    t.write("ProbeTagDelete", {"id": created.id})
 
 
 @case("value-several")
-def faults_fan_out(t: Talk) -> None:
+def faults_fan_out(t: Session) -> None:
     """Several bad fields: one error each, with a path of its own."""
     t.write("ProbeValueUpsert", values(name=t.name(), sized="x", bounded=0, host="x", code="x", choice="x"))
 
 
 @case("value-several")
-def faults_and_an_enum(t: Talk) -> None:
-    """A fault that names no field ends the checks."""
+def faults_and_an_enum(t: Session) -> None:
+    """An error without a field stops validation."""
     t.write("ProbeValueUpsert", values(name=t.name(), sized="x", role="x", bounded=0))
 
 
 @case("value-several")
-def faults_and_a_long_text(t: Talk) -> None:
-    """A long text beside bad fields."""
+def faults_and_a_long_text(t: Session) -> None:
+    """An oversized text together with other invalid fields."""
     t.write("ProbeValueUpsert", values(name=t.name(), plain="x" * 5000, sized="x"))
 
 
 @case("value-several")
-def attribute_named_like_a_method(t: Talk) -> None:
+def attribute_named_like_a_method(t: Session) -> None:
     """[haz] An attribute named ``items``: the object can be created, and never updated."""
-    made = t.write("ProbeWordUpsert", values(name=t.name(), items=["a"])).id
-    t.write("ProbeWordUpsert", {"id": made, **values(items=["b"])})
-    t.write("ProbeWordUpsert", {"id": made, **values(name=t.name("b"))})
-    t.read("ProbeWord", made, "name { value } items { value }")
+    created = t.write("ProbeWordUpsert", values(name=t.name(), items=["a"])).id
+    t.write("ProbeWordUpsert", {"id": created, **values(items=["b"])})
+    t.write("ProbeWordUpsert", {"id": created, **values(name=t.name("b"))})
+    t.read("ProbeWord", created, "name { value } items { value }")
 
 
 @case("value-several")
-def attribute_named_keys(t: Talk) -> None:
-    """[haz] An attribute named ``keys``: likewise."""
-    made = t.write("ProbeKeysUpsert", values(name=t.name(), keys="a")).id
+def attribute_named_keys(t: Session) -> None:
+    """[haz] With an attribute named ``keys``, an object can be created but never updated."""
+    created = t.write("ProbeKeysUpsert", values(name=t.name(), keys="a")).id
     for mutation in ("ProbeKeysUpsert", "ProbeKeysUpdate"):
-        t.write(mutation, {"id": made, **values(keys="b")})
-        t.write(mutation, {"id": made, **values(name=t.name("b"))})
+        t.write(mutation, {"id": created, **values(keys="b")})
+        t.write(mutation, {"id": created, **values(name=t.name("b"))})
     t.write("ProbeKeysUpsert", values(name=t.name(), keys="b"))
-    t.read("ProbeKeys", made, "name { value } keys { value }")
+    t.read("ProbeKeys", created, "name { value } keys { value }")
 
 
 @case("value-several")
-def attribute_named_get(t: Talk) -> None:
+def attribute_named_get(t: Session) -> None:
     """[haz] An attribute named ``get``: every write crashes, and nothing is written."""
     for mutation in ("ProbeGettingUpsert", "ProbeGettingCreate"):
         t.write(mutation, values(name=t.name()))
@@ -173,44 +179,44 @@ def attribute_named_get(t: Talk) -> None:
 
 
 @case("value-several")
-def kind_named_after_an_update(t: Talk) -> None:
+def kind_named_after_an_update(t: Session) -> None:
     """[haz] "Update" in the name of a kind: an upsert is an update and creates nothing."""
     t.write("ProbeFirmwareUpdateUpsert", values(name=t.name()))
     t.find("ProbeFirmwareUpdate", {"name__value": t.name()}, "id")
-    made = t.write("ProbeFirmwareUpdateCreate", values(name=t.name(), description="a")).id
+    created = t.write("ProbeFirmwareUpdateCreate", values(name=t.name(), description="a")).id
     t.write("ProbeFirmwareUpdateUpsert", values(name=t.name(), description="b"))
-    t.write("ProbeFirmwareUpdateUpsert", {"id": made, **values(description="c")})
-    t.write("ProbeFirmwareUpdateUpdate", {"id": made, **values(name=t.name("b"))})
-    t.read("ProbeFirmwareUpdate", made, "name { value } description { value }")
-    t.write("ProbeFirmwareUpdateDelete", {"id": made})
-    t.read("ProbeFirmwareUpdate", made, "id")
+    t.write("ProbeFirmwareUpdateUpsert", {"id": created, **values(description="c")})
+    t.write("ProbeFirmwareUpdateUpdate", {"id": created, **values(name=t.name("b"))})
+    t.read("ProbeFirmwareUpdate", created, "name { value } description { value }")
+    t.write("ProbeFirmwareUpdateDelete", {"id": created})
+    t.read("ProbeFirmwareUpdate", created, "id")
 
 
 @case("value-several")
-def kind_named_after_a_create(t: Talk) -> None:
+def kind_named_after_a_create(t: Session) -> None:
     """[haz] "Create" in the name of a kind: every mutation is a create, the one that deletes as well."""
-    made = t.write("ProbeLatelyCreatedUpsert", values(name=t.name())).id
+    created = t.write("ProbeLatelyCreatedUpsert", values(name=t.name())).id
     t.write("ProbeLatelyCreatedUpsert", values(name=t.name(), description="b"))
-    t.write("ProbeLatelyCreatedUpsert", {"id": made, **values(description="c")})
-    t.write("ProbeLatelyCreatedUpdate", {"id": made, **values(name=t.name("b"))})
-    t.write("ProbeLatelyCreatedDelete", {"id": made})
+    t.write("ProbeLatelyCreatedUpsert", {"id": created, **values(description="c")})
+    t.write("ProbeLatelyCreatedUpdate", {"id": created, **values(name=t.name("b"))})
+    t.write("ProbeLatelyCreatedDelete", {"id": created})
     t.find("ProbeLatelyCreated", {"name__value": t.name("b")}, "id")
-    t.read("ProbeLatelyCreated", made, "name { value } description { value }")
+    t.read("ProbeLatelyCreated", created, "name { value } description { value }")
 
 
 @case("value-several")
-def attributes_named_like_other_methods(t: Talk) -> None:
-    """The other methods of a mapping are names like any others."""
+def attributes_named_like_other_methods(t: Session) -> None:
+    """Other dict method names are safe as attribute names."""
     names = ("values", "update", "pop", "popitem", "copy", "clear", "setdefault", "fromkeys")
-    made = t.write("ProbeMethodsUpsert", values(name=t.name(), **dict.fromkeys(names, "a"))).id
+    created = t.write("ProbeMethodsUpsert", values(name=t.name(), **dict.fromkeys(names, "a"))).id
     t.write("ProbeMethodsUpsert", values(name=t.name(), **dict.fromkeys(names, "b")))
-    t.write("ProbeMethodsUpsert", {"id": made, **values(pop="c")})
-    t.read("ProbeMethods", made, " ".join(f"{name} {{ value }}" for name in names))
+    t.write("ProbeMethodsUpsert", {"id": created, **values(pop="c")})
+    t.read("ProbeMethods", created, " ".join(f"{name} {{ value }}" for name in names))
 
 
 @case("value-several")
-def passwords(t: Talk) -> None:
+def passwords(t: Session) -> None:
     """A Password is stored as sent, a HashedPassword is not."""
-    made = t.write("ProbeValueUpsert", values(name=t.name(), secret="s3cret", hashed="s3cret")).id
-    node = t.find("ProbeValue", {"ids": [made]}, "secret { value }").node
+    created = t.write("ProbeValueUpsert", values(name=t.name(), secret="s3cret", hashed="s3cret")).id
+    node = t.find("ProbeValue", {"ids": [created]}, "secret { value }").node
     t.note("the secret reads back", node["secret"]["value"] == "s3cret")

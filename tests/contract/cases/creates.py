@@ -3,41 +3,43 @@
 from __future__ import annotations
 
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.objects import a_device, a_port, a_site, a_tag, a_vlan
-from tests.contract.harness.session import Talk, peer, peers, values
+from tests.contract.harness.objects import create_device, create_port, create_site, create_tag, create_vlan
+from tests.contract.harness.session import Session, peer, peers, values
 
 
 @case("create")
-def key_exists(t: Talk) -> None:
-    """Create never converges: the constraint is named, not the holder."""
+def key_exists(t: Session) -> None:
+    """Create never converges. The error names the constraint, not the conflicting object."""
     t.write("ProbeTagCreate", values(name=t.name()))
     t.write("ProbeTagCreate", values(name=t.name(), description="x"))
 
 
 @case("create")
-def key_across_a_relationship_exists(t: Talk) -> None:
+def key_across_a_relationship_exists(t: Session) -> None:
     """The label of a constraint across a relationship."""
-    site = a_site(t)
+    site = create_site(t)
     t.write("ProbeVlanCreate", {**values(vid=1), "site": peer(site)})
     t.write("ProbeVlanCreate", {**values(vid=1), "site": peer(site)})
 
 
 @case("create")
-def answer(t: Talk) -> None:
-    """What a create answers with."""
-    below = "ok object { id hfid display_label name { value is_default updated_at } description { value is_default } }"
-    t.write("ProbeTagCreate", values(name=t.name()), below=below)
+def answer(t: Session) -> None:
+    """The response to a create."""
+    selection = (
+        "ok object { id hfid display_label name { value is_default updated_at } description { value is_default } }"
+    )
+    t.write("ProbeTagCreate", values(name=t.name()), selection=selection)
 
 
 @case("own-id")
-def taken(t: Talk) -> None:
-    """An id of ours is used."""
+def taken(t: Session) -> None:
+    """A client id is accepted."""
     t.write("ProbeTagCreate", {"id": t.new_id(), **values(name=t.name())})
 
 
 @case("own-id")
-def repeated(t: Talk) -> None:
-    """The same create again: in use, said before the uniqueness that is violated too."""
+def repeated(t: Session) -> None:
+    """A repeated create reports the id as in use before it checks uniqueness."""
     own = t.new_id()
     t.write("ProbeTagCreate", {"id": own, **values(name=t.name())})
     t.write("ProbeTagCreate", {"id": own, **values(name=t.name())})
@@ -45,9 +47,9 @@ def repeated(t: Talk) -> None:
 
 
 @case("own-id")
-def repeated_for_a_constraint_alone(t: Talk) -> None:
-    """A kind keyed by a constraint alone: in use, and the object is there."""
-    own, device = t.new_id(), a_device(t)
+def repeated_for_a_constraint_alone(t: Session) -> None:
+    """A repeated create of a constraint-only kind reports the id as in use."""
+    own, device = t.new_id(), create_device(t)
     data = {"id": own, **values(name="p1"), "device": peer(device)}
     t.write("ProbePortCreate", data)
     t.write("ProbePortCreate", data)
@@ -55,8 +57,8 @@ def repeated_for_a_constraint_alone(t: Talk) -> None:
 
 
 @case("own-id")
-def repeated_without_any_key(t: Talk) -> None:
-    """A kind without any key: in use, one object."""
+def repeated_without_any_key(t: Session) -> None:
+    """A repeated create of a keyless kind reports the id as in use."""
     own = t.new_id()
     t.write("ProbeLogCreate", {"id": own, **values(entry=t.name())})
     t.write("ProbeLogCreate", {"id": own, **values(entry=t.name())})
@@ -64,9 +66,9 @@ def repeated_without_any_key(t: Talk) -> None:
 
 
 @case("own-id")
-def of_a_deleted_object(t: Talk) -> None:
+def of_a_deleted_object(t: Session) -> None:
     """A deleted object's id stays in use: 'in use' does not mean that the create arrived."""
-    own, device = t.new_id(), a_device(t)
+    own, device = t.new_id(), create_device(t)
     data = {"id": own, **values(name="p1"), "device": peer(device)}
     t.write("ProbePortCreate", data)
     t.write("ProbePortDelete", {"id": own})
@@ -75,15 +77,15 @@ def of_a_deleted_object(t: Talk) -> None:
 
 
 @case("own-id")
-def of_another_kind(t: Talk) -> None:
+def of_another_kind(t: Session) -> None:
     """An id that an object of another kind has."""
-    tag = a_tag(t)
+    tag = create_tag(t)
     t.write("ProbeLogCreate", {"id": tag, **values(entry="x")})
     t.read("ProbeLog", tag, "id")
 
 
 @case("own-id")
-def of_another_branch(t: Talk) -> None:
+def of_another_branch(t: Session) -> None:
     """An id that is in use on another branch only."""
     own, other = t.new_id(), t.new_branch("other")
     t.write("ProbeLogCreate", {"id": own, **values(entry="x")}, branch=other)
@@ -92,9 +94,9 @@ def of_another_branch(t: Talk) -> None:
 
 
 @case("own-id")
-def constraint_held_by_someone_else(t: Talk) -> None:
-    """A new id, but the constraint is held: the uniqueness error."""
-    port, device = a_port(t)
+def constraint_held_by_someone_else(t: Session) -> None:
+    """A new id with a duplicate key causes a uniqueness error."""
+    port, device = create_port(t)
     own = t.new_id()
     t.write("ProbePortCreate", {"id": own, **values(name="p1"), "device": peer(device)})
     t.read("ProbePort", own, "id")
@@ -108,9 +110,9 @@ for _label, _change in (
     ("urn", lambda text: f"urn:uuid:{text}"),
 ):
 
-    def _other_spelling(t: Talk, change=_change) -> None:  # type: ignore[no-untyped-def]
+    def _other_spelling(t: Session, change=_change) -> None:  # type: ignore[no-untyped-def]
         own = t.new_id()
-        other = t.known(change(own), "other spelling")
+        other = t.alias(change(own), "other spelling")
         t.write("ProbeLogCreate", {"id": own, **values(entry="x")})
         t.write("ProbeLogCreate", {"id": other, **values(entry="y")})
         t.read("ProbeLog", own, "id entry { value }")
@@ -122,25 +124,25 @@ for _label, _change in (
 
 
 @case("own-id")
-def no_uuid(t: Talk) -> None:
-    """A text that is no UUID."""
+def no_uuid(t: Session) -> None:
+    """An id that is not a UUID."""
     t.write("ProbeLogCreate", {"id": "no-uuid", **values(entry="x")})
 
 
 @case("own-id")
-def null(t: Talk) -> None:
+def null(t: Session) -> None:
     """A null id: the server makes one."""
     t.write("ProbeLogCreate", {"id": None, **values(entry="x")})
 
 
 @case("own-id")
-def empty(t: Talk) -> None:
+def empty(t: Session) -> None:
     """An empty id: the server makes one."""
     t.write("ProbeLogCreate", {"id": "", **values(entry="x")})
 
 
 @case("own-id")
-def unknown_to_an_upsert(t: Talk) -> None:
+def unknown_to_an_upsert(t: Session) -> None:
     """An upsert never creates under an id."""
     own = t.new_id()
     t.write("ProbeLogUpsert", {"id": own, **values(entry="x")})
@@ -148,134 +150,134 @@ def unknown_to_an_upsert(t: Talk) -> None:
 
 
 @case("own-id")
-def together_with_missing_fields(t: Talk) -> None:
-    """In use is said before missing fields are."""
-    own, device = t.new_id(), a_device(t)
+def together_with_missing_fields(t: Session) -> None:
+    """An id in use is reported before missing fields."""
+    own, device = t.new_id(), create_device(t)
     t.write("ProbePortCreate", {"id": own, **values(name="p1"), "device": peer(device)})
     t.write("ProbePortCreate", {"id": own})
 
 
 @case("update")
-def by_id(t: Talk) -> None:
+def by_id(t: Session) -> None:
     """Update by id."""
-    tag = a_tag(t)
+    tag = create_tag(t)
     t.write("ProbeTagUpdate", {"id": tag, **values(description="x")})
     t.read("ProbeTag", tag, "description { value }")
 
 
 @case("update")
-def by_hfid(t: Talk) -> None:
+def by_hfid(t: Session) -> None:
     """Update by human-friendly id."""
-    tag = a_tag(t)
+    tag = create_tag(t)
     t.write("ProbeTagUpdate", {"hfid": [t.name("tag")], **values(description="x")})
     t.read("ProbeTag", tag, "description { value }")
 
 
 @case("update")
-def of_nothing(t: Talk) -> None:
+def of_nothing(t: Session) -> None:
     """Update without id and hfid."""
     t.write("ProbeTagUpdate", values(name=t.name()))
 
 
 @case("update")
-def id_missing(t: Talk) -> None:
+def id_missing(t: Session) -> None:
     """Update by an unknown id."""
     t.write("ProbeTagUpdate", {"id": t.new_id("gone"), **values(description="x")})
 
 
 @case("update")
-def hfid_missing(t: Talk) -> None:
+def hfid_missing(t: Session) -> None:
     """Update by an unknown human-friendly id."""
     t.write("ProbeTagUpdate", {"hfid": [t.name("gone")], **values(description="x")})
 
 
 @case("update")
-def id_of_another_kind(t: Talk) -> None:
+def id_of_another_kind(t: Session) -> None:
     """Update by the id of another kind."""
-    t.write("ProbeSiteUpdate", {"id": a_tag(t), **values(description="x")})
+    t.write("ProbeSiteUpdate", {"id": create_tag(t), **values(description="x")})
 
 
 @case("delete")
-def id_never_there(t: Talk) -> None:
+def id_never_there(t: Session) -> None:
     """Delete an unknown id."""
     t.write("ProbeTagDelete", {"id": t.new_id("gone")})
 
 
 @case("delete")
-def twice(t: Talk) -> None:
+def twice(t: Session) -> None:
     """A repeated delete is recognisable."""
-    tag = a_tag(t)
+    tag = create_tag(t)
     t.write("ProbeTagDelete", {"id": tag})
     t.write("ProbeTagDelete", {"id": tag})
 
 
 @case("delete")
-def hfid(t: Talk) -> None:
+def hfid(t: Session) -> None:
     """Delete by human-friendly id."""
-    tag = a_tag(t)
+    tag = create_tag(t)
     t.write("ProbeTagDelete", {"hfid": [t.name("tag")]})
     t.read("ProbeTag", tag, "id")
 
 
 @case("delete")
-def neither_id_nor_hfid(t: Talk) -> None:
-    """Delete of nothing."""
+def neither_id_nor_hfid(t: Session) -> None:
+    """Delete without an id or hfid."""
     t.write("ProbeTagDelete", {})
 
 
 @case("delete")
-def required_peer(t: Talk) -> None:
+def required_peer(t: Session) -> None:
     """An object that another one needs cannot be deleted."""
-    site = a_site(t)
+    site = create_site(t)
     t.write("ProbeDeviceUpsert", {**values(name=t.name()), "site": peer(site)})
     t.write("ProbeSiteDelete", {"id": site})
     t.read("ProbeSite", site, "name { value }")
 
 
 @case("delete")
-def required_peer_of_two(t: Talk) -> None:
+def required_peer_of_two(t: Session) -> None:
     """One error for each dependant."""
-    site = a_site(t)
+    site = create_site(t)
     t.write("ProbeDeviceUpsert", {**values(name=t.name("1")), "site": peer(site)})
     t.write("ProbeVlanUpsert", {**values(vid=1), "site": peer(site)})
     t.write("ProbeSiteDelete", {"id": site})
 
 
 @case("delete")
-def parent(t: Talk) -> None:
-    """[haz] The components of a deleted parent go too, without a word."""
-    port, device = a_port(t)
+def parent(t: Session) -> None:
+    """[haz] Deleting a parent silently deletes its components."""
+    port, device = create_port(t)
     t.write("ProbeDeviceDelete", {"id": device})
     t.read("ProbePort", port, "id")
 
 
 @case("delete")
-def optional_peer(t: Talk) -> None:
+def optional_peer(t: Session) -> None:
     """An optional peer vanishes from the relationship."""
-    device, backup = a_device(t), a_site(t, "backup")
+    device, backup = create_device(t), create_site(t, "backup")
     t.write("ProbeDeviceUpsert", {"id": device, "backup": peer(backup)})
     t.write("ProbeSiteDelete", {"id": backup})
     t.read("ProbeDevice", device, "backup { node { id } }")
 
 
 @case("delete")
-def one_of_many_peers(t: Talk) -> None:
-    """A deleted tag leaves the sets that hold it."""
-    device, one, other = a_device(t), a_tag(t, "one"), a_tag(t, "other")
+def one_of_many_peers(t: Session) -> None:
+    """A deleted tag is removed from all relationships."""
+    device, one, other = create_device(t), create_tag(t, "one"), create_tag(t, "other")
     t.write("ProbeDeviceUpsert", {"id": device, "tags": peers(one, other)})
     t.write("ProbeTagDelete", {"id": one})
     t.read("ProbeDevice", device, "tags { count edges { node { display_label } } }")
 
 
 @case("delete")
-def id_of_an_object_of_another_kind(t: Talk) -> None:
+def id_of_an_object_of_another_kind(t: Session) -> None:
     """Delete by the id of another kind."""
-    t.write("ProbeSiteDelete", {"id": a_tag(t)})
+    t.write("ProbeSiteDelete", {"id": create_tag(t)})
 
 
 @case("delete")
-def number_in_the_key(t: Talk) -> None:
+def number_in_the_key(t: Session) -> None:
     """Delete by a human-friendly id with a number in it."""
-    vlan = a_vlan(t)
+    vlan = create_vlan(t)
     t.write("ProbeVlanDelete", {"hfid": [t.name("site"), "7"]})
     t.read("ProbeVlan", vlan, "id")

@@ -3,31 +3,31 @@
 from __future__ import annotations
 
 from tests.contract.harness.case import case
-from tests.contract.harness.objects import a_site
-from tests.contract.harness.session import Talk, peer, values
+from tests.contract.harness.objects import create_site
+from tests.contract.harness.session import Session, peer, values
 
 
 @case("generic")
-def constraint_of_siblings(t: Talk) -> None:
-    """[haz] A key that an object of a sibling kind holds: neither created nor updated."""
-    site = a_site(t)
-    place = {**values(name=t.name("p")), "site": peer(site)}
-    t.write("ProbeRackUpsert", place)
-    t.write("ProbeCabinetUpsert", place)
-    t.write("ProbeCabinetCreate", place)
+def constraint_of_siblings(t: Session) -> None:
+    """[haz] An upsert fails if a sibling kind has an object with the same key."""
+    site = create_site(t)
+    target = {**values(name=t.name("p")), "site": peer(site)}
+    t.write("ProbeRackUpsert", target)
+    t.write("ProbeCabinetUpsert", target)
+    t.write("ProbeCabinetCreate", target)
     t.find("ProbePlace", {"name__value": t.name("p")}, "__typename")
 
 
 @case("generic")
-def constraint_of_siblings_on_main(t: Talk) -> None:
-    """The same on the default branch, where another text is said."""
+def constraint_of_siblings_on_main(t: Session) -> None:
+    """A key conflict with a sibling kind has a different message on the default branch."""
     t.write("ProbeAlphaUpsert", values(name=t.name()), branch="main")
     t.write("ProbeBetaUpsert", values(name=t.name()), branch="main")
     t.find("ProbeLetter", {"name__value": t.name()}, "__typename", branch="main")
 
 
 @case("generic")
-def unique_attribute_of_siblings(t: Talk) -> None:
+def unique_attribute_of_siblings(t: Session) -> None:
     """A unique attribute of a generic spans its kinds."""
     t.write("ProbeAlphaUpsert", values(name=t.name()))
     t.write("ProbeBetaUpsert", values(name=t.name()))
@@ -35,18 +35,18 @@ def unique_attribute_of_siblings(t: Talk) -> None:
 
 
 @case("generic")
-def converges_within_its_kind(t: Talk) -> None:
+def converges_within_its_kind(t: Session) -> None:
     """A kind whose key its generic declares too converges."""
-    site = a_site(t)
-    place = {**values(name=t.name("p")), "site": peer(site)}
-    t.write("ProbeRackUpsert", place)
-    t.write("ProbeRackUpsert", place)
+    site = create_site(t)
+    target = {**values(name=t.name("p")), "site": peer(site)}
+    t.write("ProbeRackUpsert", target)
+    t.write("ProbeRackUpsert", target)
 
 
 @case("generic")
-def constraint_without_a_key_of_its_own(t: Talk) -> None:
+def constraint_without_a_key_of_its_own(t: Session) -> None:
     """[haz] The generic has the constraint, only the kind has the human-friendly id: a second upsert is refused."""
-    site = a_site(t)
+    site = create_site(t)
     spot = {**values(name=t.name("s"), description="d"), "site": peer(site)}
     t.write("ProbeStallUpsert", spot)
     t.write("ProbeStallUpsert", spot)
@@ -55,21 +55,21 @@ def constraint_without_a_key_of_its_own(t: Talk) -> None:
 
 
 @case("generic")
-def read_by_human_friendly_id(t: Talk) -> None:
+def read_by_human_friendly_id(t: Session) -> None:
     """A generic is read with all its kinds."""
-    site = a_site(t)
+    site = create_site(t)
     t.write("ProbeRackUpsert", {**values(name=t.name("r")), "site": peer(site)})
     t.write("ProbeCabinetUpsert", {**values(name=t.name("c")), "site": peer(site)})
-    below = "__typename display_label hfid name { value } ... on ProbeRack { site { node { display_label } } }"
-    t.find("ProbePlace", {"site__name__value": t.name("site")}, below)
-    t.find("ProbePlace", {"hfid": [t.name("site"), t.name("c")]}, below)
-    t.find("ProbePlace", {"site__ids": [site]}, below)
+    selection = "__typename display_label hfid name { value } ... on ProbeRack { site { node { display_label } } }"
+    t.find("ProbePlace", {"site__name__value": t.name("site")}, selection)
+    t.find("ProbePlace", {"hfid": [t.name("site"), t.name("c")]}, selection)
+    t.find("ProbePlace", {"site__ids": [site]}, selection)
 
 
 @case("generic")
-def deleted_with_its_site(t: Talk) -> None:
-    """Components behind a generic go with their parent."""
-    site = a_site(t)
+def deleted_with_its_site(t: Session) -> None:
+    """Deleting a parent deletes the components that it refers to through a generic."""
+    site = create_site(t)
     rack = t.write("ProbeRackUpsert", {**values(name=t.name("r")), "site": peer(site)}).id
     t.write("ProbeSiteDelete", {"id": site})
     t.read("ProbeRack", rack, "id")

@@ -1,4 +1,4 @@
-"""Every kind of the inventories' schema: made, made again, changed, cleared and deleted, as its schema allows."""
+"""The life cycle of every kind in the inventory schema: create, repeat, update, clear and delete."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from typing import Any
 from ledger.core.schema import Attribute, Kind, Relationship, parse_schema
 from tests.contract.harness.case import Case, register
 from tests.contract.harness.schema import INVENTORY_FILE
-from tests.contract.harness.session import Talk, peer, peers
+from tests.contract.harness.session import Session, peer, peers
 
 _SCHEMA = parse_schema(json.loads(INVENTORY_FILE.read_text(encoding="utf-8")))
 _FITTING = ("ABC12", "XYZ34")
-"""For a text that has to fit a pattern."""
+"""Values for attributes with a regex."""
 
 
 def kinds() -> Iterator[Kind]:
-    """The kinds that have objects."""
+    """Return the node kinds."""
     yield from (kind for kind in _SCHEMA.kinds.values() if kind.is_node)
 
 
-def _number(t: Talk, label: str) -> int:
-    """A number that another object of the same branch hardly has; the same in each run."""
+def _number(t: Session, label: str) -> int:
+    """Return a deterministic number that is unlikely to collide."""
     return zlib.crc32(f"{t.case} {label}".encode())
 
 
-def _given(t: Talk, attribute: Attribute, label: str, turn: int) -> Any:
-    """A value that the attribute takes; another one for the second turn."""
+def _pick_value(t: Session, attribute: Attribute, label: str, turn: int) -> Any:
+    """Return a valid value for the attribute, which differs between rounds."""
     if attribute.choices or attribute.enum:
         return sorted(attribute.choices or attribute.enum or ())[turn]
     number = _number(t, label)
@@ -68,35 +68,36 @@ def _mandatory(kind: Kind) -> list[Relationship]:
 
 
 def _depth(kind: str) -> int:
-    """How many objects have to be there before one of that kind can be."""
-    return sum(1 + _depth(_simplest(item.peer)) for item in _mandatory(_SCHEMA.kinds[kind]))
+    """Return the number of objects that must exist before this kind can be created."""
+    return sum(1 + _depth(_pick_simplest(item.peer)) for item in _mandatory(_SCHEMA.kinds[kind]))
 
 
-def _simplest(peer_kind: str) -> str:
-    """The kind that stands for a generic with the fewest objects."""
+def _pick_simplest(peer_kind: str) -> str:
+    """Return the concrete kind with the fewest dependencies."""
     return min(_SCHEMA.concrete_kinds(peer_kind), key=lambda name: (_depth(name), name))
 
 
-def _make(t: Talk, kind_name: str, label: str) -> str:
-    """The id of an object with nothing but what it needs."""
+def _make(t: Session, kind_name: str, label: str) -> str:
+    """Create a minimal object and return its id."""
     kind = _SCHEMA.kinds[kind_name]
-    data = {item.name: {"value": _given(t, item, label, 0)} for item in _writable(kind) if not item.optional}
-    return t.write(f"{kind_name}Upsert", {**data, **_needed(t, kind, label)}).id
+    data = {item.name: {"value": _pick_value(t, item, label, 0)} for item in _writable(kind) if not item.optional}
+    return t.write(f"{kind_name}Upsert", {**data, **_create_mandatory_peers(t, kind, label)}).id
 
 
-def _needed(t: Talk, kind: Kind, label: str) -> dict[str, Any]:
-    """The peers without which there is no object of the kind."""
-    found: dict[str, Any] = {}
+def _create_mandatory_peers(t: Session, kind: Kind, label: str) -> dict[str, Any]:
+    """Create the mandatory peers of a kind."""
+    result: dict[str, Any] = {}
     for item in _mandatory(kind):
-        made = [
-            _make(t, _simplest(item.peer), f"{item.name} {number} of {label}") for number in range(item.min_count or 1)
+        created = [
+            _make(t, _pick_simplest(item.peer), f"{item.name} {number} of {label}")
+            for number in range(item.min_count or 1)
         ]
-        found[item.name] = peer(made[0]) if item.cardinality == "one" else peers(*made)
-    return found
+        result[item.name] = peer(created[0]) if item.cardinality == "one" else peers(*created)
+    return result
 
 
-def _optional(kind: Kind) -> list[Relationship]:
-    """Peers that can be set and cleared, and need nobody themselves; address spaces have cases of their own."""
+def _create_optional_peers(kind: Kind) -> list[Relationship]:
+    """Create the optional peers that have no dependencies. IP namespaces have their own cases."""
     return [
         item
         for item in kind.relationships.values()
@@ -105,12 +106,12 @@ def _optional(kind: Kind) -> list[Relationship]:
         and item.kind not in ("Component", "Parent", "Hierarchy")
         and item.name != "ip_namespace"
         and _SCHEMA.concrete_kinds(item.peer)
-        and _depth(_simplest(item.peer)) == 0
+        and _depth(_pick_simplest(item.peer)) == 0
     ]
 
 
-def _everything(kind: Kind) -> str:
-    """What a read asks for: all attributes, and the peers whose kinds the schema describes."""
+def _select_all(kind: Kind) -> str:
+    """Return a selection of all attributes, and of the peers whose kinds are in the schema."""
     fields = [f"{item.name} {{ value{'' if item.read_only else ' is_default'} }}" for item in kind.attributes.values()]
     for item in kind.relationships.values():
         if _SCHEMA.concrete_kinds(item.peer):
@@ -119,33 +120,42 @@ def _everything(kind: Kind) -> str:
     return " ".join(["hfid display_label", *fields])
 
 
-def _life(kind: Kind) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
-        mutation, below, key = f"{kind.kind}Upsert", _everything(kind), _key_fields(kind)
+def _build_life_cycle(kind: Kind) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
+        mutation, selection, key = f"{kind.kind}Upsert", _select_all(kind), _key_fields(kind)
         first, second = (
-            {item.name: {"value": _given(t, item, kind.kind, turn)} for item in _writable(kind)} for turn in (0, 1)
+            {item.name: {"value": _pick_value(t, item, kind.kind, turn)} for item in _writable(kind)} for turn in (0, 1)
         )
         again = {name: value for name, value in second.items() if name not in key}
         named = {name: value for name, value in first.items() if name in key}
-        needed = _needed(t, kind, kind.kind)
-        made = t.write(mutation, {**first, **needed}, below="ok object { id hfid display_label }").id
-        t.read(kind.kind, made, below)
+        needed = _create_mandatory_peers(t, kind, kind.kind)
+        created = t.write(mutation, {**first, **needed}, selection="ok object { id hfid display_label }").id
+        t.read(kind.kind, created, selection)
         t.write(mutation, {**named, **again, **needed}, call=f"{mutation} of the same key")
-        peers_by_field = {item.name: (item, _make(t, _simplest(item.peer), item.name)) for item in _optional(kind)}
+        peers_by_field = {
+            item.name: (item, _make(t, _pick_simplest(item.peer), item.name)) for item in _create_optional_peers(kind)
+        }
         set_ = {name: peer(i) if item.cardinality == "one" else peers(i) for name, (item, i) in peers_by_field.items()}
-        t.write(mutation, {"id": made, **again, **set_}, call=f"{mutation} by id")
-        t.read(kind.kind, made, below)
+        t.write(mutation, {"id": created, **again, **set_}, call=f"{mutation} by id")
+        t.read(kind.kind, created, selection)
         nothing = {item.name: {"value": None} for item in _writable(kind) if item.optional}
         cleared: dict[str, Any] = {
             name: None if item.cardinality == "one" else [] for name, (item, _) in peers_by_field.items()
         }
-        t.write(mutation, {"id": made, **nothing, **cleared}, call=f"{mutation} by id, cleared")
-        t.read(kind.kind, made, below)
-        t.write(f"{kind.kind}Delete", {"id": made})
-        t.read(kind.kind, made, "id")
+        t.write(mutation, {"id": created, **nothing, **cleared}, call=f"{mutation} by id, cleared")
+        t.read(kind.kind, created, selection)
+        t.write(f"{kind.kind}Delete", {"id": created})
+        t.read(kind.kind, created, "id")
 
-    return hold
+    return run
 
 
 for _kind in kinds():
-    register(Case("kind", _kind.kind, "Made with all its fields, made again, changed, cleared, deleted.", _life(_kind)))
+    register(
+        Case(
+            "kind",
+            _kind.kind,
+            "Created with all fields, repeated, updated, cleared, deleted.",
+            _build_life_cycle(_kind),
+        )
+    )

@@ -1,4 +1,4 @@
-"""Large values, and what becomes of the connection behind an answer."""
+"""Large values, and when the server closes the connection."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.session import Talk, values
+from tests.contract.harness.session import Session, values
 
 _MEGABYTE = 1_000_000
 _GOOD = "{ ProbeTag(limit: 1) { __typename } }"
 
 
-def _large(field: str, make: Callable[[str], Any]) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
-        value = make(t.known("x" * _MEGABYTE, "1 MB"))
-        made = t.write("ProbeValueUpsert", values(name=t.name(), **{field: value})).id
-        t.reconnect()  # the server closes the connection behind such a write: see the case about that
-        t.read("ProbeValue", made, f"{field} {{ value }}")
-        t.write("ProbeValueUpsert", {"id": made, **values(plain="beside it")})
+def _large(field: str, make: Callable[[str], Any]) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
+        value = make(t.alias("x" * _MEGABYTE, "1 MB"))
+        created = t.write("ProbeValueUpsert", values(name=t.name(), **{field: value})).id
+        t.reconnect()  # The server closes the connection after such a write.
+        t.read("ProbeValue", created, f"{field} {{ value }}")
+        t.write("ProbeValueUpsert", {"id": created, **values(plain="beside it")})
         t.reconnect()
-        t.read("ProbeValue", made, f"plain {{ value }} {field} {{ value }}")
+        t.read("ProbeValue", created, f"plain {{ value }} {field} {{ value }}")
 
-    return hold
+    return run
 
 
 for _field, _make in (
@@ -34,41 +34,38 @@ for _field, _make in (
 
 
 @case("large")
-def text_that_is_indexed(t: Talk) -> None:
-    """A text of 1 MB where 4092 bytes are taken."""
-    t.write("ProbeValueUpsert", values(name=t.name(), plain=t.known("x" * _MEGABYTE, "1 MB")))
+def text_that_is_indexed(t: Session) -> None:
+    """A 1 MB text in an attribute that is limited to 4092 bytes."""
+    t.write("ProbeValueUpsert", values(name=t.name(), plain=t.alias("x" * _MEGABYTE, "1 MB")))
 
 
 @case("connection")
-def behind_a_crash(t: Talk) -> None:
-    """[haz] Behind a crash in text the connection is closed, and no header said so: the next request is lost."""
-    t.over_one_connection("a syntax error", ["mutation {", _GOOD])
+def behind_a_crash(t: Session) -> None:
+    """[haz] After a plain-text 500 the connection closes without notice, so the next request is lost."""
+    t.send_on_one_connection("a syntax error", ["mutation {", _GOOD])
     crash = f'mutation {{ ProbeTagUpsert(data: {{id: null, name: {{value: "{t.name()}"}}}}) {{ ok }} }}'
-    t.over_one_connection("a null id", [crash, _GOOD])
+    t.send_on_one_connection("a null id", [crash, _GOOD])
 
 
 @case("connection")
-def behind_a_large_write(t: Talk) -> None:
-    """[haz] Behind a write with a value of 0.8 MB the connection is lost with the next request; with 0.4 MB it is not.
-
-    The answer says neither; what is written is written.
-    """
+def behind_a_large_write(t: Session) -> None:
+    """[haz] After a successful write of 0.8 MB the next request on the connection is lost, but not after 0.4 MB."""
     for label, size in (("0.4 MB", 400_000), ("0.8 MB", 800_000), ("2 MB", 2_000_000)):
         name = t.name(label)
         text = "x" * size
         write = (
             f'mutation {{ ProbeValueUpsert(data: {{name: {{value: "{name}"}}, area: {{value: "{text}"}}}}) {{ ok }} }}'
         )
-        t.over_one_connection(label, [write, _GOOD])
+        t.send_on_one_connection(label, [write, _GOOD])
         t.find("ProbeValue", {"name__value": name}, "name { value }")
 
 
 @case("connection")
-def behind_other_answers(t: Talk) -> None:
-    """It stays open behind answers that hold errors, whatever their status."""
-    t.over_one_connection("data", [_GOOD, _GOOD])
-    t.over_one_connection("an unknown field", ["{ ProbeTag { nothing } }", _GOOD])
-    gone = f'mutation {{ ProbeTagUpsert(data: {{id: "{t.new_id("gone")}"}}) {{ ok }} }}'
-    t.over_one_connection("an unknown id", [gone, _GOOD])
-    t.over_one_connection("an unknown branch", [_GOOD, _GOOD], branch="nope")
-    t.over_one_connection("a wrong key", [_GOOD, _GOOD], key="wrong")
+def behind_other_answers(t: Session) -> None:
+    """The connection stays open after JSON errors of any status."""
+    t.send_on_one_connection("data", [_GOOD, _GOOD])
+    t.send_on_one_connection("an unknown field", ["{ ProbeTag { nothing } }", _GOOD])
+    deleted = f'mutation {{ ProbeTagUpsert(data: {{id: "{t.new_id("gone")}"}}) {{ ok }} }}'
+    t.send_on_one_connection("an unknown id", [deleted, _GOOD])
+    t.send_on_one_connection("an unknown branch", [_GOOD, _GOOD], branch="nope")
+    t.send_on_one_connection("a wrong key", [_GOOD, _GOOD], key="wrong")

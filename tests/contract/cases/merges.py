@@ -1,4 +1,4 @@
-"""Merges that are refused: what both sides changed, what main holds by then, and what a write should not have left."""
+"""Merges that fail because of conflicts or constraint violations."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.session import Talk, peer, peers, values
+from tests.contract.harness.session import Session, peer, peers, values
 
 _MERGE = "mutation M($name: String!) { BranchMerge(wait_until_completion: true, data: {name: $name}) { ok } }"
 _REBASE = "mutation R($name: String!) { BranchRebase(wait_until_completion: true, data: {name: $name}) { ok } }"
 
 
-def _merge(t: Talk, branch: str) -> None:
+def _merge(t: Session, branch: str) -> None:
     t.post(_MERGE, {"name": branch}, branch="main", call="BranchMerge")
     text = "query B($name: String) { Branch(name: $name) { status } }"
     t.post(text, {"name": branch}, branch="main", call="Branch")
 
 
-_POISONS: tuple[tuple[str, str, str, Callable[[Talk], dict[str, Any]]], ...] = (
+_POISONS: tuple[tuple[str, str, str, Callable[[Session], dict[str, Any]]], ...] = (
     (
         "the-text-null",
         "[haz] The text NULL in a mandatory attribute, which was accepted.",
@@ -27,20 +27,20 @@ _POISONS: tuple[tuple[str, str, str, Callable[[Talk], dict[str, Any]]], ...] = (
     ),
     (
         "a-line-break-behind-a-pattern",
-        "[haz] A line break behind what a pattern allows, which was accepted.",
+        "[haz] A trailing line break after a regex match, which was accepted.",
         "ProbeValue",
         lambda t: values(name=t.name(), code="ABC\n"),
     ),
 )
 
 
-def _poisoned(kind: str, make: Callable[[Talk], dict[str, Any]]) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _poisoned(kind: str, make: Callable[[Session], dict[str, Any]]) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         branch = t.new_branch("poisoned")
         t.write(f"{kind}Create", make(t), branch=branch)
         _merge(t, branch)
 
-    return hold
+    return run
 
 
 for _label, _shows, _kind, _make in _POISONS:
@@ -48,8 +48,8 @@ for _label, _shows, _kind, _make in _POISONS:
 
 
 @case("merge")
-def poisoned_by_a_mandatory_peer_that_is_null(t: Talk) -> None:
-    """[haz] A mandatory peer that is null is merged without a word, and then stops the merge of another branch."""
+def poisoned_by_a_mandatory_peer_that_is_null(t: Session) -> None:
+    """[haz] A null mandatory peer merges silently, then blocks the merge of another branch."""
     bad = t.new_branch("bad")
     lonely = t.write("ProbeDeviceCreate", {**values(name=t.name("bad")), "site": None}, branch=bad).id
     _merge(t, bad)
@@ -61,7 +61,7 @@ def poisoned_by_a_mandatory_peer_that_is_null(t: Talk) -> None:
 
 
 @case("merge")
-def refused_for_a_key_that_main_holds(t: Talk) -> None:
+def refused_for_a_key_that_main_holds(t: Session) -> None:
     """[haz] The same key was made on the branch and then on main."""
     branch = t.new_branch("late")
     t.write("ProbeTagUpsert", values(name=t.name()), branch=branch)
@@ -71,7 +71,7 @@ def refused_for_a_key_that_main_holds(t: Talk) -> None:
 
 
 @case("merge")
-def refused_for_a_value_that_both_changed(t: Talk) -> None:
+def refused_for_a_value_that_both_changed(t: Session) -> None:
     """One attribute was changed on both sides to two values: a conflict, and a rebase is refused for it too."""
     tag = t.write("ProbeTagUpsert", values(name=t.name(), description="before"), branch="main").id
     branch = t.new_branch("apart")
@@ -83,23 +83,23 @@ def refused_for_a_value_that_both_changed(t: Talk) -> None:
 
 
 @case("merge")
-def refused_for_a_peer_that_both_changed(t: Talk) -> None:
+def refused_for_a_peer_that_both_changed(t: Session) -> None:
     """A single peer was changed on both sides to two objects."""
     sites = [
         t.write("ProbeSiteUpsert", values(name=t.name(name), asset=t.name(name)), branch="main").id for name in "abc"
     ]
     device = {**values(name=t.name()), "site": peer(sites[0]), "backup": peer(sites[0])}
-    made = t.write("ProbeDeviceUpsert", device, branch="main").id
+    created = t.write("ProbeDeviceUpsert", device, branch="main").id
     branch = t.new_branch("apart")
-    t.write("ProbeDeviceUpsert", {"id": made, "backup": peer(sites[1])}, branch=branch)
-    t.write("ProbeDeviceUpsert", {"id": made, "backup": peer(sites[2])}, branch="main")
+    t.write("ProbeDeviceUpsert", {"id": created, "backup": peer(sites[1])}, branch=branch)
+    t.write("ProbeDeviceUpsert", {"id": created, "backup": peer(sites[2])}, branch="main")
     _merge(t, branch)
-    t.read("ProbeDevice", made, "backup { node { display_label } }", branch="main")
+    t.read("ProbeDevice", created, "backup { node { display_label } }", branch="main")
 
 
 @case("merge")
-def of_the_same_change_on_both_sides(t: Talk) -> None:
-    """Changed on both sides to one value, and sets of peers that both changed: merged without a word."""
+def of_the_same_change_on_both_sides(t: Session) -> None:
+    """Identical changes on both sides, and changes to the same peer set, merge without conflict."""
     a, b, c = (t.write("ProbeTagUpsert", values(name=t.name(name)), branch="main").id for name in "abc")
     fields = {**values(name=t.name(), asset=t.name(), description="before"), "tags": peers(a)}
     site = t.write("ProbeSiteUpsert", fields, branch="main").id
@@ -111,7 +111,7 @@ def of_the_same_change_on_both_sides(t: Talk) -> None:
 
 
 @case("merge")
-def of_what_main_deleted(t: Talk) -> None:
+def of_what_main_deleted(t: Session) -> None:
     """Changed on the branch, deleted on main."""
     tag = t.write("ProbeTagUpsert", values(name=t.name(), description="before"), branch="main").id
     branch = t.new_branch("gone")
@@ -122,7 +122,7 @@ def of_what_main_deleted(t: Talk) -> None:
 
 
 @case("merge")
-def of_what_the_branch_deleted(t: Talk) -> None:
+def of_what_the_branch_deleted(t: Session) -> None:
     """Deleted on the branch, changed on main."""
     tag = t.write("ProbeTagUpsert", values(name=t.name(), description="before"), branch="main").id
     branch = t.new_branch("gone")

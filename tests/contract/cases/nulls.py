@@ -1,4 +1,4 @@
-"""Null, nothing, and the schema's default: what each is stored as, on a create and on an update."""
+"""How null, absent and default values are stored by creates and updates."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.contract.harness.case import Case, case, register
-from tests.contract.harness.session import Talk, values
+from tests.contract.harness.session import Session, values
 
-_GIVEN: tuple[tuple[str, str, dict[str, Any]], ...] = (
+_INPUTS: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("left-out", "the field left out", {}),
     ("whole-null", "null for the whole attribute", {"X": None}),
     ("empty-object", "an empty object", {"X": {}}),
@@ -19,33 +19,40 @@ _GIVEN: tuple[tuple[str, str, dict[str, Any]], ...] = (
 )
 
 
-def _update(kind: str, field: str, given: dict[str, Any], before: Any) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _update(kind: str, field: str, given: dict[str, Any], before: Any) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         read = f"{field} {{ value is_default }}"
-        made = t.write(f"{kind}Upsert", values(name=t.name(), **{field: before})).id
+        created = t.write(f"{kind}Upsert", values(name=t.name(), **{field: before})).id
         data = {field if name == "X" else name: value for name, value in given.items()}
-        t.write(f"{kind}Upsert", {"id": made, **data}, below=f"ok object {{ id {read} }}")
-        t.read(kind, made, read)
+        t.write(f"{kind}Upsert", {"id": created, **data}, selection=f"ok object {{ id {read} }}")
+        t.read(kind, created, read)
         t.find(kind, {"name__value": t.name(), f"{field}__isnull": True}, "id")
 
-    return hold
+    return run
 
 
-def _creation(kind: str, field: str, given: dict[str, Any]) -> Callable[[Talk], None]:
-    def hold(t: Talk) -> None:
+def _creation(kind: str, field: str, given: dict[str, Any]) -> Callable[[Session], None]:
+    def run(t: Session) -> None:
         read = f"{field} {{ value is_default }}"
         data = {field if name == "X" else name: value for name, value in given.items()}
-        made = t.write(f"{kind}Upsert", {**values(name=t.name()), **data}, below=f"ok object {{ id {read} }}").id
-        t.read(kind, made, read)
+        created = t.write(f"{kind}Upsert", {**values(name=t.name()), **data}, selection=f"ok object {{ id {read} }}").id
+        t.read(kind, created, read)
 
-    return hold
+    return run
 
 
-for _label, _words, _data in _GIVEN:
+for _label, _description, _data in _INPUTS:
     for _kind, _which in (("ProbeValue", "without-default"), ("ProbeDefault", "with-default")):
-        register(Case("null", f"{_which}-{_label}-create", f"A create, {_words}.", _creation(_kind, "plain", _data)))
         register(
-            Case("null", f"{_which}-{_label}-update", f"An update, {_words}.", _update(_kind, "plain", _data, "before"))
+            Case("null", f"{_which}-{_label}-create", f"A create, {_description}.", _creation(_kind, "plain", _data))
+        )
+        register(
+            Case(
+                "null",
+                f"{_which}-{_label}-update",
+                f"An update, {_description}.",
+                _update(_kind, "plain", _data, "before"),
+            )
         )
 
 for _field, _before in (
@@ -84,23 +91,23 @@ register(
 
 
 @case("null")
-def default_of_every_kind(t: Talk) -> None:
-    """What an object has that names nothing but its key."""
+def default_of_every_kind(t: Session) -> None:
+    """An object created with only its key."""
     fields = " ".join(
         f"{name} {{ value is_default }}" for name in ("plain", "amount", "flag", "entries", "host", "choice")
     )
-    made = t.write("ProbeDefaultUpsert", values(name=t.name()), below=f"ok object {{ id {fields} }}").id
-    t.read("ProbeDefault", made, fields)
+    created = t.write("ProbeDefaultUpsert", values(name=t.name()), selection=f"ok object {{ id {fields} }}").id
+    t.read("ProbeDefault", created, fields)
 
 
 @case("null")
-def value_equal_to_the_default(t: Talk) -> None:
+def value_equal_to_the_default(t: Session) -> None:
     """A value equal to the default, sent to an object that is on its default and to one that is not."""
     read = "plain { value is_default updated_at }"
-    made = t.write("ProbeDefaultUpsert", values(name=t.name())).id
-    before = t.read("ProbeDefault", made, read).node
-    t.write("ProbeDefaultUpsert", {"id": made, **values(plain="standard")})
-    t.note("a time moved", before != t.read("ProbeDefault", made, read).node)
+    created = t.write("ProbeDefaultUpsert", values(name=t.name())).id
+    before = t.read("ProbeDefault", created, read).node
+    t.write("ProbeDefaultUpsert", {"id": created, **values(plain="standard")})
+    t.note("a time moved", before != t.read("ProbeDefault", created, read).node)
     other = t.write("ProbeDefaultUpsert", values(name=t.name("b"), plain="standard")).id
     t.read("ProbeDefault", other, "plain { value is_default }")
     third = t.write("ProbeDefaultUpsert", values(name=t.name("c"), plain="other")).id
@@ -109,27 +116,27 @@ def value_equal_to_the_default(t: Talk) -> None:
 
 
 @case("null")
-def null_under_a_default_to_filters(t: Talk) -> None:
+def null_under_a_default_to_filters(t: Session) -> None:
     """[haz] A null under a default: what filters find."""
-    made = t.write("ProbeDefaultUpsert", values(name=t.name(), plain="x")).id
-    t.write("ProbeDefaultUpsert", {"id": made, **values(plain=None)})
+    created = t.write("ProbeDefaultUpsert", values(name=t.name(), plain="x")).id
+    t.write("ProbeDefaultUpsert", {"id": created, **values(plain=None)})
     t.find("ProbeDefault", {"name__value": t.name(), "plain__isnull": True}, "plain { value }")
     t.find("ProbeDefault", {"name__value": t.name(), "plain__value": "standard"}, "plain { value }")
 
 
 @case("null")
-def null_again_under_a_default(t: Talk) -> None:
-    """A null under a default sent twice: whether the second one moves a time."""
-    made = t.write("ProbeDefaultUpsert", values(name=t.name(), plain="x")).id
-    t.write("ProbeDefaultUpsert", {"id": made, **values(plain=None)})
-    before = t.read("ProbeDefault", made, "plain { updated_at }").node
-    t.write("ProbeDefaultUpsert", {"id": made, **values(plain=None)})
-    t.note("a time moved", before != t.read("ProbeDefault", made, "plain { updated_at }").node)
+def null_again_under_a_default(t: Session) -> None:
+    """Whether repeating a null for an attribute with a default changes the timestamp."""
+    created = t.write("ProbeDefaultUpsert", values(name=t.name(), plain="x")).id
+    t.write("ProbeDefaultUpsert", {"id": created, **values(plain=None)})
+    before = t.read("ProbeDefault", created, "plain { updated_at }").node
+    t.write("ProbeDefaultUpsert", {"id": created, **values(plain=None)})
+    t.note("a time moved", before != t.read("ProbeDefault", created, "plain { updated_at }").node)
 
 
 for _label, _given in (("value-null", {"value": None}), ("whole-null", None), ("empty-object", {})):
 
-    def _mandatory(t: Talk, given: Any = _given) -> None:
+    def _mandatory(t: Session, given: Any = _given) -> None:
         t.write("ProbeTagUpsert", {"name": given})
         tag = t.write("ProbeTagUpsert", values(name=t.name())).id
         t.write("ProbeTagUpsert", {"id": tag, "name": given})
@@ -139,13 +146,13 @@ for _label, _given in (("value-null", {"value": None}), ("whole-null", None), ("
 
 
 @case("null")
-def several_mandatory_nulls(t: Talk) -> None:
+def several_mandatory_nulls(t: Session) -> None:
     """Several nulls: one error each."""
     t.write("ProbeStrictUpsert", values(name=t.name(), amount=None, flag=None, entries=None))
 
 
 @case("null")
-def null_filter(t: Talk) -> None:
-    """[haz] A filter whose value is null is dropped: it finds everything that the others let through."""
+def null_filter(t: Session) -> None:
+    """[haz] A filter with a null value is ignored."""
     t.write("ProbeTagUpsert", values(name=t.name(), description="d"))
     t.find("ProbeTag", {"name__value": t.name(), "description__value": None}, "description { value }")

@@ -1,4 +1,4 @@
-"""Values for every kind of attribute, with their edges; each under a name of its own."""
+"""Ordinary and edge-case values for every attribute kind."""
 
 from __future__ import annotations
 
@@ -217,4 +217,4 @@ VALUES: dict[str, dict[str, Any]] = {
     },
     "bounded": {"least": 1, "most": 9, "less": 0, "more": 10, "excluded": 5, "excluded-in-a-range": 8, "text": "3"},
 }
-"""What is sent, by attribute and a word for it."""
+"""The values to send, by attribute and label."""

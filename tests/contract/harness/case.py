@@ -1,4 +1,4 @@
-"""A case: one short conversation with a server, and the registry of all of them."""
+"""Contract cases and their registry."""
 
 from __future__ import annotations
 
@@ -6,51 +6,51 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from tests.contract.harness.session import Talk
+from tests.contract.harness.session import Session
 
-Conversation = Callable[[Talk], None]
+Scenario = Callable[[Session], None]
 
 _CASES: dict[str, Case] = {}
 
 CASES: Mapping[str, Case] = MappingProxyType(_CASES)
-"""Every registered case by its name; :mod:`tests.contract.harness.catalog` registers them all."""
+"""The registered cases by name. Import :mod:`tests.contract.harness.catalog` to register them all."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One conversation. ``shows`` says what it asks of the server, in words."""
+    """A short sequence of requests whose responses are compared."""
 
     group: str
     label: str
-    shows: str
-    hold: Conversation
+    description: str
+    run: Scenario
 
     @property
     def name(self) -> str:
-        """``group/label``: the key of its recorded answers."""
+        """``group/label``, the key of the case in the recording."""
         return f"{self.group}/{self.label}"
 
 
-def register(made: Case) -> None:
-    """Add a case; two of one name would share their recorded answers."""
-    if made.name in _CASES:
-        raise ValueError(f"two cases are named {made.name}")
-    _CASES[made.name] = made
+def register(item: Case) -> None:
+    """Add a case. Names must be unique, because they identify the recorded responses."""
+    if item.name in _CASES:
+        raise ValueError(f"two cases are named {item.name}")
+    _CASES[item.name] = item
 
 
-def case(group: str) -> Callable[[Conversation], Conversation]:
-    """Register a function as a case: its name is the label, its docstring says what it shows."""
+def case(group: str) -> Callable[[Scenario], Scenario]:
+    """Register a function as a case, with its name as the label and its docstring as the description."""
 
-    def decorate(hold: Conversation) -> Conversation:
-        register(Case(group, hold.__name__.replace("_", "-"), (hold.__doc__ or "").strip(), hold))
-        return hold
+    def decorate(function: Scenario) -> Scenario:
+        register(Case(group, function.__name__.replace("_", "-"), (function.__doc__ or "").strip(), function))
+        return function
 
     return decorate
 
 
 def groups() -> Iterator[tuple[str, list[Case]]]:
-    """The cases by group, in the order of their registration."""
+    """Yield the cases by group, in registration order."""
     by_group: dict[str, list[Case]] = {}
-    for made in _CASES.values():
-        by_group.setdefault(made.group, []).append(made)
+    for item in _CASES.values():
+        by_group.setdefault(item.group, []).append(item)
     yield from by_group.items()

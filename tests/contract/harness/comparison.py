@@ -1,4 +1,4 @@
-"""Compares two transcripts and says where they differ; what may differ is in :mod:`tests.contract.harness.known_differences`."""
+"""Comparison of transcripts. ``known_differences`` lists the accepted differences."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from tests.contract.harness.known_differences import INTENDED, Intended
+from tests.contract.harness.known_differences import KNOWN_DIFFERENCES, KnownDifference
 
 _ABSENT = "(nothing)"
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """One place of a transcript where the server and the sandbox say different things."""
+    """A position at which the transcripts of the server and the sandbox differ."""
 
     case: str
     where: str
@@ -25,22 +25,22 @@ class Difference:
         return f"{self.case} {self.where}\n     server: {self.server}\n    sandbox: {self.sandbox}"
 
 
-def differences(case: str, server: Any, sandbox: Any) -> list[Difference]:
-    """Every difference between what a server said and what the sandbox said."""
+def find_differences(case: str, server: Any, sandbox: Any) -> list[Difference]:
+    """Return all differences between two transcripts."""
     return list(_walk(case, "", server, sandbox))
 
 
-def unlisted(found: list[Difference]) -> list[Difference]:
-    """Those that nobody intended."""
-    return [item for item in found if not any(entry.covers(item.case, item.where) for entry in INTENDED)]
+def find_unexpected(actual: list[Difference]) -> list[Difference]:
+    """Return the differences that are not listed as known."""
+    return [item for item in actual if not any(entry.covers(item.case, item.where) for entry in KNOWN_DIFFERENCES)]
 
 
-def vanished(case: str, found: list[Difference]) -> list[Intended]:
-    """Entries about this case whose difference is no longer there."""
+def find_obsolete(case: str, actual: list[Difference]) -> list[KnownDifference]:
+    """Return the known differences of a case that no longer occur."""
     return [
         entry
-        for entry in INTENDED
-        if entry.case == case and not any(entry.covers(item.case, item.where) for item in found)
+        for entry in KNOWN_DIFFERENCES
+        if entry.case == case and not any(entry.covers(item.case, item.where) for item in actual)
     ]
 
 
@@ -56,5 +56,5 @@ def _walk(case: str, where: str, server: Any, sandbox: Any) -> Iterator[Differen
 
 
 def _text(value: Any) -> str:
-    """JSON text, in which 1, 1.0 and true are three values."""
+    """Serialize a value, so that 1, 1.0 and true compare as different."""
     return json.dumps(value, sort_keys=True)

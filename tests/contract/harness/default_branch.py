@@ -1,4 +1,4 @@
-"""Leave to write to the default branch of a real server."""
+"""The opt-in for writing to the default branch of a real server."""
 
 from __future__ import annotations
 
@@ -7,15 +7,11 @@ import os
 from tests.e2e.live.infrahub import LiveInfrahub
 
 MAIN = "APPLY_LEDGER_TEST_INFRAHUB_MAIN"
-"""Set to anything, it is the word of whoever named a server that these tests may write to its default branch."""
+"""Set this variable to any value to let the tests write to the default branch."""
 
 
-def require_leave(live: LiveInfrahub) -> None:
-    """Stop where the server is somebody's and nobody said that its default branch may be written to.
-
-    Raises:
-        RuntimeError: it was not said; a live test that was asked for is never skipped.
-    """
+def require_main_opt_in(live: LiveInfrahub) -> None:
+    """Fail unless the server is disposable or the user has opted in. Requested live tests are never skipped."""
     if not live.is_thrown_away and not os.environ.get(MAIN):
         raise RuntimeError(
             f"the contract cases load kinds into the default branch of {live.url}, write objects to it and merge"

@@ -1,4 +1,4 @@
-"""Transcripts without what differs from run to run: ids, times, names, the order of what has none."""
+"""Normalization of the ids, timestamps, names and orderings that vary between runs."""
 
 from __future__ import annotations
 
@@ -9,88 +9,86 @@ from typing import Any
 _ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 _TIMES = frozenset({"updated_at", "created_at", "branched_from"})
 _UNORDERED = frozenset({"edges", "errors", "answers"})
-"""Answers to requests that were sent in parallel; objects, whose order a case notes where it matters; and errors: those
-about several fields come in the order in which the server has these, which differs from server to server.
-"""
-_UNREAD = frozenset({"locations"})
-"""Where in the document an error is: nobody reads it, and it follows from the text that was sent."""
+"""Lists whose order varies. A case that depends on the order of edges records it separately."""
+_IGNORED = frozenset({"locations"})
+"""Ignored, because error locations depend only on the text of the request."""
 
-_BEGINNING = re.compile(r"(?<=created at ')[^']*")
-"""Of a branch, in the words of a refusal."""
+_CREATED_AT = re.compile(r"(?<=created at ')[^']*")
+"""The creation time of a branch in an error message."""
 
 _VIOLATION = " constraint violation on schema "
-"""Of which a merge names several, in no order."""
+"""Marks a merge error, which lists violations in arbitrary order."""
 
 _LIST_OF_PERMISSIONS = "one of the following permissions: "
-"""What stands behind it comes in another order with each start of the server."""
+"""The permissions after this text are in arbitrary order."""
 
 
-class Names:
-    """What stands for which text in a transcript."""
+class Placeholders:
+    """Maps variable strings to stable placeholders."""
 
     def __init__(self, prefix: str) -> None:
         self._prefix = prefix
-        self._shown: dict[str, str] = {}
+        self._labels: dict[str, str] = {}
         self._appeared: dict[str, int] = {}
 
-    def show(self, text: str, label: str) -> None:
+    def add(self, text: str, label: str) -> None:
         """Write ``<label>`` for ``text``."""
-        self._shown[text] = f"<{label}>"
+        self._labels[text] = f"<{label}>"
 
-    def appear(self, text: str) -> None:
-        """Remember in which order ids appear: mostly the one in which the objects were made."""
-        for found in _ID.findall(text):
-            self._appeared.setdefault(found, len(self._appeared))
+    def track_ids(self, text: str) -> None:
+        """Record the order in which ids first appear, which is usually their creation order."""
+        for result in _ID.findall(text):
+            self._appeared.setdefault(result, len(self._appeared))
 
-    def place(self, text: str) -> tuple[str, list[int]]:
-        """Where a text stands among others: by what it says, and then by the ids in it."""
-        return self.text(text, number=False), [self._appeared.get(found, 0) for found in _ID.findall(text)]
+    def get_sort_key(self, text: str) -> tuple[str, list[int]]:
+        """Return a key that sorts by normalized text, then by the ids in it."""
+        return self.text(text, number=False), [self._appeared.get(result, 0) for result in _ID.findall(text)]
 
     def text(self, text: str, *, number: bool) -> str:
-        """The text with every known one replaced; an id that has no label yet gets a number."""
-        for known in sorted(self._shown, key=len, reverse=True):
-            text = text.replace(known, self._shown[known])
+        """Replace known strings with their placeholders. With ``number``, other ids are numbered."""
+        for known in sorted(self._labels, key=len, reverse=True):
+            text = text.replace(known, self._labels[known])
         text = text.replace(self._prefix, "~")
         return _ID.sub(self._numbered if number else "<id>", text)
 
     def _numbered(self, match: re.Match[str]) -> str:
-        return self._shown.setdefault(match[0], f"<id {len(self._shown) + 1}>")
+        return self._labels.setdefault(match[0], f"<id {len(self._labels) + 1}>")
 
 
-def normal_transcript(steps: list[dict[str, Any]], names: Names) -> list[dict[str, Any]]:
-    """The steps in normal form; ids are numbered in the order in which they appear."""
-    names.appear(json.dumps(steps))
-    ordered = [_ordered(step, names) for step in steps]
-    return [_replaced(step, names) for step in ordered]
+def normalize_transcript(steps: list[dict[str, Any]], names: Placeholders) -> list[dict[str, Any]]:
+    """Normalize the steps, numbering ids in order of appearance."""
+    names.track_ids(json.dumps(steps))
+    ordered = [_sort(step, names) for step in steps]
+    return [_substitute(step, names) for step in ordered]
 
 
-def _ordered(value: Any, names: Names) -> Any:
-    """Keys in order; what has none of its own in the order of its text."""
+def _sort(value: Any, names: Placeholders) -> Any:
+    """Sort keys and unordered lists recursively."""
     if isinstance(value, dict):
-        return {name: _part(name, value[name], names) for name in sorted(value) if name not in _UNREAD}
-    return [_ordered(item, names) for item in value] if isinstance(value, list) else value
+        return {name: _normalize_field(name, value[name], names) for name in sorted(value) if name not in _IGNORED}
+    return [_sort(item, names) for item in value] if isinstance(value, list) else value
 
 
-def _part(name: str, value: Any, names: Names) -> Any:
+def _normalize_field(name: str, value: Any, names: Placeholders) -> Any:
     if name in _TIMES and isinstance(value, str):
         return "<time>"
-    found = _ordered(value, names)
-    if name == "message" and isinstance(found, str):
-        if _VIOLATION in found:
-            return ",\n".join(sorted(found.split(",\n"), key=names.place))
-        before, listed, permissions = _BEGINNING.sub("<time>", found).partition(_LIST_OF_PERMISSIONS)
+    result = _sort(value, names)
+    if name == "message" and isinstance(result, str):
+        if _VIOLATION in result:
+            return ",\n".join(sorted(result.split(",\n"), key=names.get_sort_key))
+        before, listed, permissions = _CREATED_AT.sub("<time>", result).partition(_LIST_OF_PERMISSIONS)
         return before + listed + " | ".join(sorted(permissions.split(" | ")))
-    if name in _UNORDERED and isinstance(found, list):
-        found.sort(key=lambda item: names.place(json.dumps(item, sort_keys=True)))
-    return found
+    if name in _UNORDERED and isinstance(result, list):
+        result.sort(key=lambda item: names.get_sort_key(json.dumps(item, sort_keys=True)))
+    return result
 
 
-def _replaced(value: Any, names: Names) -> Any:
+def _substitute(value: Any, names: Placeholders) -> Any:
     match value:
         case dict():
-            return {names.text(name, number=True): _replaced(item, names) for name, item in value.items()}
+            return {names.text(name, number=True): _substitute(item, names) for name, item in value.items()}
         case list():
-            return [_replaced(item, names) for item in value]
+            return [_substitute(item, names) for item in value]
         case str():
             return names.text(value, number=True)
         case _:

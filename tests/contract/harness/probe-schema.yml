@@ -1,4 +1,4 @@
-# Kinds for the contract cases: every kind of attribute, every cardinality, every way of being keyed. Our own.
+# Kinds for the contract cases, covering every attribute kind, cardinality and type of key.
 version: "1.0"
 
 generics:

@@ -1,7 +1,7 @@
-"""The answers of a real server, recorded once: what the sandbox is held to where no such server is at hand.
+"""Recorded responses of a real server, against which the sandbox is tested.
 
-``python -m tests.contract.harness.recording`` asks the server of ``APPLY_LEDGER_TEST_INFRAHUB_ADDRESS`` and writes them
-anew; with names of cases or groups behind it only those.
+``python -m tests.contract.harness.recording [CASE or GROUP ...]`` records them again from the server at
+``APPLY_LEDGER_TEST_INFRAHUB_ADDRESS``.
 """
 
 from __future__ import annotations
@@ -19,31 +19,30 @@ import httpx
 from scripts.paths import ROOT
 from tests.contract.harness.case import Case
 from tests.contract.harness.catalog import CASES
-from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, served_probe_kinds
-from tests.contract.harness.session import Place, hold
+from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
+from tests.contract.harness.session import Target, run_scenario
 
-ANSWERS_FILE = ROOT / "tests/contract/recorded/answers.json"
+RECORDING_FILE = ROOT / "tests/contract/recorded/answers.json"
 
 Transcript = list[dict[str, Any]]
 
 
-def read_answers() -> dict[str, Transcript]:
-    """Transcripts by the name of their case."""
-    answers: dict[str, Transcript] = json.loads(ANSWERS_FILE.read_text(encoding="utf-8"))["cases"]
-    return answers
+def read_recording() -> dict[str, Transcript]:
+    """Return the recorded transcripts by case name."""
+    transcripts: dict[str, Transcript] = json.loads(RECORDING_FILE.read_text(encoding="utf-8"))["cases"]
+    return transcripts
 
 
 def recorded_version() -> str:
-    """The version of the server whose answers are recorded."""
-    return str(json.loads(ANSWERS_FILE.read_text(encoding="utf-8"))["version"])
+    """Return the version of the recorded server."""
+    return str(json.loads(RECORDING_FILE.read_text(encoding="utf-8"))["version"])
 
 
 @contextmanager
-def place_on(url: str, token: str, *, reader: tuple[str, str] | None = None) -> Iterator[Place]:
-    """A place on a server: a branch for one run of the cases. What the run made is removed after it: the next one
-    counts what is on the default branch.
+def open_target(url: str, token: str, *, reader: tuple[str, str] | None = None) -> Iterator[Target]:
+    """Create a branch for one run of the cases, and remove everything that they created afterwards.
 
-    ``reader`` are a token that only reads and one that has expired; None makes an account and both of its tokens.
+    ``reader`` is a pair of a read-only token and an expired token. If None, a temporary account provides them.
     """
     run = f"p{secrets.token_hex(3)}"
     branch = f"{run}-contract"
@@ -52,37 +51,39 @@ def place_on(url: str, token: str, *, reader: tuple[str, str] | None = None) -> 
             httpx.Client(base_url=url, headers={"X-INFRAHUB-KEY": token}, trust_env=False, timeout=120)
         )
         reader_token, old_token = reader or stack.enter_context(_new_reader(http, f"{run}-reader"))
-        place = Place(url, token, reader_token, old_token, branch, run)
-        made = "mutation B($data: BranchCreateInput!) { BranchCreate(data: $data) { ok } }"
-        _answered(http, made, {"name": branch})
-        place.made.branches[branch] = None
-        stack.callback(place.made.remove, http)
-        yield place
+        target = Target(url, token, reader_token, old_token, branch, run)
+        mutation = "mutation B($data: BranchCreateInput!) { BranchCreate(data: $data) { ok } }"
+        _execute(http, mutation, {"name": branch})
+        target.created.branches[branch] = None
+        stack.callback(target.created.remove, http)
+        yield target
 
 
 @contextmanager
 def _new_reader(http: httpx.Client, name: str) -> Iterator[tuple[str, str]]:
-    """An account that was given no role; a token of its own that is valid, and one that expired long ago."""
+    """Create an account without a role, and yield a valid and an expired token for it."""
     password = secrets.token_hex(16)
     account = {"name": {"value": name}, "password": {"value": password}}
-    created = _answered(http, _NEW_ACCOUNT, account)["CoreAccountCreate"]["object"]["id"]
+    created = _execute(http, _NEW_ACCOUNT, account)["CoreAccountCreate"]["object"]["id"]
     try:
-        # without cookies: those of a login would speak for the administrator's requests as well
-        with httpx.Client(base_url=http.base_url, trust_env=False, timeout=120) as theirs:
-            signed_in = theirs.post("/api/auth/login", json={"username": name, "password": password})
+        # Use a separate client, so that the login cookies do not affect the administrator's requests.
+        with httpx.Client(base_url=http.base_url, trust_env=False, timeout=120) as account_http:
+            signed_in = account_http.post("/api/auth/login", json={"username": name, "password": password})
             bearer = {"Authorization": f"Bearer {signed_in.raise_for_status().json()['access_token']}"}
-            made = [
-                _answered(theirs, _NEW_TOKEN, {"name": name, **until}, bearer)["InfrahubAccountTokenCreate"]["object"]
+            tokens = [
+                _execute(account_http, _NEW_TOKEN, {"name": name, **until}, bearer)["InfrahubAccountTokenCreate"][
+                    "object"
+                ]
                 for until in ({}, {"expiration": "2020-01-01T00:00:00Z"})
             ]
-            valid, expired = (str(item["token"]["value"]) for item in made)
+            valid, expired = (str(item["token"]["value"]) for item in tokens)
             try:
                 yield valid, expired
             finally:
-                for item in made:
-                    _answered(theirs, _DELETE_TOKEN, {"id": item["id"]}, bearer)
+                for item in tokens:
+                    _execute(account_http, _DELETE_TOKEN, {"id": item["id"]}, bearer)
     finally:
-        _answered(http, _DELETE_ACCOUNT, {"id": created})
+        _execute(http, _DELETE_ACCOUNT, {"id": created})
 
 
 _NEW_ACCOUNT = "mutation A($data: CoreAccountCreateInput!) { CoreAccountCreate(data: $data) { ok object { id } } }"
@@ -93,36 +94,36 @@ _NEW_TOKEN = """mutation T($data: InfrahubAccountTokenCreateInput!) {
 _DELETE_TOKEN = "mutation T($data: InfrahubAccountTokenDeleteInput!) { InfrahubAccountTokenDelete(data: $data) { ok } }"
 
 
-def _answered(
+def _execute(
     http: httpx.Client, text: str, data: dict[str, Any], headers: dict[str, str] | None = None
 ) -> dict[str, Any]:
-    answer = http.post("/graphql/main", json={"query": text, "variables": {"data": data}}, headers=headers)
-    document: dict[str, Any] = answer.json()
-    if answer.status_code != 200 or "errors" in document:
-        raise RuntimeError(f"HTTP {answer.status_code}: {answer.text[:500]}")
-    made: dict[str, Any] = document["data"]
-    return made
+    response = http.post("/graphql/main", json={"query": text, "variables": {"data": data}}, headers=headers)
+    document: dict[str, Any] = response.json()
+    if response.status_code != 200 or "errors" in document:
+        raise RuntimeError(f"HTTP {response.status_code}: {response.text[:500]}")
+    created: dict[str, Any] = document["data"]
+    return created
 
 
-def held_at(place: Place, case: Case) -> Transcript:
-    """The transcript of one case, as JSON has it."""
-    transcript: Transcript = json.loads(json.dumps(hold(case.name, case.hold, place)))
+def run_case(target: Target, case: Case) -> Transcript:
+    """Run a case and return its transcript as plain JSON values."""
+    transcript: Transcript = json.loads(json.dumps(run_scenario(case.name, case.run, target)))
     return transcript
 
 
-def write_answers(answers: dict[str, Transcript], version: str) -> None:
-    """One line a step, so that a change of an answer is a change of one line."""
+def write_recording(transcripts: dict[str, Transcript], version: str) -> None:
+    """Write one step per line, to keep diffs small."""
     parts = []
-    for name in sorted(answers):
-        steps = ",\n".join(f"   {json.dumps(step, sort_keys=True)}" for step in answers[name])
+    for name in sorted(transcripts):
+        steps = ",\n".join(f"   {json.dumps(step, sort_keys=True)}" for step in transcripts[name])
         parts.append(f"  {json.dumps(name)}: [\n{steps}\n  ]")
     body = ",\n".join(parts)
     text = f'{{\n "version": {json.dumps(version)},\n "cases": {{\n{body}\n }}\n}}\n'
-    ANSWERS_FILE.write_text(text, encoding="utf-8")
+    RECORDING_FILE.write_text(text, encoding="utf-8")
 
 
 def write_schema(kinds: dict[str, Any]) -> None:
-    """One line a kind."""
+    """Write one kind per line."""
     parts = []
     for part, items in sorted(kinds.items()):
         lines = ",\n".join(f"  {json.dumps(item, sort_keys=True)}" for item in items)
@@ -130,26 +131,26 @@ def write_schema(kinds: dict[str, Any]) -> None:
     SERVED_FILE.write_text("{\n" + ",\n".join(parts) + "\n}\n", encoding="utf-8")
 
 
-def _chosen(wanted: list[str]) -> list[Case]:
-    return [case for case in CASES.values() if not wanted or {case.name, case.group} & set(wanted)]
+def _select_cases(names: list[str]) -> list[Case]:
+    return [case for case in CASES.values() if not names or {case.name, case.group} & set(names)]
 
 
-def main(wanted: list[str]) -> None:
-    """Record the chosen cases; the answers of cases that are gone go too."""
+def main(names: list[str]) -> None:
+    """Record the selected cases, and drop the recordings of cases that no longer exist."""
     url = os.environ["APPLY_LEDGER_TEST_INFRAHUB_ADDRESS"]
     token = os.environ["APPLY_LEDGER_TEST_INFRAHUB_TOKEN"]
     ensure_probe_kinds(url, token)
-    write_schema(served_probe_kinds(url, token))
-    kept = read_answers() if ANSWERS_FILE.exists() else {}
-    answers = {name: kept[name] for name in kept if name in CASES}
+    write_schema(fetch_probe_kinds(url, token))
+    kept = read_recording() if RECORDING_FILE.exists() else {}
+    transcripts = {name: kept[name] for name in kept if name in CASES}
     version = httpx.get(f"{url}/api/info", trust_env=False).json()["version"]
     try:
-        with place_on(url, token) as place:
-            for case in _chosen(wanted):
-                answers[case.name] = held_at(place, case)
+        with open_target(url, token) as target:
+            for case in _select_cases(names):
+                transcripts[case.name] = run_case(target, case)
     finally:
-        write_answers(answers, version)
-    sys.stdout.write(f"recorded {len(_chosen(wanted))} of {len(CASES)} cases on Infrahub {version}\n")
+        write_recording(transcripts, version)
+    sys.stdout.write(f"recorded {len(_select_cases(names))} of {len(CASES)} cases on Infrahub {version}\n")
 
 
 if __name__ == "__main__":

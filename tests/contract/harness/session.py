@@ -1,4 +1,4 @@
-"""What a case speaks through: it sends requests to one server and keeps every answer for the transcript."""
+"""The client through which a case sends requests and records their responses."""
 
 from __future__ import annotations
 
@@ -15,23 +15,22 @@ from urllib.parse import urlsplit
 
 import httpx
 
-from tests.contract.harness.cleanup import Made
-from tests.contract.harness.normalization import Names, normal_transcript
+from tests.contract.harness.cleanup import CreatedResources
+from tests.contract.harness.normalization import Placeholders, normalize_transcript
 
 _SECONDS = 300.0
 _HEADERS = ("retry-after", "x-infrahub-admission")
 
 
 class CaseBrokenError(Exception):
-    """The case cannot go on: a write that it needs did not answer with an object."""
+    """A case cannot continue, because a response lacks an object that it needs."""
 
 
 @dataclass(frozen=True)
-class Place:
-    """One server and the branch that the cases write to. ``run`` tells runs apart.
+class Target:
+    """The server and branch that the cases run against. ``run`` is a unique prefix for names.
 
-    ``token`` is an administrator's, ``reader_token`` that of an account without a role, ``old_token`` was one of its.
-    ``made`` is what has to go when the run is over.
+    ``token`` is an administrator's. ``reader_token`` and the expired ``old_token`` belong to an account without a role.
     """
 
     url: str
@@ -40,12 +39,12 @@ class Place:
     old_token: str
     branch: str
     run: str
-    made: Made = field(default_factory=Made)
+    created: CreatedResources = field(default_factory=CreatedResources)
 
 
 @dataclass(frozen=True)
 class Reply:
-    """One answer. ``document`` is None where the body is no JSON."""
+    """A response. ``document`` is None if the body is not JSON."""
 
     status: int
     document: Any
@@ -53,7 +52,7 @@ class Reply:
 
     @property
     def id(self) -> str:
-        """The id of the one object that a mutation answered with."""
+        """The id of the object that the mutation returned."""
         try:
             (payload,) = self.document["data"].values()
             return str(payload["object"]["id"])
@@ -72,7 +71,7 @@ class Reply:
 
     @property
     def ok(self) -> bool:
-        """Whether it is an answer of a mutation that says so."""
+        """Whether the mutation succeeded."""
         try:
             (payload,) = self.document["data"].values()
             return payload["ok"] is True and "errors" not in self.document
@@ -81,73 +80,79 @@ class Reply:
 
 
 @dataclass
-class Talk:
-    """The conversation of one case at one place; ``steps`` is what was said, in order."""
+class Session:
+    """Sends the requests of one case, and collects the responses in ``steps``."""
 
-    place: Place
+    target: Target
     case: str
     steps: list[dict[str, Any]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         digest = hashlib.sha256(self.case.encode()).hexdigest()[:6]
-        self._prefix = f"{self.place.run}{digest}-"
-        self._names = Names(self._prefix)
+        self._prefix = f"{self.target.run}{digest}-"
+        self._names = Placeholders(self._prefix)
         self._http = self._client()
 
     def _client(self) -> httpx.Client:
-        return httpx.Client(base_url=self.place.url, trust_env=False, timeout=_SECONDS)
+        return httpx.Client(base_url=self.target.url, trust_env=False, timeout=_SECONDS)
 
     def close(self) -> None:
         """Close the connections."""
         self._http.close()
 
     def reconnect(self) -> None:
-        """Go on over a new connection."""
+        """Switch to a new connection."""
         self._http.close()
         self._http = self._client()
 
     def transcript(self) -> list[dict[str, Any]]:
-        """What was said, without anything that differs from run to run."""
-        return normal_transcript(self.steps, self._names)
+        """Return the normalized steps."""
+        return normalize_transcript(self.steps, self._names)
 
     # ---------------------------------------------------------------- names and values
 
     def name(self, label: str = "a") -> str:
-        """A name that no other case and no other run uses; ``~label`` in the transcript."""
+        """Return a name unique to this case and run, shown as ``~label`` in the transcript."""
         return f"{self._prefix}{label}"
 
     def new_id(self, label: str = "own") -> str:
-        """An id that was never used."""
-        return self.known(str(uuid.uuid4()), label)
+        """Return an unused id."""
+        return self.alias(str(uuid.uuid4()), label)
 
-    def known(self, text: str, label: str) -> str:
+    def alias(self, text: str, label: str) -> str:
         """Show ``text`` as ``<label>`` in the transcript."""
-        self._names.show(text, label)
+        self._names.add(text, label)
         return text
 
     # ---------------------------------------------------------------- requests
 
     def write(
-        self, mutation: str, data: Any, *, below: str = "ok object { id }", branch: str | None = None, call: str = ""
+        self,
+        mutation: str,
+        data: Any,
+        *,
+        selection: str = "ok object { id }",
+        branch: str | None = None,
+        call: str = "",
     ) -> Reply:
-        """One mutation with its input as a variable."""
-        below = "ok" if mutation.endswith("Delete") else below
+        """Send a mutation with its input as a variable."""
+        selection = "ok" if mutation.endswith("Delete") else selection
         kind = "DeleteInput" if mutation.endswith("Delete") else f"{mutation}Input"
-        text = f"mutation Apply($data: {kind}!) {{ {mutation}(data: $data) {{ {below} }} }}"
+        text = f"mutation Apply($data: {kind}!) {{ {mutation}(data: $data) {{ {selection} }} }}"
         return self.post(text, {"data": data}, branch=branch, call=call or mutation)
 
-    def read(self, kind: str, node_id: str, below: str, *, branch: str | None = None) -> Reply:
-        """One object by its id."""
-        return self.find(kind, {"ids": [node_id]}, below, branch=branch)
+    def read(self, kind: str, node_id: str, selection: str, *, branch: str | None = None) -> Reply:
+        """Read an object by id."""
+        return self.find(kind, {"ids": [node_id]}, selection, branch=branch)
 
-    def find(self, kind: str, filters: Mapping[str, Any], below: str, *, branch: str | None = None) -> Reply:
-        """A list query whose filters are variables."""
+    def find(self, kind: str, filters: Mapping[str, Any], selection: str, *, branch: str | None = None) -> Reply:
+        """Send a list query with its filters as variables."""
         types = {name: "[ID]" if name.endswith("ids") else "String" for name in filters}
         types |= {name: "[String]" for name in filters if name == "hfid" or name.endswith("__values")}
         types |= {name: "Boolean" for name in filters if name.endswith("__isnull")}
-        declared = ", ".join(f"${name}: {kind_of}" for name, kind_of in types.items())
-        given = ", ".join(f"{name}: ${name}" for name in types)
-        text = f"query Read({declared}) {{ {kind}({given}) {{ count edges {{ node {{ {below} }} }} }} }}"
+        declared = ", ".join(f"${name}: {type_name}" for name, type_name in types.items())
+        arguments = ", ".join(f"{name}: ${name}" for name in types)
+        text = f"query Read({declared}) {{ {kind}({arguments}) {{ count edges {{ node {{ {selection} }} }} }} }}"
         return self.post(text, dict(filters), branch=branch, call=f"{kind} by {', '.join(filters)}")
 
     def post(
@@ -159,8 +164,8 @@ class Talk:
         call: str = "document",
         headers: Mapping[str, str] | None = None,
     ) -> Reply:
-        """One GraphQL request of any text."""
-        path = f"/graphql/{branch or self.place.branch}"
+        """Send any GraphQL document."""
+        path = f"/graphql/{branch or self.target.branch}"
         return self.send("POST", path, {"query": text, "variables": variables or {}}, call=call, headers=headers)
 
     def send(
@@ -173,52 +178,51 @@ class Talk:
         headers: Mapping[str, str] | None = None,
         shown: bool = True,
     ) -> Reply:
-        """One HTTP request; its answer becomes a step."""
+        """Send an HTTP request and record the response as a step."""
         reply, step = self._exchange(method, path, body, headers)
         if shown:
             self.steps.append({"call": call, **step})
         return reply
 
-    def at_once(self, mutation: str, inputs: Iterable[Any]) -> list[Reply]:
-        """The same mutation several times in parallel, each over a connection of its own; answers are sorted."""
+    def write_concurrently(self, mutation: str, inputs: Iterable[Any]) -> list[Reply]:
+        """Send a mutation with several inputs in parallel, on separate connections."""
         text = f"mutation Apply($data: {mutation}Input!) {{ {mutation}(data: $data) {{ ok object {{ id }} }} }}"
-        path = f"/graphql/{self.place.branch}"
+        path = f"/graphql/{self.target.branch}"
         bodies = [{"query": text, "variables": {"data": data}} for data in inputs]
         with ThreadPoolExecutor(len(bodies)) as pool:
-            answers = list(pool.map(lambda body: self._exchange("POST", path, body, None, apart=True), bodies))
-        said = sorted((step for _, step in answers), key=lambda step: json.dumps(step, sort_keys=True))
-        self.steps.append({"call": f"{mutation}, {len(bodies)} at once", "answers": said})
-        return [reply for reply, _ in answers]
+            responses = list(
+                pool.map(lambda body: self._exchange("POST", path, body, None, new_connection=True), bodies)
+            )
+        results = sorted((step for _, step in responses), key=lambda step: json.dumps(step, sort_keys=True))
+        self.steps.append({"call": f"{mutation}, {len(bodies)} at once", "answers": results})
+        return [reply for reply, _ in responses]
 
-    def over_one_connection(
+    def send_on_one_connection(
         self, label: str, texts: Iterable[str], *, branch: str | None = None, key: str | None = None
     ) -> None:
-        """Documents one behind the other over a connection that is not opened again; what each was answered.
-
-        A step for each: its HTTP status and what the answer says about the connection, or that none came.
-        """
-        address = urlsplit(self.place.url)
+        """Send documents in sequence without reconnecting, and record each status and Connection header."""
+        address = urlsplit(self.target.url)
         kind = http.client.HTTPSConnection if address.scheme == "https" else http.client.HTTPConnection
         connection = kind(address.netloc, timeout=_SECONDS)
         connection.connect()
         connection.auto_open = 0
-        headers = {"content-type": "application/json", "X-INFRAHUB-KEY": key or self.place.token}
-        said: list[Any] = []
+        headers = {"content-type": "application/json", "X-INFRAHUB-KEY": key or self.target.token}
+        results: list[Any] = []
         with closing(connection):
             for text in texts:
                 body = json.dumps({"query": text})
                 try:
-                    connection.request("POST", f"/graphql/{branch or self.place.branch}", body, headers)
-                    answer = connection.getresponse()
-                    answer.read()
+                    connection.request("POST", f"/graphql/{branch or self.target.branch}", body, headers)
+                    response = connection.getresponse()
+                    response.read()
                 except (OSError, http.client.HTTPException):
-                    said.append("no answer")
+                    results.append("no answer")
                 else:
-                    said.append({"status": answer.status, "connection": answer.getheader("connection")})
-        self.note(f"behind {label}", said)
+                    results.append({"status": response.status, "connection": response.getheader("connection")})
+        self.note(f"behind {label}", results)
 
     def note(self, label: str, value: Any) -> None:
-        """Put something that the case worked out into the transcript."""
+        """Add a computed value to the transcript."""
         self.steps.append({"call": label, "found": value})
 
     def new_branch(self, label: str) -> str:
@@ -229,22 +233,22 @@ class Talk:
         return name
 
     def _exchange(
-        self, method: str, path: str, body: Any, headers: Mapping[str, str] | None, *, apart: bool = False
+        self, method: str, path: str, body: Any, headers: Mapping[str, str] | None, *, new_connection: bool = False
     ) -> tuple[Reply, dict[str, Any]]:
-        sent = {"content-type": "application/json", "X-INFRAHUB-KEY": self.place.token} if headers is None else headers
-        # Escaped to ASCII: half of a surrogate pair can be sent no other way.
+        sent = {"content-type": "application/json", "X-INFRAHUB-KEY": self.target.token} if headers is None else headers
+        # ASCII escapes are the only way to send a lone surrogate.
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
-        client = self._client() if apart else self._http
+        client = self._client() if new_connection else self._http
         try:
             response = client.request(method, path, content=content, headers=dict(sent))
         finally:
-            if apart:
+            if new_connection:
                 client.close()
-        if response.status_code >= 500 and not apart:
-            # The server closes the connection behind such an answer without having said so.
+        if response.status_code >= 500 and not new_connection:
+            # The server closes the connection after a 5xx response without announcing it.
             self.reconnect()
         reply, step = _read(response)
-        self.place.made.saw(path, body, reply.document)
+        self.target.created.track(path, body, reply.document)
         return reply, step
 
 
@@ -258,28 +262,28 @@ def _read(response: httpx.Response) -> tuple[Reply, dict[str, Any]]:
     return Reply(response.status_code, document, response.text), {**step, "answer": document}
 
 
-def hold(case_name: str, conversation: Any, place: Place) -> list[dict[str, Any]]:
-    """Hold one conversation and return its transcript; a case that breaks off says so in there."""
-    talk = Talk(place, case_name)
+def run_scenario(case_name: str, scenario: Any, target: Target) -> list[dict[str, Any]]:
+    """Run a scenario and return its transcript, which also records an early failure."""
+    session = Session(target, case_name)
     try:
-        conversation(talk)
+        scenario(session)
     except CaseBrokenError as broken:
-        talk.note("the case broke off", str(broken))
+        session.note("the case broke off", str(broken))
     finally:
-        talk.close()
-    return talk.transcript()
+        session.close()
+    return session.transcript()
 
 
 def values(**fields: Any) -> dict[str, Any]:
-    """Attribute values as a mutation takes them."""
+    """Build the input for attribute values."""
     return {name: {"value": value} for name, value in fields.items()}
 
 
 def peer(node_id: str) -> dict[str, Any]:
-    """One peer as a mutation takes it."""
+    """Build the input for one peer."""
     return {"id": node_id}
 
 
 def peers(*node_ids: str) -> list[dict[str, Any]]:
-    """Several peers as a mutation takes them."""
+    """Build the input for several peers."""
     return [{"id": node_id} for node_id in node_ids]

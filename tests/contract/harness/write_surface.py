@@ -1,4 +1,4 @@
-"""The write surface on the branch of a talk, and operations of the probe kinds."""
+"""Helpers for applying operations on probe kinds through the write surface."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettin
 from consumers.infrahub.adapter.mutations import derive_client_id
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.plan.format.model import PlannedOperation
-from tests.contract.harness.session import Talk, peer, values
+from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import Guard
 from tests.support.plans.operations import create, one
 
 
 class Surface:
-    """The write surface of one run on the branch of a talk, or on another one."""
+    """The write surface of one run, by default on the session's branch."""
 
-    def __init__(self, talk: Talk, run_id: str = "run-1", *, branch: str | None = None) -> None:
-        settings = {"url": talk.place.url, "branch": branch or talk.place.branch, "token": talk.place.token}
+    def __init__(self, session: Session, run_id: str = "run-1", *, branch: str | None = None) -> None:
+        settings = {"url": session.target.url, "branch": branch or session.target.branch, "token": session.target.token}
         self._settings = InfrahubSettings(**settings, retry_wait=0, retry_wait_max=0, request_timeout=60)
         self._run_id = run_id
 
     async def apply(self, *operations: PlannedOperation, known: Mapping[str, str] | None = None) -> str:
-        """Write operations one behind the other; the id of the last. ``known`` are ids of ProbeSites by their name."""
+        """Apply operations in order and return the last id. ``known`` preloads ProbeSite ids by name."""
         opener = InfrahubOpener(build_settings_lookup(self._settings))
         async with opener(self._settings.binding, run_id=self._run_id, guard=Guard()) as destination:
             assert isinstance(destination.writes, InfrahubWriteSurface)
@@ -36,34 +36,34 @@ class Surface:
             ]
             return ids[-1]
 
-    def own_id(self, operation: PlannedOperation) -> str:
-        """The id under which this run creates the object of an operation."""
+    def get_client_id(self, operation: PlannedOperation) -> str:
+        """Return the client id that this run uses for an operation."""
         return derive_client_id(self._settings.binding, run_id=self._run_id, operation_id=operation.operation_id)
 
 
-def a_start(talk: Talk) -> None:
-    site = talk.write("ProbeSiteUpsert", values(name=talk.name("site"), asset=talk.name())).id
-    talk.write("ProbeDeviceUpsert", {**values(name=talk.name("device")), "site": peer(site)})
+def create_site_and_device(session: Session) -> None:
+    site = session.write("ProbeSiteUpsert", values(name=session.name("site"), asset=session.name())).id
+    session.write("ProbeDeviceUpsert", {**values(name=session.name("device")), "site": peer(site)})
 
 
-def port(talk: Talk) -> PlannedOperation:
-    device = {"peer_kind": "ProbeDevice", "identity": {"name": talk.name("device")}}
-    reference = one("device", "ProbeDevice", name=talk.name("device"))
+def port(session: Session) -> PlannedOperation:
+    device = {"peer_kind": "ProbeDevice", "identity": {"name": session.name("device")}}
+    reference = one("device", "ProbeDevice", name=session.name("device"))
     return create("ProbePort", {"device": device, "name": "p1"}, {"name": "p1"}, reference)
 
 
-def stall(talk: Talk) -> PlannedOperation:
-    site = {"peer_kind": "ProbeSite", "identity": {"name": talk.name("site")}}
-    reference = one("site", "ProbeSite", name=talk.name("site"))
+def stall(session: Session) -> PlannedOperation:
+    site = {"peer_kind": "ProbeSite", "identity": {"name": session.name("site")}}
+    reference = one("site", "ProbeSite", name=session.name("site"))
     return create("ProbeStall", {"name": "s1", "site": site}, {"name": "s1"}, reference)
 
 
-def found(talk: Talk, kind: str) -> list[Any]:
-    """The objects of a kind at the start of this test."""
-    place = (
-        {"device__name__value": talk.name("device")}
+def find_ids(session: Session, kind: str) -> list[Any]:
+    """Return the ids of the ports or stalls that belong to this test."""
+    filters = (
+        {"device__name__value": session.name("device")}
         if kind == "ProbePort"
-        else {"site__name__value": talk.name("site")}
+        else {"site__name__value": session.name("site")}
     )
-    document = talk.find(kind, place, "id").document
+    document = session.find(kind, filters, "id").document
     return [edge["node"]["id"] for edge in document["data"][kind]["edges"]]

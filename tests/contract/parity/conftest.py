@@ -1,4 +1,4 @@
-"""Where the write surface is tried on both servers by the same code: on a sandbox, and on a real one."""
+"""Fixtures that run the same tests against the sandbox and a real server."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from collections.abc import Iterator
 import pytest
 
 from consumers.sandbox import RunningSandbox
-from tests.contract.harness.default_branch import require_leave
-from tests.contract.harness.recording import place_on
+from tests.contract.harness.default_branch import require_main_opt_in
+from tests.contract.harness.recording import open_target
 from tests.contract.harness.schema import ensure_probe_kinds, sandbox_document
-from tests.contract.harness.session import Talk
+from tests.contract.harness.session import Session
 from tests.e2e.live.infrahub import LiveInfrahub
 
 
 @pytest.fixture(scope="module", params=["sandbox", pytest.param("real", marks=pytest.mark.live)])
-def served(request: pytest.FixtureRequest) -> Iterator[tuple[str, str]]:
-    """Address and token of a server that knows the kinds of the cases."""
+def server(request: pytest.FixtureRequest) -> Iterator[tuple[str, str]]:
+    """Provide the URL and token of a server that has the probe kinds."""
     if request.param == "sandbox":
         with RunningSandbox(
             sandbox_document(), token="contract-token", reader_token="reader-token", seed="own ids"
@@ -24,15 +24,15 @@ def served(request: pytest.FixtureRequest) -> Iterator[tuple[str, str]]:
             yield running.url, running.token
         return
     live: LiveInfrahub = request.getfixturevalue("live_infrahub")
-    require_leave(live)
+    require_main_opt_in(live)
     ensure_probe_kinds(live.url, live.token)
     yield live.url, live.token
 
 
 @pytest.fixture
-def talk(served: tuple[str, str], request: pytest.FixtureRequest) -> Iterator[Talk]:
-    """Speaks to a branch of the test's own."""
-    with place_on(*served, reader=("not used", "not used")) as place:
-        talk = Talk(place, request.node.name)
-        yield talk
-        talk.close()
+def session(server: tuple[str, str], request: pytest.FixtureRequest) -> Iterator[Session]:
+    """Provide a session on a new branch."""
+    with open_target(*server, reader=("not used", "not used")) as target:
+        session = Session(target, request.node.name)
+        yield session
+        session.close()

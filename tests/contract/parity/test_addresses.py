@@ -1,4 +1,4 @@
-"""Updates of prefixes and addresses by the write surface: they stay in their namespace, at the right place there."""
+"""Updated prefixes and addresses keep their namespace and get the right parent."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettin
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from consumers.infrahub.client.errors import StaleDestinationIdError
 from ledger.plan.format.model import PlannedOperation
-from tests.contract.harness.session import Talk, peer, values
+from tests.contract.harness.session import Session, peer, values
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.plans.operations import update
 
@@ -21,9 +21,9 @@ KINDS = pytest.mark.parametrize(
 )
 
 
-async def apply(talk: Talk, operation: PlannedOperation) -> str:
+async def apply(session: Session, operation: PlannedOperation) -> str:
     settings = InfrahubSettings(
-        url=talk.place.url, branch=talk.place.branch, token=SecretStr(talk.place.token), request_timeout=60
+        url=session.target.url, branch=session.target.branch, token=SecretStr(session.target.token), request_timeout=60
     )
     async with InfrahubOpener(build_settings_lookup(settings))(
         settings.binding, run_id=RUN_ID, guard=Guard()
@@ -33,48 +33,46 @@ async def apply(talk: Talk, operation: PlannedOperation) -> str:
         return await destination.writes.apply_planned_operation(operation=operation, peers=peers)
 
 
-def in_a_namespace(talk: Talk, kind: str, field: str, text: str) -> str:
-    """An object in a namespace that is not the default one."""
-    space = talk.write("IpamNamespaceUpsert", values(name=talk.name("space"))).id
-    return talk.write(f"{kind}Upsert", {**values(**{field: text}), "ip_namespace": peer(space)}).id
+def create_in_namespace(session: Session, kind: str, field: str, text: str) -> str:
+    """Create an object outside the default namespace."""
+    space = session.write("IpamNamespaceUpsert", values(name=session.name("space"))).id
+    return session.write(f"{kind}Upsert", {**values(**{field: text}), "ip_namespace": peer(space)}).id
 
 
-def described(kind: str, field: str, text: str, node_id: str) -> PlannedOperation:
+def build_update(kind: str, field: str, text: str, node_id: str) -> PlannedOperation:
     return update(kind, {field: text}, {field: text, "description": "new"}, destination_id=node_id)
 
 
 @pytest.mark.rules("P32", "P41", "G6")
 @KINDS
-async def test_g06_an_update_that_does_not_name_the_namespace_moves_nothing(
-    talk: Talk, kind: str, field: str, text: str
-) -> None:
-    node_id = in_a_namespace(talk, kind, field, text)
-    assert await apply(talk, described(kind, field, text, node_id)) == node_id
-    below = "description { value } ip_namespace { node { display_label } }"
-    assert talk.read(kind, node_id, below).node == {
+async def test_g06_update_keeps_namespace(session: Session, kind: str, field: str, text: str) -> None:
+    node_id = create_in_namespace(session, kind, field, text)
+    assert await apply(session, build_update(kind, field, text, node_id)) == node_id
+    selection = "description { value } ip_namespace { node { display_label } }"
+    assert session.read(kind, node_id, selection).node == {
         "description": {"value": "new"},
-        "ip_namespace": {"node": {"display_label": talk.name("space")}},
+        "ip_namespace": {"node": {"display_label": session.name("space")}},
     }
 
 
 @pytest.mark.rules("P27", "P39", "P55", "G5")
 @KINDS
-async def test_g05_an_id_that_is_gone_is_proven_unwritten(talk: Talk, kind: str, field: str, text: str) -> None:
-    node_id = in_a_namespace(talk, kind, field, text)
-    talk.write(f"{kind}Delete", {"id": node_id})
+async def test_g05_stale_id_is_proven_unwritten(session: Session, kind: str, field: str, text: str) -> None:
+    node_id = create_in_namespace(session, kind, field, text)
+    session.write(f"{kind}Delete", {"id": node_id})
     with pytest.raises(StaleDestinationIdError):
-        await apply(talk, described(kind, field, text, node_id))
+        await apply(session, build_update(kind, field, text, node_id))
 
 
 @pytest.mark.rules("P41")
-async def test_a_prefix_that_becomes_another_one_finds_its_new_parent(talk: Talk) -> None:
-    small = in_a_namespace(talk, "IpamPrefix", "prefix", "10.1.0.0/16")
+async def test_changed_prefix_gets_new_parent(session: Session) -> None:
+    small = create_in_namespace(session, "IpamPrefix", "prefix", "10.1.0.0/16")
     for text in ("10.0.0.0/8", "172.16.0.0/12"):
-        talk.write("IpamPrefixUpsert", {**values(prefix=text), "ip_namespace": {"hfid": [talk.name("space")]}})
+        session.write("IpamPrefixUpsert", {**values(prefix=text), "ip_namespace": {"hfid": [session.name("space")]}})
     payload = {"description": "small", "prefix": "172.16.1.0/24"}
-    await apply(talk, update("IpamPrefix", {"description": "small"}, payload, destination_id=small))
-    below = "prefix { value } parent { node { display_label } }"
-    assert talk.read("IpamPrefix", small, below).node == {
+    await apply(session, update("IpamPrefix", {"description": "small"}, payload, destination_id=small))
+    selection = "prefix { value } parent { node { display_label } }"
+    assert session.read("IpamPrefix", small, selection).node == {
         "prefix": {"value": "172.16.1.0/24"},
         "parent": {"node": {"display_label": "172.16.0.0/12"}},
     }

@@ -1,4 +1,4 @@
-"""Creates under an id of ours, by the write surface, on the sandbox and on a real server by the same code."""
+"""Creates with a client id, on both servers."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from consumers.infrahub.client.errors import ClientIdConflictError, UniquenessConflictError
-from tests.contract.harness.session import Talk, values
-from tests.contract.harness.write_surface import Surface, a_start, found, port, stall
+from tests.contract.harness.session import Session, values
+from tests.contract.harness.write_surface import Surface, create_site_and_device, find_ids, port, stall
 
 pytestmark = pytest.mark.contract
 
@@ -19,43 +19,43 @@ UNMATCHED = pytest.mark.parametrize(
 
 @pytest.mark.rules("P17", "P45", "P59", "G3", "G5")
 @UNMATCHED
-async def test_g05_a_create_that_is_sent_again_is_proven_ours_and_not_doubled(talk: Talk, planned: Any) -> None:
-    a_start(talk)
-    operation, surface = planned(talk), Surface(talk)
-    assert await surface.apply(operation) == surface.own_id(operation)
-    assert await surface.apply(operation) == surface.own_id(operation), "in use, read back, ours"
-    assert found(talk, operation.kind) == [surface.own_id(operation)]
+async def test_g05_repeated_create_is_confirmed_without_duplicate(session: Session, planned: Any) -> None:
+    create_site_and_device(session)
+    operation, surface = planned(session), Surface(session)
+    assert await surface.apply(operation) == surface.get_client_id(operation)
+    assert await surface.apply(operation) == surface.get_client_id(operation), "in use, read back, ours"
+    assert find_ids(session, operation.kind) == [surface.get_client_id(operation)]
 
 
 @pytest.mark.rules("P59", "G5", "G6")
 @UNMATCHED
-async def test_g06_what_someone_else_created_is_refused_by_its_constraint(talk: Talk, planned: Any) -> None:
-    a_start(talk)
-    operation = planned(talk)
-    first = await Surface(talk, "run-1").apply(operation)
+async def test_g06_object_from_other_run_violates_constraint(session: Session, planned: Any) -> None:
+    create_site_and_device(session)
+    operation = planned(session)
+    first = await Surface(session, "run-1").apply(operation)
     with pytest.raises(UniquenessConflictError):
-        await Surface(talk, "run-2").apply(operation)
-    assert found(talk, operation.kind) == [first]
+        await Surface(session, "run-2").apply(operation)
+    assert find_ids(session, operation.kind) == [first]
 
 
 @pytest.mark.rules("G5", "G6")
-async def test_g06_our_id_of_a_deleted_object_is_no_proof(talk: Talk) -> None:
-    a_start(talk)
-    operation, surface = port(talk), Surface(talk)
-    talk.write("ProbePortDelete", {"id": await surface.apply(operation)})
+async def test_g06_client_id_of_deleted_object_is_a_conflict(session: Session) -> None:
+    create_site_and_device(session)
+    operation, surface = port(session), Surface(session)
+    session.write("ProbePortDelete", {"id": await surface.apply(operation)})
     with pytest.raises(ClientIdConflictError):
         await surface.apply(operation)
-    assert found(talk, "ProbePort") == []
+    assert find_ids(session, "ProbePort") == []
 
 
 @pytest.mark.rules("G5", "G6")
 @pytest.mark.parametrize("elsewhere", ["another kind", "another branch"])
-async def test_g06_our_id_in_use_elsewhere_is_no_proof(talk: Talk, elsewhere: str) -> None:
-    a_start(talk)
-    operation, surface = port(talk), Surface(talk)
-    branch = talk.new_branch("other") if elsewhere == "another branch" else None
-    data = {"id": surface.own_id(operation), **values(entry="x")}
-    assert talk.write("ProbeLogCreate", data, branch=branch).ok
+async def test_g06_client_id_used_elsewhere_is_a_conflict(session: Session, elsewhere: str) -> None:
+    create_site_and_device(session)
+    operation, surface = port(session), Surface(session)
+    branch = session.new_branch("other") if elsewhere == "another branch" else None
+    data = {"id": surface.get_client_id(operation), **values(entry="x")}
+    assert session.write("ProbeLogCreate", data, branch=branch).ok
     with pytest.raises(ClientIdConflictError):
         await surface.apply(operation)
-    assert found(talk, "ProbePort") == []
+    assert find_ids(session, "ProbePort") == []

@@ -1,4 +1,4 @@
-"""What planning lets through against what the real server made of it: stored, and in our normal form."""
+"""The planner's validation and normalization, compared with what a real server stored."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
 from tests.contract.harness.attribute_inputs import VALUES
-from tests.contract.harness.recording import Transcript, read_answers
+from tests.contract.harness.recording import Transcript, read_recording
 from tests.contract.harness.schema import sandbox_document
 
 pytestmark = pytest.mark.contract
@@ -34,16 +34,16 @@ STRICTER = {
     "text that no plan can hold": {"plain/nul"},
     "a fraction, of which nothing is left": {"anything/fraction"},
 }  # fmt: skip
-"""What the server takes and planning refuses, with the reason."""
+"""Values that the server accepts but the planner rejects, by reason."""
 
 
 @pytest.fixture(scope="module")
-def answers() -> dict[str, Transcript]:
-    return read_answers()
+def responses() -> dict[str, Transcript]:
+    return read_recording()
 
 
-def planned(field: str, value: Any) -> tuple[list[str], Any]:
-    """What planning finds wrong with a value, and its normal form."""
+def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
+    """Return the planner's problems with a value, and its normal form."""
     attribute = parse_schema(sandbox_document()).kinds["ProbeValue"].attributes[field]
     try:
         form = normal_form(attribute, value, kind="ProbeValue")
@@ -54,11 +54,9 @@ def planned(field: str, value: Any) -> tuple[list[str], Any]:
 
 @pytest.mark.rules("G6", "P70")
 @pytest.mark.parametrize(("field", "label"), SENT, ids=lambda part: part)
-def test_g06_what_planning_lets_through_is_stored_in_our_normal_form(
-    field: str, label: str, answers: dict[str, Transcript]
-) -> None:
-    faults, form = planned(field, VALUES[field][label])
-    recorded = answers[f"value-{field}/{label}"]
+def test_g06_accepted_value_is_stored_in_normal_form(field: str, label: str, responses: dict[str, Transcript]) -> None:
+    faults, form = check_as_planner(field, VALUES[field][label])
+    recorded = responses[f"value-{field}/{label}"]
     refused = "errors" in recorded[0]["answer"]
     listed = any(f"{field}/{label}" in values for values in STRICTER.values())
     if faults:
@@ -70,6 +68,6 @@ def test_g06_what_planning_lets_through_is_stored_in_our_normal_form(
         assert json.dumps(stored, sort_keys=True) == json.dumps(form, sort_keys=True)
 
 
-def test_every_listed_value_is_one_that_was_sent() -> None:
+def test_stricter_list_has_no_stale_entries() -> None:
     listed = {name for values in STRICTER.values() for name in values}
     assert listed <= {f"{field}/{label}" for field, label in SENT}

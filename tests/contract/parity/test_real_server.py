@@ -1,4 +1,4 @@
-"""The recorded answers against a real server: a recording that is no longer true fails here."""
+"""The recording still matches a real server."""
 
 from __future__ import annotations
 
@@ -9,42 +9,42 @@ import httpx
 import pytest
 
 from tests.contract.harness.catalog import CASES
-from tests.contract.harness.comparison import differences
-from tests.contract.harness.default_branch import require_leave
-from tests.contract.harness.recording import Transcript, held_at, place_on, read_answers, recorded_version
-from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, served_probe_kinds, without_order
-from tests.contract.harness.session import Place
+from tests.contract.harness.comparison import find_differences
+from tests.contract.harness.default_branch import require_main_opt_in
+from tests.contract.harness.recording import Transcript, open_target, read_recording, recorded_version, run_case
+from tests.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds, sort_fields
+from tests.contract.harness.session import Target
 from tests.e2e.live.infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
-"""A merge takes ten seconds on a machine that does nothing else, and minutes on one that does."""
+"""A merge takes ten seconds on an idle machine, and minutes on a busy one."""
 
 
 @pytest.fixture(scope="module")
-def place(live_infrahub: LiveInfrahub) -> Iterator[Place]:
-    """A branch of the real server that knows the kinds of the cases."""
-    require_leave(live_infrahub)
+def target(live_infrahub: LiveInfrahub) -> Iterator[Target]:
+    """Provide a branch on a real server that has the probe kinds."""
+    require_main_opt_in(live_infrahub)
     ensure_probe_kinds(live_infrahub.url, live_infrahub.token)
-    with place_on(live_infrahub.url, live_infrahub.token) as place:
-        yield place
+    with open_target(live_infrahub.url, live_infrahub.token) as target:
+        yield target
 
 
 @pytest.fixture(scope="module")
-def answers() -> dict[str, Transcript]:
-    return read_answers()
+def responses() -> dict[str, Transcript]:
+    return read_recording()
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_server_answers_as_it_was_recorded(name: str, place: Place, answers: dict[str, Transcript]) -> None:
-    found = differences(name, held_at(place, CASES[name]), answers[name])
-    assert [str(item) for item in found] == [], "answers were recorded (shown as the sandbox's) that are no longer true"
+def test_server_matches_recording(name: str, target: Target, responses: dict[str, Transcript]) -> None:
+    result = find_differences(name, run_case(target, CASES[name]), responses[name])
+    assert [str(item) for item in result] == [], "the recording (labelled as sandbox) is out of date"
 
 
-def test_the_server_serves_the_kinds_as_they_were_recorded(place: Place) -> None:
-    served = served_probe_kinds(place.url, place.token)
-    assert without_order(served) == without_order(json.loads(SERVED_FILE.read_text(encoding="utf-8")))
+def test_probe_schema_matches_recording(target: Target) -> None:
+    served = fetch_probe_kinds(target.url, target.token)
+    assert sort_fields(served) == sort_fields(json.loads(SERVED_FILE.read_text(encoding="utf-8")))
 
 
-def test_the_recording_is_of_this_version(live_infrahub: LiveInfrahub) -> None:
+def test_server_version_matches_recording(live_infrahub: LiveInfrahub) -> None:
     version = httpx.get(f"{live_infrahub.url}/api/info", trust_env=False).json()["version"]
     assert version == recorded_version()

@@ -1,4 +1,4 @@
-"""Branches: copies that go their own way, and what main did since the fork."""
+"""Branch isolation, and changes on main after the fork."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ CREATE = (
 )
 
 
-def test_a_branch_starts_as_a_copy_and_then_keeps_to_itself(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_branch_is_isolated_copy(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
-    made = lab.query(CREATE, {"name": "lab1"})["BranchCreate"]
-    assert made["ok"] is True
-    assert {key: made["object"][key] for key in ("name", "is_default", "status")} == {
+    created = lab.query(CREATE, {"name": "lab1"})["BranchCreate"]
+    assert created["ok"] is True
+    assert {key: created["object"][key] for key in ("name", "is_default", "status")} == {
         "name": "lab1",
         "is_default": False,
         "status": "OPEN",
@@ -34,62 +34,62 @@ def test_a_branch_starts_as_a_copy_and_then_keeps_to_itself(lab: GraphQLClient, 
     assert (sandbox.store.count("LabTag"), sandbox.store.count("LabTag", branch="lab1")) == (0, 1)
 
 
-def test_branches_are_listed_and_thrown_away(lab: GraphQLClient) -> None:
+def test_branches_can_be_listed_and_deleted(lab: GraphQLClient) -> None:
     lab.query(CREATE, {"name": "lab1"})
     assert lab.query("{ Branch { name } }") == {"Branch": [{"name": "main"}, {"name": "lab1"}]}
-    found = lab.query('{ Branch(name: "lab1") { name origin_branch } }')
-    assert found == {"Branch": [{"name": "lab1", "origin_branch": "main"}]}
+    result = lab.query('{ Branch(name: "lab1") { name origin_branch } }')
+    assert result == {"Branch": [{"name": "lab1", "origin_branch": "main"}]}
     assert lab.query('mutation { BranchDelete(data: {name: "lab1"}) { ok } }') == {"BranchDelete": {"ok": True}}
     assert lab.query("{ Branch { name } }") == {"Branch": [{"name": "main"}]}
 
 
 @pytest.mark.parametrize("name", ["ab", "main", "lab1"])
-def test_a_short_or_taken_name_is_refused(lab: GraphQLClient, name: str) -> None:
+def test_short_or_duplicate_name_is_rejected(lab: GraphQLClient, name: str) -> None:
     lab.query(CREATE, {"name": "lab1"})
     document = lab.post(CREATE, {"name": name}).json()
     assert document["data"] == {"BranchCreate": None}
     assert document["errors"][0]["extensions"]["http_status"] == 422
 
 
-def test_the_default_branch_stays(lab: GraphQLClient) -> None:
+def test_default_branch_cannot_be_deleted(lab: GraphQLClient) -> None:
     document = lab.post('mutation { BranchDelete(data: {name: "main"}) { ok } }').json()
     assert document["data"] == {"BranchDelete": None}
 
 
-def test_an_unknown_branch_is_a_404_of_plain_strings(sandbox: RunningSandbox) -> None:
+def test_unknown_branch_returns_404(sandbox: RunningSandbox) -> None:
     with GraphQLClient(sandbox, branch="nope") as client:
         response = client.post("{ LabTag { count } }")
     assert (response.status_code, response.json()) == (404, {"errors": ["Branch: nope not found."]})
 
 
-def test_a_branch_name_with_a_slash_is_a_path(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_branch_name_may_contain_slash(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.query(CREATE, {"name": "team/lab"})
     for spelling in ("team/lab", "team%2Flab"):
         with GraphQLClient(sandbox, branch=spelling) as client:
             assert client.query("{ LabTag { count } }") == {"LabTag": {"count": 0}}
 
 
-def test_a_branch_in_the_query_string_is_ignored(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_branch_in_the_query_string_is_ignored(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.query(CREATE, {"name": "lab1"})
     mutation = {"query": 'mutation { LabTagUpsert(data: {name: {value: "t"}}) { ok } }'}
     assert lab.http.post("/graphql?branch=lab1", json=mutation).json()["data"]["LabTagUpsert"] == {"ok": True}
     assert (sandbox.store.count("LabTag"), sandbox.store.count("LabTag", branch="lab1")) == (1, 0)
 
 
-def test_what_main_made_after_the_fork_is_no_object_of_the_branch(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_object_created_on_main_after_fork_is_invisible(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.query(CREATE, {"name": "lab1"})
-    there = lab.write("LabTagUpsert", values(name="t"))
+    existing = lab.write("LabTagUpsert", values(name="t"))
     with GraphQLClient(sandbox, branch="lab1") as branch:
-        by_id = branch.refused("LabTagUpsert", {"id": there})
+        by_id = branch.refused("LabTagUpsert", {"id": existing})
         by_key = branch.refused("LabTagUpsert", values(name="t"))
         create = branch.refused("LabTagCreate", values(name="t"))
-    assert by_id["extensions"]["data"] == {"node_kind": "LabTag", "identifier": there}
+    assert by_id["extensions"]["data"] == {"node_kind": "LabTag", "identifier": existing}
     assert "Please rebase this branch" in by_key["message"]
-    assert by_key["extensions"]["data"] == {"node_kind": "LabTag", "identifier": there}
+    assert by_key["extensions"]["data"] == {"node_kind": "LabTag", "identifier": existing}
     assert create["message"] == "Violates uniqueness constraint 'name'"
 
 
-def test_what_a_branch_deleted_it_may_make_again(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_branch_can_recreate_deleted_object(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     before = lab.write("LabTagUpsert", values(name="t"))
     lab.query(CREATE, {"name": "lab1"})
     with GraphQLClient(sandbox, branch="lab1") as branch:
@@ -98,8 +98,8 @@ def test_what_a_branch_deleted_it_may_make_again(lab: GraphQLClient, sandbox: Ru
     assert lab.node("LabTag", before, "id") == {"id": before}
 
 
-def test_main_may_make_what_a_branch_made(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_main_can_reuse_key_from_branch(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.query(CREATE, {"name": "lab1"})
     with GraphQLClient(sandbox, branch="lab1") as branch:
-        there = branch.write("LabTagUpsert", values(name="t"))
-    assert lab.write("LabTagUpsert", values(name="t")) != there
+        existing = branch.write("LabTagUpsert", values(name="t"))
+    assert lab.write("LabTagUpsert", values(name="t")) != existing

@@ -1,4 +1,4 @@
-"""Creates under the client's own id, and deletes with what hangs on them."""
+"""Creates with a client id, and cascading deletes."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ pytestmark = pytest.mark.contract
 OURS = "0b5b4421-483e-5a3f-8804-9b6e10966101"
 
 
-def test_create_takes_an_id_of_the_client(lab: GraphQLClient) -> None:
+def test_create_accepts_client_id(lab: GraphQLClient) -> None:
     assert lab.write("LabTagCreate", {"id": OURS, **values(name="t")}) == OURS
 
 
 @pytest.mark.parametrize("absent", [None, ""])
-def test_create_without_an_id_makes_one(lab: GraphQLClient, absent: str | None) -> None:
+def test_create_generates_id(lab: GraphQLClient, absent: str | None) -> None:
     assert lab.write("LabTagCreate", {"id": absent, **values(name="t")})
 
 
-def test_create_with_an_id_that_is_no_uuid(lab: GraphQLClient) -> None:
+def test_create_rejects_invalid_uuid(lab: GraphQLClient) -> None:
     error = lab.refused("LabTagCreate", {"id": "mine", **values(name="t")})
     assert error["message"] == "mine is not a valid UUID at id"
 
 
 @pytest.mark.parametrize("case", ["alive", "deleted", "another kind", "another branch"])
-def test_an_id_in_use_is_refused_wherever_it_was_used(lab: GraphQLClient, sandbox: RunningSandbox, case: str) -> None:
+def test_used_id_is_rejected_everywhere(lab: GraphQLClient, sandbox: RunningSandbox, case: str) -> None:
     if case == "another branch":
         sandbox.store.create_branch("lab1")
         with GraphQLClient(sandbox, branch="lab1") as other:
@@ -51,14 +51,14 @@ def test_an_id_in_use_is_refused_wherever_it_was_used(lab: GraphQLClient, sandbo
     }
 
 
-def test_create_of_a_held_key_is_refused(lab: GraphQLClient) -> None:
+def test_create_rejects_duplicate_key(lab: GraphQLClient) -> None:
     lab.write("LabTagCreate", values(name="t"))
     error = lab.refused("LabTagCreate", values(name="t"))
     assert error["message"] == "Violates uniqueness constraint 'name'"
     assert error["extensions"]["http_status"] == 422
 
 
-def test_a_refused_create_does_not_use_up_its_id(lab: GraphQLClient) -> None:
+def test_failed_create_does_not_consume_id(lab: GraphQLClient) -> None:
     lab.write("LabTagCreate", values(name="t"))
     lab.refused("LabTagCreate", {"id": OURS, **values(name="t")})
     assert lab.write("LabTagCreate", {"id": OURS, **values(name="u")}) == OURS
@@ -87,7 +87,7 @@ def test_delete_of_a_mandatory_peer_names_the_dependant(lab: GraphQLClient, sand
     assert sandbox.store.get(site) is not None
 
 
-def test_delete_names_every_dependant_with_a_path_of_its_own(lab: GraphQLClient) -> None:
+def test_delete_reports_each_dependant(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteCreate", values(name="s"))
     for name in ("d1", "d2"):
         lab.write("LabDeviceCreate", {**values(name=name), "site": {"id": site}})
@@ -95,14 +95,14 @@ def test_delete_names_every_dependant_with_a_path_of_its_own(lab: GraphQLClient)
     assert [error["path"] for error in errors] == [["LabSiteDelete", "data", "LabDevice.site"]] * 2
 
 
-def test_delete_takes_components_along_without_a_word(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_delete_cascades_to_components(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     site = lab.write("LabSiteCreate", values(name="s"))
     lab.write("LabRackCreate", {**values(name="r"), "site": {"id": site}})
     assert lab.mutate("LabSiteDelete", {"id": site}, "ok") == {"data": {"LabSiteDelete": {"ok": True}}}
     assert sandbox.store.count("LabRack") == 0
 
 
-def test_delete_of_an_optional_peer_lets_the_edge_vanish(lab: GraphQLClient) -> None:
+def test_delete_of_optional_peer_removes_edge(lab: GraphQLClient) -> None:
     tag = lab.write("LabTagCreate", values(name="t"))
     site = lab.write("LabSiteCreate", {**values(name="s"), "tags": [{"id": tag}]})
     lab.mutate("LabTagDelete", {"id": tag}, "ok")

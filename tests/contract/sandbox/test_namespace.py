@@ -1,4 +1,4 @@
-"""The address namespace that every branch is born with."""
+"""IP namespaces, including the default one."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ def real(real_sandbox: RunningSandbox) -> Iterator[GraphQLClient]:
         yield client
 
 
-def test_a_prefix_without_a_namespace_falls_into_the_default_one(real: GraphQLClient) -> None:
-    found = real.query("{ BuiltinIPNamespace { edges { node { id name: display_label } } } }")
-    (edge,) = found["BuiltinIPNamespace"]["edges"]
+def test_prefix_uses_default_namespace(real: GraphQLClient) -> None:
+    result = real.query("{ BuiltinIPNamespace { edges { node { id name: display_label } } } }")
+    (edge,) = result["BuiltinIPNamespace"]["edges"]
     assert edge["node"]["name"] == "default"
     first = real.write("IpamPrefixUpsert", values(prefix="10.0.0.0/24"))
     namespace = {"ip_namespace": {"id": edge["node"]["id"]}}
@@ -32,11 +32,11 @@ def test_a_prefix_without_a_namespace_falls_into_the_default_one(real: GraphQLCl
 def test_one_prefix_in_two_namespaces_is_two_objects(real: GraphQLClient) -> None:
     other = real.write("IpamNamespaceUpsert", values(name="other"))
     here = real.write("IpamPrefixUpsert", values(prefix="10.0.0.0/24"))
-    there = real.write("IpamPrefixUpsert", {**values(prefix="10.0.0.0/24"), "ip_namespace": {"id": other}})
-    assert here != there
+    existing = real.write("IpamPrefixUpsert", {**values(prefix="10.0.0.0/24"), "ip_namespace": {"id": other}})
+    assert here != existing
 
 
-def test_a_namespace_takes_its_addresses_along(real: GraphQLClient, real_sandbox: RunningSandbox) -> None:
+def test_deleting_namespace_deletes_addresses(real: GraphQLClient, real_sandbox: RunningSandbox) -> None:
     other = real.write("IpamNamespaceUpsert", values(name="other"))
     real.write("IpamIPAddressUpsert", {**values(address="10.0.0.1"), "ip_namespace": {"id": other}})
     real.mutate("IpamNamespaceDelete", {"id": other}, "ok")

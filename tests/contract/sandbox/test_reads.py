@@ -69,7 +69,7 @@ def test_filters(
     assert sorted(_ids(lab, kind, arguments, variables)) == sorted(world[name] for name in names)
 
 
-def test_ids_of_the_kind_alone_are_found(lab: GraphQLClient, world: dict[str, str]) -> None:
+def test_ids_filter_is_limited_to_kind(lab: GraphQLClient, world: dict[str, str]) -> None:
     everything = list(world.values())
     assert _ids(lab, "LabTag", "ids: $ids", {"ids": everything}) == [world["t1"]]
     assert sorted(_ids(lab, "LabPlace", "ids: $ids", {"ids": everything})) == sorted(
@@ -79,7 +79,7 @@ def test_ids_of_the_kind_alone_are_found(lab: GraphQLClient, world: dict[str, st
 
 
 @pytest.mark.parametrize("arguments", ["name__value: $v", "site__name__value: $v", "ids: $ids", "name__values: $vs"])
-def test_a_filter_that_is_null_matches_everything(lab: GraphQLClient, world: dict[str, str], arguments: str) -> None:
+def test_null_filter_matches_everything(lab: GraphQLClient, world: dict[str, str], arguments: str) -> None:
     nothing = {"v": None, "ids": None, "vs": None}
     assert sorted(_ids(lab, "LabRack", arguments, nothing)) == sorted([world["r1"], world["r2"]])
     assert len(_ids(lab, "LabRack", arguments)) == 2
@@ -93,19 +93,19 @@ def test_false_and_zero_are_filters(lab: GraphQLClient, sandbox: RunningSandbox)
     assert _ids(lab, "LabDevice", "height__value: $n", {"n": 0}) == [off]
 
 
-def test_count_is_of_all_matches_not_of_the_page(lab: GraphQLClient, world: dict[str, str]) -> None:
+def test_count_ignores_pagination(lab: GraphQLClient, world: dict[str, str]) -> None:
     data = lab.query("{ LabPlace(limit: 1) { count edges { node { id } } } }")
     assert (data["LabPlace"]["count"], len(data["LabPlace"]["edges"])) == (len([*world]) - 3, 1)
 
 
 def test_pages_of_every_size_hold_each_object_once(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    made = [sandbox.store.create("LabTag", {"name": f"t{number}"}) for number in range(23)]
+    created = [sandbox.store.create("LabTag", {"name": f"t{number}"}) for number in range(23)]
     for size in (1, 5, 23, 50):
         pages = [_ids(lab, "LabTag", f"limit: {size}, offset: {offset}") for offset in range(0, 23, size)]
-        assert [node_id for page in pages for node_id in page] == sorted(made)
+        assert [node_id for page in pages for node_id in page] == sorted(created)
 
 
-def test_an_index_follows_updates_and_deletes(lab: GraphQLClient, world: dict[str, str]) -> None:
+def test_index_follows_updates_and_deletes(lab: GraphQLClient, world: dict[str, str]) -> None:
     assert _ids(lab, "LabSite", "name__value: $v", {"v": "s1"}) == [world["s1"]]
     lab.write("LabSiteUpsert", {"id": world["s1"], **values(name="new")})
     assert _ids(lab, "LabSite", "name__value: $v", {"v": "s1"}) == []
@@ -157,7 +157,7 @@ def test_every_object_is_a_core_node(lab: GraphQLClient, world: dict[str, str]) 
     assert lab.query("{ CoreNode { count } }") == {"CoreNode": {"count": len(world)}}
 
 
-def test_parts_of_special_attributes(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_derived_attribute_fields(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     site = sandbox.store.create("LabSite", {"name": "s"})
     sandbox.store.create("LabDevice", {"name": "d", "address": "10.0.0.1/24", "site": site})
     data = lab.query(
@@ -170,7 +170,7 @@ def test_parts_of_special_attributes(lab: GraphQLClient, sandbox: RunningSandbox
     assert data["LabSite"]["edges"] == [{"node": {"status": status}}]
 
 
-def test_an_unknown_field_or_filter_is_a_validation_error(lab: GraphQLClient) -> None:
+def test_unknown_field_or_filter_is_a_validation_error(lab: GraphQLClient) -> None:
     for text in (
         "{ LabSite { edges { node { nope } } } }",
         "{ LabSite(nope__value: 1) { count } }",

@@ -1,4 +1,4 @@
-"""Peers: replace-sets, both sides of an edge, and what is refused."""
+"""Replacing peers, reverse edges and invalid relationship input."""
 
 from __future__ import annotations
 
@@ -38,20 +38,18 @@ def test_many_replaces_the_whole_set_and_absent_keeps_it(lab: GraphQLClient, tag
 
 
 @pytest.mark.parametrize("empty", [[], None, [None]])
-def test_an_empty_list_null_and_a_list_of_null_clear(
-    lab: GraphQLClient, tags: list[str], empty: list[None] | None
-) -> None:
+def test_empty_or_null_input_clears_peers(lab: GraphQLClient, tags: list[str], empty: list[None] | None) -> None:
     site = lab.write("LabSiteUpsert", {**values(name="s"), "tags": _pointers(tags)})
     lab.write("LabSiteUpsert", {"id": site, "tags": empty})
     assert _tags(lab, site) == []
 
 
-def test_a_null_beside_peers_is_dropped(lab: GraphQLClient, tags: list[str]) -> None:
+def test_null_in_peer_list_is_dropped(lab: GraphQLClient, tags: list[str]) -> None:
     site = lab.write("LabSiteUpsert", {**values(name="s"), "tags": [{"id": tags[0]}, None]})
     assert _tags(lab, site) == [tags[0]]
 
 
-def test_both_sides_of_an_edge_see_it(lab: GraphQLClient) -> None:
+def test_edge_is_visible_from_both_sides(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     rack = lab.write("LabRackUpsert", {**values(name="r"), "site": {"id": site}})
     read = lab.node("LabSite", site, "racks { count edges { node { id __typename } } }")
@@ -62,7 +60,7 @@ def test_both_sides_of_an_edge_see_it(lab: GraphQLClient) -> None:
     assert lab.node("LabSite", other, "racks { count }") == {"racks": {"count": 1}}
 
 
-def test_directed_relationships_of_one_kind_keep_their_ends_apart(lab: GraphQLClient) -> None:
+def test_self_relationship_keeps_direction(lab: GraphQLClient) -> None:
     parent = lab.write("LabSiteUpsert", values(name="p"))
     child = lab.write("LabSiteUpsert", {**values(name="c", asset="1"), "parent": {"id": parent}})
     below = "parent { node { id } } children { edges { node { id } } }"
@@ -73,7 +71,7 @@ def test_directed_relationships_of_one_kind_keep_their_ends_apart(lab: GraphQLCl
     assert lab.node("LabSite", child, below) == {"parent": {"node": {"id": parent}}, "children": {"edges": []}}
 
 
-def test_an_object_as_its_own_peer_is_taken_and_reads_as_if_it_had_none(lab: GraphQLClient) -> None:
+def test_self_reference_reads_as_empty(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     lab.write("LabSiteUpsert", {"id": site, "parent": {"id": site}})
     read = lab.node("LabSite", site, "parent { node { id } } children { count }")
@@ -89,14 +87,14 @@ def test_one_null_clears_an_optional_peer(lab: GraphQLClient) -> None:
     assert lab.node("LabSite", child, "parent { node { id } }") == {"parent": {"node": None}}
 
 
-def test_a_mandatory_peer_cannot_be_cleared(lab: GraphQLClient) -> None:
+def test_mandatory_peer_cannot_be_cleared(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     device = lab.write("LabDeviceUpsert", {**values(name="d"), "site": {"id": site}})
     error = lab.refused("LabDeviceUpsert", {"id": device, "site": None})
     assert error["message"] == "Too few relationships, min 1 at site"
 
 
-def test_a_create_takes_an_explicit_null_for_a_mandatory_peer(lab: GraphQLClient) -> None:
+def test_create_accepts_null_mandatory_peer(lab: GraphQLClient) -> None:
     device = lab.write("LabDeviceUpsert", {**values(name="d"), "site": None})
     assert lab.node("LabDevice", device, "site { node { id } }") == {"site": {"node": None}}
 
@@ -104,34 +102,32 @@ def test_a_create_takes_an_explicit_null_for_a_mandatory_peer(lab: GraphQLClient
 @pytest.mark.parametrize(
     ("pointer", "identifier"), [({"id": NOBODY}, NOBODY), ({"id": "s"}, "s"), ({"hfid": ["zzz"]}, "zzz")]
 )
-def test_a_missing_peer_is_named_by_its_own_kind_and_id(
-    lab: GraphQLClient, pointer: dict[str, Any], identifier: str
-) -> None:
+def test_missing_peer_error_has_peer_kind_and_id(lab: GraphQLClient, pointer: dict[str, Any], identifier: str) -> None:
     error = lab.refused("LabDeviceUpsert", {**values(name="d"), "site": pointer})
     assert error["extensions"]["code"] == "NODE_NOT_FOUND"
     assert error["extensions"]["data"] == {"node_kind": "LabSite", "identifier": identifier}
     assert error["path"] == ["LabDeviceUpsert"]
 
 
-def test_the_own_stale_id_is_reported_before_a_missing_peer(lab: GraphQLClient) -> None:
+def test_stale_id_is_reported_before_missing_peer(lab: GraphQLClient) -> None:
     error = lab.refused("LabDeviceUpsert", {"id": NOBODY, "site": {"id": "gone"}})
     assert error["extensions"]["data"] == {"node_kind": "LabDevice", "identifier": NOBODY}
 
 
-def test_a_missing_peer_leaves_nothing_behind(lab: GraphQLClient, tags: list[str], sandbox: RunningSandbox) -> None:
+def test_missing_peer_writes_nothing(lab: GraphQLClient, tags: list[str], sandbox: RunningSandbox) -> None:
     site = lab.write("LabSiteUpsert", {**values(name="s"), "tags": _pointers(tags[:1])})
     before = sandbox.store.content()
     lab.refused("LabSiteUpsert", {"id": site, **values(description="x"), "tags": _pointers([tags[1], NOBODY])})
     assert sandbox.store.content() == before
 
 
-def test_a_peer_of_the_wrong_kind_is_refused(lab: GraphQLClient, tags: list[str]) -> None:
+def test_peer_of_the_wrong_kind_is_rejected(lab: GraphQLClient, tags: list[str]) -> None:
     error = lab.refused("LabDeviceUpsert", {**values(name="d"), "site": {"id": tags[0]}})
     assert error["extensions"]["code"] == "ATTRIBUTE_CONSTRAINT_VIOLATION"
     assert error["extensions"]["data"]["field_name"] == "site"
 
 
-def test_a_generic_takes_each_of_its_kinds(lab: GraphQLClient) -> None:
+def test_generic_accepts_all_its_kinds(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     cabinet = lab.write("LabCabinetUpsert", {**values(name="c"), "site": {"id": site}})
     device = {**values(name="d"), "site": {"id": site}, "place": {"hfid": ["s", "c"]}}
@@ -139,7 +135,7 @@ def test_a_generic_takes_each_of_its_kinds(lab: GraphQLClient) -> None:
     assert read == {"place": {"node": {"id": cabinet, "__typename": "LabCabinet"}}}
 
 
-def test_an_id_wins_over_an_hfid_beside_it(lab: GraphQLClient) -> None:
+def test_id_takes_precedence_over_hfid(lab: GraphQLClient) -> None:
     first = lab.write("LabSiteUpsert", values(name="s"))
     lab.write("LabSiteUpsert", values(name="t", asset="1"))
     device = {**values(name="d"), "site": {"id": first, "hfid": ["t"]}}
@@ -148,13 +144,13 @@ def test_an_id_wins_over_an_hfid_beside_it(lab: GraphQLClient) -> None:
 
 
 @pytest.mark.parametrize("pointer", [{}, {"id": None}])
-def test_a_peer_that_names_nothing_is_a_500_with_a_path(lab: GraphQLClient, pointer: dict[str, Any]) -> None:
+def test_empty_peer_reference_is_a_resolver_error(lab: GraphQLClient, pointer: dict[str, Any]) -> None:
     error = lab.refused("LabDeviceUpsert", {**values(name="d"), "site": pointer})
     assert error["extensions"] == {"code": "UNDEFINED_ERROR", "http_status": 500, "data": {}}
     assert error["path"] == ["LabDeviceUpsert"]
 
 
-def test_taking_a_mandatory_peer_away_from_the_other_side_is_refused(lab: GraphQLClient) -> None:
+def test_reverse_side_cannot_remove_mandatory_peer(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     device = lab.write("LabDeviceUpsert", {**values(name="d"), "site": {"id": site}})
     error = lab.refused("LabSiteUpsert", {"id": site, "devices": []})
@@ -162,7 +158,7 @@ def test_taking_a_mandatory_peer_away_from_the_other_side_is_refused(lab: GraphQ
     assert error["extensions"]["http_status"] == 422
 
 
-def test_giving_an_occupied_single_peer_a_second_one_is_refused(lab: GraphQLClient) -> None:
+def test_reverse_side_cannot_add_second_single_peer(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     device = lab.write("LabDeviceUpsert", {**values(name="d"), "site": {"id": site}})
     other = lab.write("LabSiteUpsert", values(name="t", asset="1"))
@@ -170,14 +166,14 @@ def test_giving_an_occupied_single_peer_a_second_one_is_refused(lab: GraphQLClie
     assert error["message"] == f"Node {device} has 2 peers for site__device, maximum of 1 allowed"
 
 
-def test_a_key_follows_a_peer_that_came_from_the_other_side(lab: GraphQLClient) -> None:
+def test_reverse_side_change_updates_key(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     rack = lab.write("LabRackUpsert", {**values(name="r"), "site": None})
     lab.write("LabSiteUpsert", {"id": site, "racks": [{"id": rack}]})
     assert lab.write("LabRackUpsert", {**values(name="r"), "site": {"id": site}}) == rack
 
 
-def test_a_change_of_peers_moves_the_time_of_the_object_that_was_written(lab: GraphQLClient, tags: list[str]) -> None:
+def test_peer_change_updates_timestamp(lab: GraphQLClient, tags: list[str]) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     query = "{ LabSite { edges { node_metadata { updated_at } } } LabTag { edges { node_metadata { updated_at } } } }"
     before = lab.query(query)
@@ -187,7 +183,7 @@ def test_a_change_of_peers_moves_the_time_of_the_object_that_was_written(lab: Gr
     assert after["LabTag"] == before["LabTag"]
 
 
-def test_a_renamed_parent_is_found_by_its_new_name(lab: GraphQLClient) -> None:
+def test_renamed_parent_is_found_by_its_new_name(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     rack = lab.write("LabRackUpsert", {**values(name="r"), "site": {"id": site}})
     lab.write("LabSiteUpsert", {"id": site, **values(name="n")})

@@ -50,7 +50,7 @@ def _device(lab: GraphQLClient, **fields: Any) -> dict[str, Any]:
         ("role", "leaf", "leaf"),
     ],
 )
-def test_a_value_reads_back_in_its_stored_form(lab: GraphQLClient, name: str, sent: Any, stored: Any) -> None:
+def test_value_reads_back_in_its_stored_form(lab: GraphQLClient, name: str, sent: Any, stored: Any) -> None:
     device = lab.write("LabDeviceUpsert", _device(lab, **{name: sent}))
     assert lab.node("LabDevice", device, f"{name} {{ value }}") == {name: {"value": stored}}
 
@@ -71,9 +71,7 @@ def test_a_value_reads_back_in_its_stored_form(lab: GraphQLClient, name: str, se
         ("short", "12345", "ATTRIBUTE_CONSTRAINT_VIOLATION", "12345 must have a maximum length of 4 at short"),
     ],
 )
-def test_a_bad_value_is_refused_naming_its_field(
-    lab: GraphQLClient, name: str, sent: Any, code: str, message: str
-) -> None:
+def test_invalid_value_error_names_field(lab: GraphQLClient, name: str, sent: Any, code: str, message: str) -> None:
     error = lab.refused("LabDeviceUpsert", _device(lab, **{name: sent}))
     assert (error["message"], error["extensions"]["code"]) == (message, code)
     assert error["path"] == ["LabDeviceUpsert"]
@@ -87,7 +85,7 @@ def test_a_bad_value_is_refused_naming_its_field(
         ("mail", "ä" * 2047, 422, "Text attribute length should be less than 4096 characters."),
     ],
 )
-def test_some_client_faults_are_labelled_as_the_servers(
+def test_some_invalid_values_are_reported_as_server_errors(
     lab: GraphQLClient, name: str, sent: Any, status: int, message: str
 ) -> None:
     error = lab.refused("LabDeviceUpsert", _device(lab, **{name: sent}))
@@ -95,7 +93,7 @@ def test_some_client_faults_are_labelled_as_the_servers(
     assert error["extensions"] == {"code": "UNDEFINED_ERROR", "http_status": status, "data": {}}
 
 
-def test_4092_bytes_of_text_are_taken(lab: GraphQLClient) -> None:
+def test_text_of_4092_bytes_is_accepted(lab: GraphQLClient) -> None:
     assert lab.write("LabDeviceUpsert", _device(lab, mail="ä" * 2046))
 
 
@@ -109,9 +107,7 @@ def test_4092_bytes_of_text_are_taken(lab: GraphQLClient) -> None:
         ({"name": "x"}, "to be a mapping"),
     ],
 )
-def test_what_graphql_itself_refuses_has_no_path_and_ran_nothing(
-    lab: GraphQLClient, payload: dict[str, Any], words: str
-) -> None:
+def test_graphql_validation_error_has_no_path(lab: GraphQLClient, payload: dict[str, Any], words: str) -> None:
     document = lab.mutate("LabDeviceUpsert", payload)
     (error,) = document["errors"]
     assert document["data"] is None
@@ -120,29 +116,29 @@ def test_what_graphql_itself_refuses_has_no_path_and_ran_nothing(
     assert error["extensions"] == {"code": "UNDEFINED_ERROR", "http_status": 500, "data": {}}
 
 
-def test_a_read_only_field_is_not_in_the_input_type(lab: GraphQLClient) -> None:
+def test_read_only_field_is_not_in_the_input_type(lab: GraphQLClient) -> None:
     (error,) = lab.mutate("LabSiteUpsert", values(name="s", computed="x"))["errors"]
     assert "Field 'computed' is not defined by type 'LabSiteUpsertInput'" in error["message"]
 
 
-def test_a_regex_is_searched_from_the_start_and_dollar_takes_a_newline(lab: GraphQLClient) -> None:
+def test_regex_matches_from_start_and_allows_trailing_newline(lab: GraphQLClient) -> None:
     assert lab.write("LabSiteUpsert", values(name="s", code="ABC\n"))
     error = lab.refused("LabSiteUpsert", values(name="t", code="abc"))
     assert error["message"] == "abc must conform with the regex: '^[A-Z0-9]+$' at code"
 
 
-def test_a_dropdown_names_its_choices(lab: GraphQLClient) -> None:
+def test_dropdown_names_its_choices(lab: GraphQLClient) -> None:
     error = lab.refused("LabSiteUpsert", values(name="s", status="bogus"))
     assert error["message"] == "bogus must be one of 'active, drained' at status"
 
 
 @pytest.mark.parametrize("number", [0, 10])
-def test_a_number_out_of_range_is_refused(lab: GraphQLClient, number: int) -> None:
+def test_number_out_of_range_is_rejected(lab: GraphQLClient, number: int) -> None:
     error = lab.refused("LabSiteUpsert", values(name="s", priority=number))
     assert error["extensions"]["code"] == "ATTRIBUTE_CONSTRAINT_VIOLATION"
 
 
-def test_several_bad_fields_are_several_errors_with_paths_of_their_own(lab: GraphQLClient) -> None:
+def test_each_invalid_field_has_its_own_error(lab: GraphQLClient) -> None:
     document = lab.mutate("LabSiteUpsert", values(name="s", code="x", status="bogus"))
     assert document["data"] == {"LabSiteUpsert": None}
     assert sorted(error["path"] for error in document["errors"]) == [
@@ -157,12 +153,12 @@ def test_keys_differ_by_case_blank_and_composition(lab: GraphQLClient) -> None:
     assert len({lab.write("LabTagUpsert", values(name=name)) for name in names}) == len(names)
 
 
-def test_a_name_of_the_letters_null_reads_as_null_and_keeps_its_key(lab: GraphQLClient) -> None:
+def test_text_null_reads_as_null_and_keeps_key(lab: GraphQLClient) -> None:
     tag = lab.write("LabTagUpsert", values(name="NULL"))
     assert lab.node("LabTag", tag, "name { value } hfid") == {"name": {"value": None}, "hfid": ["NULL"]}
 
 
-def test_a_big_number_in_a_literal_list_is_lost(lab: GraphQLClient) -> None:
+def test_big_number_in_a_literal_list_is_lost(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s"))
     lab.query(
         "mutation Apply($site: String) { LabDeviceUpsert(data: "

@@ -1,4 +1,4 @@
-"""A sandbox of everything that a real server's ``GET /api/schema`` describes, kinds of the server itself included."""
+"""A sandbox for a complete schema document, including Infrahub's built-in kinds."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ pytestmark = pytest.mark.contract
 _OWN_GENERICS = ("CoreNode", "LineageOwner", "LineageSource", "CoreGenericAccount")
 
 
-def _whole() -> dict[str, Any]:
-    """The document of the tests with what a real one has besides: generics that answers are made of, and accounts."""
+def _build_full_schema() -> dict[str, Any]:
+    """Return the test schema with built-in generics and accounts added."""
     document: dict[str, Any] = json.loads(REAL_SCHEMA.read_text(encoding="utf-8"))
     like = document["generics"][0]
     for name in _OWN_GENERICS:
-        made = copy.deepcopy(like) | {"kind": name, "attributes": [attribute("label", optional=True)]}
-        document["generics"].append(made | {"relationships": [], "uniqueness_constraints": None})
+        created = copy.deepcopy(like) | {"kind": name, "attributes": [attribute("label", optional=True)]}
+        document["generics"].append(created | {"relationships": [], "uniqueness_constraints": None})
     account = kind("Account", attributes=[attribute("name", unique=True)], hfid=["name__value"])
     own = {"kind": "CoreAccount", "namespace": "Core", "inherit_from": list(_OWN_GENERICS[1:])}
     document["nodes"].append(account | own)
@@ -34,8 +34,8 @@ def _whole() -> dict[str, Any]:
     return document
 
 
-async def test_it_serves_reads_and_writes_beside_the_servers_own_kinds() -> None:
-    app = create_app(_whole(), token="t")
+async def test_reads_and_writes_work_with_built_in_kinds() -> None:
+    app = create_app(_build_full_schema(), token="t")
     transport = httpx.ASGITransport(app=app)
     async with httpx.AsyncClient(transport=transport, base_url="http://sandbox", headers={"X-INFRAHUB-KEY": "t"}) as to:
         created = await to.post(

@@ -1,4 +1,4 @@
-"""A sandbox for each test, and the client as the writer and the plan maker open it."""
+"""A sandbox for each test, opened in the same way as by the writer and the planner."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.plans.sandbox_schema import sandbox_schema
 
 @dataclass(frozen=True)
 class Lab:
-    """One destination that can be opened as often as a test likes."""
+    """Opens clients for one sandbox."""
 
     sandbox: RunningSandbox
 
@@ -32,7 +32,7 @@ class Lab:
         values = {"url": self.sandbox.url, "branch": "main", "token": self.sandbox.token, "retry_wait": 0}
         return InfrahubSettings(**{**values, "retry_wait_max": 0, "request_timeout": 10, **changes})
 
-    def opened(self, *, run_id: str = RUN_ID, **changes: Any) -> AbstractAsyncContextManager[OpenDestination]:
+    def open_destination(self, *, run_id: str = RUN_ID, **changes: Any) -> AbstractAsyncContextManager[OpenDestination]:
         settings = self.settings(**changes)
         return InfrahubOpener(build_settings_lookup(settings))(settings.binding, run_id=run_id, guard=Guard())
 

@@ -1,4 +1,4 @@
-"""Writing planned operations to a lab, for tests."""
+"""Helpers for writing to and reading from the lab sandbox."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from tests.contract.write_surface.conftest import Lab
 
 
 @asynccontextmanager
-async def surface_of(lab: Lab, **opening: Any) -> AsyncIterator[InfrahubWriteSurface]:
-    """The write surface of a lab, opened as the writer opens it."""
-    async with lab.opened(**opening) as destination:
+async def open_surface(lab: Lab, **options: Any) -> AsyncIterator[InfrahubWriteSurface]:
+    """Open the write surface as the writer does."""
+    async with lab.open_destination(**options) as destination:
         assert isinstance(destination.writes, InfrahubWriteSurface)
         yield destination.writes
 
 
-async def apply(lab: Lab, *operations: PlannedOperation, **opening: Any) -> list[str]:
-    """Write operations in one run; returns the node ids."""
-    async with surface_of(lab, **opening) as surface:
+async def apply(lab: Lab, *operations: PlannedOperation, **options: Any) -> list[str]:
+    """Write operations in one run and return their node ids."""
+    async with open_surface(lab, **options) as surface:
         peers = surface.new_peer_resolver()
         return [await surface.apply_planned_operation(operation=operation, peers=peers) for operation in operations]
 
 
-async def observed(lab: Lab, kind: str, fields: FieldSelection, **opening: Any) -> list[ObservedObject]:
-    """All objects of a kind as a reader sees them."""
-    async with lab.reader(**opening) as reader:
+async def read_all(lab: Lab, kind: str, fields: FieldSelection, **options: Any) -> list[ObservedObject]:
+    """Read all objects of a kind."""
+    async with lab.reader(**options) as reader:
         return [item async for item in reader.read(kind, fields)]

@@ -1,4 +1,4 @@
-"""Answers that lie about what was written, and what the client says of them."""
+"""How the write surface reports responses that hide whether a write happened."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import apply, surface_of
+from tests.contract.write_surface.helpers import apply, open_surface
 from tests.support.fakes.scripted_infrahub import RUN_ID
 from tests.support.plans.operations import create, one, update
 from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
 
-LYING = {
+EXPECTED_ERRORS = {
     FaultAnswer.DROP: errors.ResponseLostError,
     FaultAnswer.TRUNCATED: errors.ResponseLostError,
     FaultAnswer.TEXT_500: errors.DestinationFaultError,
@@ -36,41 +36,47 @@ LYING = {
     FaultAnswer.MERGE_IN_PROGRESS: errors.DestinationBusyError,
     FaultAnswer.MERGE_RECOVERY_REQUIRED: errors.DestinationBusyError,
 }
+EXPECTED_REASONS = {
+    FaultAnswer.EMPTY_ERRORS: "an empty list of errors",
+    FaultAnswer.OTHER_ID: "different id",
+    FaultAnswer.SHED_429: "shedding load",
+}
 
 
 def port() -> PlannedOperation:
-    """A create of a kind keyed by a constraint alone."""
+    """Build a create for a kind that is keyed only by a constraint."""
     identity = {"name": "p1", "device": {"peer_kind": "LabDevice", "identity": {"name": "sw1"}}}
     return create("LabPort", identity, {"name": "p1"}, one("device", "LabDevice", name="sw1"))
 
 
-def with_device(lab: Lab) -> str:
+def create_device(lab: Lab) -> str:
     store = lab.sandbox.store
     return store.create("LabDevice", {"name": "sw1", "site": store.create("LabSite", {"name": "dc1"})})
 
 
-def test_every_answer_that_the_sandbox_can_give_is_tried() -> None:
-    assert set(LYING) == set(FaultAnswer) - {FaultAnswer.TRUE, FaultAnswer.TRUE_THEN_GONE}
+def test_every_sandbox_fault_is_covered() -> None:
+    assert set(EXPECTED_ERRORS) == set(FaultAnswer) - {FaultAnswer.TRUE, FaultAnswer.TRUE_THEN_GONE}
 
 
 @pytest.mark.rules("G5", "G6", "P127", "P128", "P130", "P131")
 @pytest.mark.parametrize("written", [True, False], ids=["written", "not written"])
-@pytest.mark.parametrize("answer", LYING, ids=str)
-async def test_g05_an_answer_that_hides_what_happened_is_unknown(lab: Lab, answer: FaultAnswer, written: bool) -> None:
+@pytest.mark.parametrize("answer", EXPECTED_ERRORS, ids=str)
+async def test_g05_faulty_response_is_unknown(lab: Lab, answer: FaultAnswer, written: bool) -> None:
     node_id = lab.sandbox.store.create("LabSite", {"name": "dc1"})
     lab.sandbox.faults.add(FaultRule(answer=answer, write=written, count=None))
     operation = update("LabSite", {"name": "dc1"}, {"name": "dc1", "description": "new"}, destination_id=node_id)
-    with pytest.raises(LYING[answer]) as caught:
+    with pytest.raises(EXPECTED_ERRORS[answer]) as caught:
         await apply(lab, operation, attempts=1)
     assert isinstance(caught.value, OutcomeUnknownError)
     assert not isinstance(caught.value, ProvenUnwrittenError)
     assert caught.value.sent is True
+    assert EXPECTED_REASONS.get(answer, "") in caught.value.message
     (entry,) = lab.sandbox.journal.entries()
     assert entry.written is written
 
 
 @pytest.mark.rules("G5")
-async def test_g05_a_shed_request_is_sent_again_and_then_written_once(lab: Lab) -> None:
+async def test_g05_shed_request_is_retried_and_written_once(lab: Lab) -> None:
     lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429, count=2))
     (node_id,) = await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), attempts=4)
     assert [entry.written for entry in lab.sandbox.journal.entries()] == [False, False, True]
@@ -78,10 +84,10 @@ async def test_g05_a_shed_request_is_sent_again_and_then_written_once(lab: Lab) 
 
 
 @pytest.mark.rules("G5")
-async def test_g05_the_request_after_a_server_fault_is_not_lost(lab: Lab) -> None:
+async def test_g05_request_after_server_error_is_not_lost(lab: Lab) -> None:
     lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500))
     operation = create("LabSite", {"name": "dc1"}, {"name": "dc1"})
-    async with surface_of(lab) as surface:
+    async with open_surface(lab) as surface:
         peers = surface.new_peer_resolver()
         with pytest.raises(errors.DestinationFaultError):
             await surface.apply_planned_operation(operation=operation, peers=peers)
@@ -89,18 +95,18 @@ async def test_g05_the_request_after_a_server_fault_is_not_lost(lab: Lab) -> Non
 
 
 @pytest.mark.rules("G5")
-async def test_g05_the_operation_behind_a_large_one_is_not_lost(lab: Lab) -> None:
-    """Behind such a write the server gives its connection up, and says so to nobody."""
-    notes, device = "x" * 2_000_000, with_device(lab)
+async def test_g05_operation_after_large_write_is_not_lost(lab: Lab) -> None:
+    """Infrahub silently closes the connection after such a write."""
+    notes, device = "x" * 2_000_000, create_device(lab)
     large = update("LabDevice", {"name": "sw1"}, {"name": "sw1", "notes": notes}, destination_id=device)
     await apply(lab, large, create("LabSite", {"name": "b"}, {"name": "b", "asset": "b"}))
     assert [entry.written for entry in lab.sandbox.journal.entries()] == [True, True]
 
 
 @pytest.mark.rules("G5")
-async def test_g05_the_operation_behind_one_that_replaced_a_large_value_is_not_lost(lab: Lab) -> None:
-    """The event of a write holds the old value too, whose size nobody here knows."""
-    device = with_device(lab)
+async def test_g05_operation_after_replacing_large_value_is_not_lost(lab: Lab) -> None:
+    """The change event also contains the old value, whose size the client does not know."""
+    device = create_device(lab)
     lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_GONE))
     small = update("LabDevice", {"name": "sw1"}, {"name": "sw1", "notes": "small"}, destination_id=device)
     await apply(lab, small, create("LabSite", {"name": "b"}, {"name": "b", "asset": "b"}))
@@ -108,8 +114,8 @@ async def test_g05_the_operation_behind_one_that_replaced_a_large_value_is_not_l
 
 
 @pytest.mark.rules("G4", "G6", "G7", "P59")
-async def test_g06_a_repeat_after_a_lost_answer_finds_its_own_create(lab: Lab) -> None:
-    with_device(lab)
+async def test_g06_retry_after_lost_response_finds_created_object(lab: Lab) -> None:
+    create_device(lab)
     operation = port()
     lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, kind="LabPort"))
     with pytest.raises(errors.ResponseLostError):
@@ -121,8 +127,8 @@ async def test_g06_a_repeat_after_a_lost_answer_finds_its_own_create(lab: Lab) -
 
 
 @pytest.mark.rules("P59", "G5")
-async def test_g05_anothers_object_under_the_same_constraint_is_unknown(lab: Lab) -> None:
-    lab.sandbox.store.create("LabPort", {"name": "p1", "device": with_device(lab)})
+async def test_g05_constraint_conflict_is_unknown(lab: Lab) -> None:
+    lab.sandbox.store.create("LabPort", {"name": "p1", "device": create_device(lab)})
     operation = port()
     with pytest.raises(errors.UniquenessConflictError):
         await apply(lab, operation)
@@ -132,8 +138,8 @@ async def test_g05_anothers_object_under_the_same_constraint_is_unknown(lab: Lab
 
 
 @pytest.mark.rules("G5", "G6")
-async def test_g05_an_own_create_that_was_deleted_since_is_not_called_applied(lab: Lab) -> None:
-    with_device(lab)
+async def test_g05_create_deleted_before_retry_is_not_applied(lab: Lab) -> None:
+    create_device(lab)
     operation = port()
     (node_id,) = await apply(lab, operation)
     lab.sandbox.store.delete(node_id)
@@ -142,7 +148,7 @@ async def test_g05_an_own_create_that_was_deleted_since_is_not_called_applied(la
 
 
 @pytest.mark.rules("G5")
-async def test_g05_a_wrong_token_and_an_unknown_branch_are_named(lab: Lab) -> None:
+async def test_g05_invalid_token_and_unknown_branch_are_reported(lab: Lab) -> None:
     operation = create("LabSite", {"name": "dc1"}, {"name": "dc1"})
     with pytest.raises(errors.DestinationReadError, match="token"):
         await apply(lab, operation, token="wrong")
@@ -151,25 +157,25 @@ async def test_g05_a_wrong_token_and_an_unknown_branch_are_named(lab: Lab) -> No
 
 
 @pytest.mark.rules("G5", "G11", "P127", "P131")
-async def test_g05_an_account_without_a_role_is_named_and_nothing_is_written() -> None:
+async def test_g05_missing_permission_is_reported() -> None:
     with RunningSandbox(sandbox_schema(), token="lab-token", reader_token="reader", seed="rights") as running:
         lab = Lab(running)
-        with pytest.raises(errors.PermissionRefusedError, match="role"):
+        with pytest.raises(errors.PermissionRefusedError, match="missing permission"):
             await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), token="reader")
         assert running.store.count("LabSite") == 0
 
 
 @pytest.mark.rules("G5", "G11", "P127", "P131")
-async def test_g05_a_merged_branch_is_named_and_takes_nothing(lab: Lab) -> None:
+async def test_g05_merged_branch_is_reported(lab: Lab) -> None:
     lab.sandbox.store.create_branch("done")
     lab.sandbox.store.merge_branch("done")
-    with pytest.raises(errors.BranchUnavailableError, match="merged branch"):
+    with pytest.raises(errors.BranchUnavailableError, match="if it has been merged"):
         await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), branch="done")
     assert lab.sandbox.store.count("LabSite", branch="done") == 0
 
 
 @pytest.mark.rules("P128")
-async def test_a_server_that_works_on_behind_a_time_out_is_unknown(lab: Lab) -> None:
+async def test_timeout_after_write_is_unknown(lab: Lab) -> None:
     fault = lab.sandbox.faults.add(FaultRule(hold="before-answer"))
     with pytest.raises(errors.ResponseLostError) as caught:
         await apply(lab, create("LabSite", {"name": "dc1"}, {"name": "dc1"}), request_timeout=0.5)

@@ -1,4 +1,4 @@
-"""Why a write waits for the one before it: what two of ours at the same moment would leave, and what they leave."""
+"""Why the settle period exists: a retry that overlaps the first attempt corrupts the object."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consumers.sandbox.faults import FaultRule
 from ledger.destination import FieldSelection, IncompleteExtractionError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import apply, observed
+from tests.contract.write_surface.helpers import apply, read_all
 from tests.support.plans.operations import create, many, update
 from tests.support.waiting import until
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.contract
 SELECTION = FieldSelection(("name",), many=("tags",))
 
 
-def retagged(site: str) -> PlannedOperation:
+def build_tag_update(site: str) -> PlannedOperation:
     return update(
         "LabSite",
         {"name": "dc1"},
@@ -28,38 +28,40 @@ def retagged(site: str) -> PlannedOperation:
     )
 
 
-async def a_start(lab: Lab) -> str:
+async def create_site_and_tags(lab: Lab) -> str:
     site = create("LabSite", {"name": "dc1"}, {"name": "dc1", "asset": "1"})
     tags = [create("LabTag", {"name": name}, {"name": name}) for name in "ab"]
     return (await apply(lab, site, *tags))[0]
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_repeat_before_the_first_attempt_is_through_doubles_what_it_writes(lab: Lab) -> None:
-    operation = retagged(await a_start(lab))
+@pytest.mark.slow
+async def test_g04_overlapping_retry_duplicates_edges(lab: Lab) -> None:
+    operation = build_tag_update(await create_site_and_tags(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
     with pytest.raises(errors.ResponseLostError):
         await apply(lab, operation, request_timeout=3.0)
     await apply(lab, operation)
     fault.release()
-    await until(lambda: _is_through(lab))
+    await until(lambda: _is_idle(lab))
     with pytest.raises(IncompleteExtractionError, match="tags"):
-        await observed(lab, "LabSite", SELECTION)
+        await read_all(lab, "LabSite", SELECTION)
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_repeat_behind_the_first_attempt_leaves_what_is_planned(lab: Lab) -> None:
-    operation = retagged(await a_start(lab))
+@pytest.mark.slow
+async def test_g04_retry_after_settling_is_safe(lab: Lab) -> None:
+    operation = build_tag_update(await create_site_and_tags(lab))
     fault = lab.sandbox.faults.add(FaultRule(hold="amid-write", kind="LabSite"))
     with pytest.raises(errors.ResponseLostError):
         await apply(lab, operation, request_timeout=3.0)
     fault.release()
-    await until(lambda: _is_through(lab))
+    await until(lambda: _is_idle(lab))
     await apply(lab, operation)
-    (site,) = await observed(lab, "LabSite", SELECTION)
+    (site,) = await read_all(lab, "LabSite", SELECTION)
     assert len(site.many["tags"]) == 2
 
 
-def _is_through(lab: Lab) -> bool:
-    """Whether the sandbox has carried out everything that it was sent."""
+def _is_idle(lab: Lab) -> bool:
+    """Return whether the sandbox has finished every mutation that it received."""
     return all(entry.decided_at is not None for entry in lab.sandbox.journal.entries())

@@ -1,4 +1,4 @@
-"""Reading a destination through its pages, and every document that the client can send, against the server's schema."""
+"""Reading from the sandbox, and validity of every GraphQL document that the client builds."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import FieldSelection
 from scripts.paths import ROOT
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import observed
+from tests.contract.write_surface.helpers import read_all
 from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract
@@ -25,26 +25,26 @@ pytestmark = pytest.mark.contract
 REAL = ROOT / "examples/data/schema-api.json"
 
 
-async def test_pages_bring_every_object_once(lab: Lab) -> None:
+async def test_pages_return_each_object_once(lab: Lab) -> None:
     store = lab.sandbox.store
     ids = {store.create("LabSite", {"name": f"dc{n}", "asset": str(n)}) for n in range(7)}
     for page_size in (2, 3, 7, 8):
-        items = await observed(lab, "LabSite", FieldSelection(("name",)), page_size=page_size)
+        items = await read_all(lab, "LabSite", FieldSelection(("name",)), page_size=page_size)
         assert {item.id for item in items} == ids
         assert len(items) == 7
     async with lab.reader() as reader:
         assert await reader.counts(("LabSite", "LabTag")) == {"LabSite": 7, "LabTag": 0}
 
 
-async def test_sets_of_peers_come_whole(lab: Lab) -> None:
+async def test_peer_lists_are_complete(lab: Lab) -> None:
     store = lab.sandbox.store
     tags = [store.create("LabTag", {"name": f"t{n}"}) for n in range(9)]
     store.create("LabSite", {"name": "dc1", "tags": tags})
-    (item,) = await observed(lab, "LabSite", FieldSelection(many=("tags",)), page_size=2)
+    (item,) = await read_all(lab, "LabSite", FieldSelection(many=("tags",)), page_size=2)
     assert {peer.id for peer in item.many["tags"]} == set(tags)
 
 
-async def test_the_schema_is_the_document_that_was_served(lab: Lab) -> None:
+async def test_schema_matches_served_document(lab: Lab) -> None:
     async with lab.reader() as reader:
         schema = await reader.schema()
     assert schema == parse_schema(sandbox_schema() | {"main": schema.hash})

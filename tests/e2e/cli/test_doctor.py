@@ -61,7 +61,7 @@ def test_a_failure_ends_with_1_and_names_what_to_do(cli: CommandLine, here: Comm
     lines = done.stdout.splitlines()
     (failed,) = (number for number, line in enumerate(lines) if "FAIL" in line)
     assert "token" in lines[failed]
-    assert "→ make a new token" in lines[failed + 1]
+    assert "→ create a new token" in lines[failed + 1]
     assert "1 failed" in lines[-1]
 
 

@@ -159,7 +159,7 @@ async def test_ff01_a_list_of_peers_that_moves_while_it_is_read_on_is_refused(
     more: httpx.Response, moved: bool
 ) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(device("t-1", "t-2", "t-3", count=5), more)
+    server.enqueue(device("t-1", "t-2", "t-3", count=5), more)
     reading = read_devices(server)
     if moved:
         with pytest.raises(IncompleteExtractionError, match="LabDevice") as caught:

@@ -104,7 +104,7 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
         found="502",
         next_action="ask again when the source is well",
     )
-    MemorySource(tags(6), {"tags": (after, failure)}).instead_of_files(monkeypatch)
+    MemorySource(tags(6), {"tags": (after, failure)}).install(monkeypatch)
     with pytest.raises(SourceUnreadableError, match="page 3"):
         await lab.plan(tags(0), [TAGS], continue_on_error=True)
     assert lab.saved_plans() == []

@@ -117,7 +117,7 @@ async def test_ff05_a_value_is_kept_beside_values_of_other_shapes(
 ) -> None:
     lab.add("LabSite", name="dc1")
     cases = [(field, value, kept[n]) for field, given, kept in VALUES.values() for n, value in enumerate(given)]
-    MemorySource(devices(*({field: value} for field, value, _ in cases))).instead_of_files(monkeypatch)
+    MemorySource(devices(*({field: value} for field, value, _ in cases))).install(monkeypatch)
     run = await lab.plan({}, [DEVICES])
     expected = [kept for _, _, kept in cases]
     assert _cells(snapshot(run, "LabDevice"), cases) == expected
@@ -163,7 +163,7 @@ async def test_ff05_what_the_model_cannot_hold_fails_the_plan_by_kind_and_field(
     lab: WholePath, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lab.add("LabSite", name="dc1")
-    MemorySource(devices({}, *({field: value} for field, value, _ in MISFITS), {})).instead_of_files(monkeypatch)
+    MemorySource(devices({}, *({field: value} for field, value, _ in MISFITS), {})).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED

@@ -107,7 +107,7 @@ async def test_ff10_two_values_of_one_canonical_form_are_refused_with_both_and_t
     lab: WholePath, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     first, second, words = ONE_KEY[case]
-    MemorySource(parts((first, "k"), (second, "k"), ("other", "k"))).instead_of_files(monkeypatch)
+    MemorySource(parts((first, "k"), (second, "k"), ("other", "k"))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [PARTS])
     assert names(caught.value) == ["DestinationIdentityCollisionError"] * 2
@@ -130,7 +130,7 @@ async def test_ff10_one_instant_in_two_zones_is_two_values_and_one_without_a_zon
         "2026-01-01T10:00:00Z",
     ]
     rows = {"events": [{"id": n, "since": moment} for n, moment in enumerate(moments)]}
-    MemorySource(rows).instead_of_files(monkeypatch)
+    MemorySource(rows).install(monkeypatch)
     planned = await lab.converge({}, [EVENTS])
     assert {operation.identity["since"] for operation in planned} == {
         "2026-01-01T12:00:00+02:00",
@@ -149,7 +149,7 @@ async def test_ff10_keys_that_are_no_text_are_refused_by_kind_and_field(
     lab: WholePath, monkeypatch: pytest.MonkeyPatch, settings: dict[Any, Any]
 ) -> None:
     rows = {"sites": [{"id": 1, "name": "s"}], "devices": [{"id": 1, "name": "d", "site": "s", "settings": settings}]}
-    MemorySource(rows).instead_of_files(monkeypatch)
+    MemorySource(rows).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [SITES, DEVICES])
     (finding,) = caught.value.findings

@@ -57,7 +57,7 @@ def devices(*rows: dict[str, Any]) -> Rows:
 async def test_ff17_what_is_no_number_is_refused_by_kind_field_and_type_when_planned(
     lab: WholePath, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    MemorySource(devices({}, *(row for row, _, _ in NO_NUMBERS))).instead_of_files(monkeypatch)
+    MemorySource(devices({}, *(row for row, _, _ in NO_NUMBERS))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [SITES, DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
@@ -141,7 +141,7 @@ async def test_ff17_ff18_numbers_of_the_destination_that_are_none_fail_the_readi
     server = ScriptedInfrahub()
     node = f'{{"id":"d-1","__typename":"LabDevice","extra":{{"value":{{"x":{token}}}}}}}'
     body = f'{{"data":{{"LabDevice":{{"count":1,"edges":[{{"node":{node}}}]}}}}}}'
-    server.will_answer(*[text(body)] * 4)
+    server.enqueue(*[text(body)] * 4)
     with pytest.raises((DestinationReadError, UnserializablePayloadValueError)) as caught:
         async with lab_reader(server, attempts=1) as reader:
             [item async for item in reader.read("LabDevice", FieldSelection(("extra",)))]

@@ -57,7 +57,7 @@ async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all
         ({"tags": [{"id": bad}]}, "LabDevice.tags"),
         ({"id": bad}, "LabDevice.id"),
     ]
-    MemorySource(devices({}, *(row for row, _ in places))).instead_of_files(monkeypatch)
+    MemorySource(devices({}, *(row for row, _ in places))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [TAGS, SITES, DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
@@ -150,7 +150,7 @@ HOSTILE = "bad \x00 and \ud800 text"
 async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: WholePath) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     fault = error(HOSTILE, field_name="LabTagUpsert", code="UNDEFINED_ERROR", http_status=422)
-    server.will_answer(refused("LabTagUpsert", fault))
+    server.enqueue(refused("LabTagUpsert", fault))
     run = await lab.plan({"tags": [{"id": 1, "name": "a\\u0000"}]}, [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     (event,) = lab.events("operation.unknown")
@@ -162,7 +162,7 @@ async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: W
 @pytest.mark.parametrize("node_id", ["a\x00b", "\ud800", " ", "x" * 100_000], ids=lambda text: ascii(text)[:12])
 async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: WholePath, node_id: str) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
-    server.will_answer(applied("LabTagUpsert", node_id))
+    server.enqueue(applied("LabTagUpsert", node_id))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert lab.operation_events() == ["operation.unknown"]
@@ -172,7 +172,7 @@ async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: WholePat
 @pytest.mark.parametrize("body", [b"\xff\xfe", b"\x00" * 10, b"\xed\xa0\x80", b""], ids=ascii)
 async def test_ff19_bytes_that_are_no_text_are_an_outcome_too(lab: WholePath, body: bytes) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
-    server.will_answer(text(body, 500))
+    server.enqueue(text(body, 500))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert lab.operation_events() == ["operation.unknown"]

@@ -122,7 +122,7 @@ async def test_ff20_one_hit_is_proof_only_when_it_carries_the_values_asked_for(
 ) -> None:
     """A server that widens a filter answers with its only object, whatever was asked."""
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
-    server.will_answer(found("LabSite", node))
+    server.enqueue(found("LabSite", node))
     device = create("LabDevice", {"name": "sw1"}, {"name": "sw1"}, one("site", "LabSite", name="dc1"))
     outcome = await lab.apply(lab.hand_made(device))
     assert outcome.exit_code is ExitCode.STOPPED_UNWRITTEN

@@ -69,17 +69,17 @@ async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) 
     real.changes["settle_seconds"] = 0.0
     [first, _] = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     answers = list(EMPTY_SUCCESSES.values())
-    server.will_answer(graphql({"data": answers[0]}))
+    server.enqueue(graphql({"data": answers[0]}))
     await require_nothing_counted(real, first, await real.writer(opener).drain("run-1", by="ada"))
     for data in answers[1:]:
-        server.will_answer(graphql({"data": data}))
+        server.enqueue(graphql({"data": data}))
         await real.resume("run-1")
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted", data
     assert len(server.mutations) == len(answers)
     kinds = await real.kinds("run-1")
     assert kinds.count("operation.unknown") == len(answers)
     assert "operation.applied" not in kinds
-    server.will_answer(*(graphql({"data": {FIELD: {"ok": True, "object": {"id": name}}}}) for name in ("n1", "n2")))
+    server.enqueue(*(graphql({"data": {FIELD: {"ok": True, "object": {"id": name}}}}) for name in ("n1", "n2")))
     await real.resume("run-1")
     assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.applied"
     assert (await real.body("run-1", "run.applied"))["applied"] == 2
@@ -90,7 +90,7 @@ async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) 
 async def test_ff23_an_update_that_answers_with_another_id_is_in_doubt(real: RealWriter, answered: str) -> None:
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
-    server.will_answer(graphql({"data": {FIELD: {"ok": True, "object": {"id": answered}}}}))
+    server.enqueue(graphql({"data": {FIELD: {"ok": True, "object": {"id": answered}}}}))
     [first, _] = await real.commit(
         "run-1", [changed_manufacturer("Juniper", RECORDED, description="x"), manufacturer("Cisco")]
     )

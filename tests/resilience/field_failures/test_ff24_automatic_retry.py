@@ -12,7 +12,7 @@ from consumers.sandbox import FaultAnswer, FaultRule, RunningSandbox
 from consumers.writer.state.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, applied, graphql, text
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, applied, graphql, text
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import Pauses
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
@@ -47,12 +47,12 @@ def urging_environment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, value)
 
 
-def failing_again(answer: Answer) -> tuple[Answer, ...]:
+def failing_again(answer: ScriptedResponse) -> tuple[ScriptedResponse, ...]:
     """The same, more often than any layer would ask."""
     return (answer,) * 20
 
 
-ONE_REQUEST: dict[str, Answer] = {
+ONE_REQUEST: dict[str, ScriptedResponse] = {
     "no answer in time": httpx.ReadTimeout("slow"),
     "connection lost": httpx.RemoteProtocolError("closed"),
     "half written": httpx.WriteError("broken pipe"),
@@ -65,7 +65,7 @@ ONE_REQUEST: dict[str, Answer] = {
     "408": text("", status=408),
     "a redirect": httpx.Response(307, headers={"location": "http://127.0.0.1:1/graphql"}),
 }
-NEVER_RAN: dict[str, Answer] = {
+NEVER_RAN: dict[str, ScriptedResponse] = {
     "refused": httpx.ConnectError("refused"),
     "no such host": httpx.ConnectError("[Errno -2] Name or service not known"),
     "shed": graphql({"errors": []}, status=429, headers={"x-infrahub-admission": "shed", "retry-after": "0"}),
@@ -82,7 +82,7 @@ async def test_ff24_one_request_for_one_attempt_whatever_failed(real: RealWriter
     expected = 0
     for name, answer in ONE_REQUEST.items():
         expected += 1
-        server.will_answer(*failing_again(answer))
+        server.enqueue(*failing_again(answer))
         if expected > 1:
             await real.resume("run-1")
         outcome = await real.writer(opener).drain("run-1", by="ada")
@@ -105,7 +105,7 @@ async def test_ff24_what_never_ran_is_sent_again_so_often_and_no_more(real: Real
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     for number, (name, answer) in enumerate(NEVER_RAN.items(), start=1):
-        server.will_answer(*failing_again(answer))
+        server.enqueue(*failing_again(answer))
         if number > 1:
             await real.resume("run-1")
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted", name
@@ -113,7 +113,7 @@ async def test_ff24_what_never_ran_is_sent_again_so_often_and_no_more(real: Real
         server.script.clear()
         body = await real.body("run-1", "operation.unknown")
         assert (body["wrote"], body["sent"]) == (None, name == "shed"), name
-    server.will_answer(NEVER_RAN["refused"], NEVER_RAN["shed"], applied(FIELD, "node"))
+    server.enqueue(NEVER_RAN["refused"], NEVER_RAN["shed"], applied(FIELD, "node"))
     await real.resume("run-1")
     assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.applied"
     assert (await real.events("run-1"))[-2].attempt == len(NEVER_RAN) + 1

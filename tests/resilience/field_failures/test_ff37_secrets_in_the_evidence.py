@@ -119,7 +119,7 @@ async def test_ff37_whatever_the_destination_echoes(
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     for number, (what, answer) in enumerate(echoes(SECRET).items()):
-        server.will_answer(answer)
+        server.enqueue(answer)
         if number:
             await real.resume("run-1")
         outcome = await real.writer(opener).drain("run-1", by="ada")
@@ -147,7 +147,7 @@ async def test_ff37_the_whole_chain_of_exceptions(
     """What is recorded, and what a refusal of ours drags along. A defect leaves as it is: its text is not ours."""
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "attempts": 1})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
-    server.will_answer(fault)
+    server.enqueue(fault)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [device_type("Juniper", "EX")])
     if isinstance(fault, httpx.HTTPError):
@@ -166,7 +166,7 @@ async def test_ff37_a_reader_that_fails_says_nothing_of_its_token(real: RealWrit
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "attempts": 1, "retry_wait": 0.0})
     for what, answer in echoes(SECRET).items():
         server = ScriptedInfrahub(schema_document=DOCUMENT)
-        server.will_answer(*[answer] * 5)
+        server.enqueue(*[answer] * 5)
         async with open_reader(settings, factory=server.new_transport) as reader:
             with pytest.raises(ApplyLedgerError) as refused:
                 await reader.counts(("BuiltinTag",))

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.security.fuzz.responses.trials import OnOneLoop
+from tests.security.fuzz.responses.trials import SyncTrials
 
 
 @pytest.fixture(scope="module")
-def hostile() -> Iterator[OnOneLoop]:
+def hostile() -> Iterator[SyncTrials]:
     """Everything that is needed to judge many cases one after the other."""
-    with asyncio.Runner() as runner, OnOneLoop(runner) as trials:
+    with asyncio.Runner() as runner, SyncTrials(runner) as trials:
         yield trials

@@ -1,4 +1,4 @@
-"""Odd values that a destination holds: a plan that compares with them, or a named refusal; never half a plan."""
+"""Unusual values at the destination result in a complete plan or an expected error."""
 
 from __future__ import annotations
 
@@ -36,24 +36,22 @@ ODD: list[Any] = [
 @pytest.mark.rules("G11", "A20")
 @pytest.mark.parametrize("odd", ODD, ids=lambda odd: repr(odd)[:40])
 @pytest.mark.parametrize("field", ["name", "description"])
-async def test_ff19_a_value_that_only_a_destination_can_hold_is_compared_or_refused_by_name(
-    tmp_path: Path, field: str, odd: Any
-) -> None:
+async def test_ff19_unusual_destination_value_is_compared_or_rejected(tmp_path: Path, field: str, odd: Any) -> None:
     destination = FakeDestination()
     destination.add("BuiltinTag", **{"name": "prod", "description": "a", field: odd})
     rows = {"tags": [{"id": 1, "name": "prod", "description": "b"}]}
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))
     try:
         run = await plan(write_config(tmp_path, rows, [tags]), destination, tmp_path / "runs")
-    except ApplyLedgerError as refusal:
-        _require_good_words(refusal)
+    except ApplyLedgerError as error:
+        _assert_actionable(error)
         assert not list((tmp_path / "runs").rglob("manifest.json"))
     else:
         actions = {operation.action for operation in load_plan_artifact(run.run_dir).operations}
         assert actions == ({"update"} if field == "description" else {"create", "delete"})
 
 
-def _require_good_words(refusal: ApplyLedgerError) -> None:
-    assert refusal.exit_code is ExitCode.REFUSED, refusal
-    assert refusal.next_action
-    assert len(str(refusal).encode()) < 5000
+def _assert_actionable(error: ApplyLedgerError) -> None:
+    assert error.exit_code is ExitCode.REFUSED, error
+    assert error.next_action
+    assert len(str(error).encode()) < 5000

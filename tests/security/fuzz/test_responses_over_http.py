@@ -1,7 +1,6 @@
-"""Hostile answers as bytes on real connections: cut at every byte, framed wrongly, doubled, late, or from another time.
+"""Truncated, misframed, duplicated and late responses over real connections.
 
-What a careful reader of HTTP sees is known for each of them, so the verdict is exact: a whole confirmation is believed,
-anything less is unknown, and never is it another exception.
+Only a complete confirmation counts as applied. Everything else must be an unknown outcome.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ import pytest
 from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
-from tests.security.fuzz.responses.results import leak_in
+from tests.security.fuzz.responses.results import check_error_text
 from tests.security.fuzz.responses.writes import FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document
@@ -47,7 +46,7 @@ def until_closed(body: bytes) -> bytes:
 
 
 ZIPPED = gzip.compress(CONFIRMED, mtime=0)
-WHOLE = {
+COMPLETE = {
     "length": framed(CONFIRMED),
     "chunks": chunked(CONFIRMED),
     "until closed": until_closed(CONFIRMED),
@@ -57,7 +56,7 @@ WHOLE = {
 
 
 def sends(data: bytes, *, then_close: bool = True) -> Behaviour:
-    """Bytes as they are."""
+    """Send raw bytes."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(data)
@@ -73,7 +72,7 @@ Apply = Callable[[], Any]
 
 @asynccontextmanager
 async def destination(deadline: float = 5) -> AsyncIterator[tuple[RawServer, Apply]]:
-    """A server that has given its schema, and a function that writes one update."""
+    """Yield a server that has already served its schema, and a function that writes one update."""
     async with raw_server() as server:
         server.behaviours.append(SCHEMA)
         settings = lab_settings(url=server.url, token=TOKEN, attempts=1, request_timeout=deadline)
@@ -85,14 +84,14 @@ async def destination(deadline: float = 5) -> AsyncIterator[tuple[RawServer, App
                 try:
                     await surface.apply_planned_operation(operation=OPERATION, peers=surface.new_peer_resolver())
                 except (OutcomeUnknownError, ProvenUnwrittenError) as error:
-                    return _said(error)
+                    return _get_outcome(error)
                 return "applied"
 
             yield server, apply
 
 
-def _said(error: OutcomeUnknownError | ProvenUnwrittenError) -> str:
-    assert leak_in(error, TOKEN) == ""
+def _get_outcome(error: OutcomeUnknownError | ProvenUnwrittenError) -> str:
+    assert check_error_text(error, TOKEN) == ""
     if isinstance(error, ProvenUnwrittenError):
         return "unwritten"
     assert error.sent
@@ -100,17 +99,17 @@ def _said(error: OutcomeUnknownError | ProvenUnwrittenError) -> str:
 
 
 @pytest.mark.rules("G6")
-@pytest.mark.parametrize("framing", WHOLE)
-async def test_g06_a_whole_answer_is_believed_however_it_is_framed(framing: str) -> None:
+@pytest.mark.parametrize("framing", COMPLETE)
+async def test_g06_complete_response_is_applied_with_any_framing(framing: str) -> None:
     async with destination() as (server, apply):
-        server.behaviours.append(sends(WHOLE[framing], then_close=framing == "until closed"))
+        server.behaviours.append(sends(COMPLETE[framing], then_close=framing == "until closed"))
         assert await apply() == "applied"
 
 
 @pytest.mark.rules("G5", "G6", "P128")
-@pytest.mark.parametrize("framing", WHOLE)
-async def test_g06_an_answer_cut_at_any_byte_is_unknown(framing: str) -> None:
-    data = WHOLE[framing]
+@pytest.mark.parametrize("framing", COMPLETE)
+async def test_g06_response_truncated_at_any_byte_is_unknown(framing: str) -> None:
+    data = COMPLETE[framing]
     async with destination() as (server, apply):
         for end in range(len(data)):
             server.behaviours.append(sends(data[:end]))
@@ -149,7 +148,7 @@ UNKNOWN = {
     "zeroes": bytes(5000),
 }
 
-BELIEVED = {
+ACCEPTED = {
     "informational answers before it": b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n"
     + framed(CONFIRMED),
     "a content type that is wrong": framed(CONFIRMED, headers=b"content-type: text/html; charset=utf-16\r\n"),
@@ -170,32 +169,32 @@ BELIEVED = {
 
 @pytest.mark.rules("G5", "G6", "P127", "P128")
 @pytest.mark.parametrize("name", UNKNOWN)
-async def test_g05_bytes_that_are_no_confirmation_are_unknown(name: str) -> None:
+async def test_g05_malformed_http_is_unknown(name: str) -> None:
     async with destination() as (server, apply):
         server.behaviours.append(sends(UNKNOWN[name]))
         assert await apply() == "unknown"
 
 
 @pytest.mark.rules("G6")
-@pytest.mark.parametrize("name", BELIEVED)
-async def test_g06_a_confirmation_is_believed_whatever_stands_around_it(name: str) -> None:
+@pytest.mark.parametrize("name", ACCEPTED)
+async def test_g06_unusual_but_valid_http_is_applied(name: str) -> None:
     async with destination() as (server, apply):
-        server.behaviours.extend([sends(BELIEVED[name], then_close=False), sends(WHOLE["length"])])
+        server.behaviours.extend([sends(ACCEPTED[name], then_close=False), sends(COMPLETE["length"])])
         assert [await apply(), await apply()] == ["applied", "applied"]
 
 
 @pytest.mark.rules("G6")
 @pytest.mark.parametrize("first", [framed(b'{"data": null}'), chunked(b"{}"), framed(b"oops", b"HTTP/1.1 400 Bad\r\n")])
-async def test_g06_a_confirmation_that_was_there_before_the_question_confirms_nothing(first: bytes) -> None:
+async def test_g06_unsolicited_confirmation_is_ignored(first: bytes) -> None:
     async with destination() as (server, apply):
-        server.behaviours.extend([sends(first + WHOLE["length"], then_close=False), sends(framed(b'{"data": {}}'))])
+        server.behaviours.extend([sends(first + COMPLETE["length"], then_close=False), sends(framed(b'{"data": {}}'))])
         assert [await apply(), await apply()] == ["unknown", "unknown"]
         assert len(server.requests) == 3
 
 
 @pytest.mark.rules("G5", "P128")
 @pytest.mark.parametrize("begun", [b"", OK, framed(CONFIRMED)[:-1]], ids=["nothing", "a head", "all but a byte"])
-async def test_g05_an_answer_that_does_not_come_in_time_is_unknown_and_none_of_it_is_used_later(begun: bytes) -> None:
+async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
     async with destination(deadline=0.3) as (server, apply):
 
         async def late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -203,13 +202,13 @@ async def test_g05_an_answer_that_does_not_come_in_time_is_unknown_and_none_of_i
             await writer.drain()
             await hangs(server.ended)(reader, writer)
 
-        server.behaviours.extend([late, sends(WHOLE["length"])])
+        server.behaviours.extend([late, sends(COMPLETE["length"])])
         assert [await apply(), await apply()] == ["unknown", "applied"]
         assert server.connections == 2, "a connection that owes an answer is not used again"
 
 
 @pytest.mark.rules("G5", "P128")
-async def test_g05_a_connection_closed_without_a_word_is_unknown() -> None:
+async def test_g05_close_without_response_is_unknown() -> None:
     async with destination() as (server, apply):
         server.behaviours.append(closes())
         assert await apply() == "unknown"
@@ -217,14 +216,17 @@ async def test_g05_a_connection_closed_without_a_word_is_unknown() -> None:
 
 @pytest.mark.rules("G5", "G6")
 @pytest.mark.parametrize("seed", range(3))
-async def test_g06_flipped_bytes_confirm_only_what_they_say(seed: int) -> None:
+@pytest.mark.slow
+async def test_g06_corrupted_bytes_cause_no_false_confirmation(seed: int) -> None:
     random = Random(seed)
     async with destination() as (server, apply):
         for _ in range(120):
-            data = bytearray(random.choice([WHOLE["length"], WHOLE["until closed"], chunked(CONFIRMED, size=500)]))
+            data = bytearray(
+                random.choice([COMPLETE["length"], COMPLETE["until closed"], chunked(CONFIRMED, size=500)])
+            )
             for _ in range(random.choice([1, 1, 2, 5])):
                 data[random.randrange(len(data))] = random.randrange(256)
             server.behaviours.append(sends(bytes(data)))
-            said = await apply()
+            outcome = await apply()
             whole_id = (UPDATE.node_id or "").encode() in data and UPDATE.field.encode() in data
-            assert said == "unknown" or (said == "applied" and whole_id and b'"ok": true' in data), bytes(data)
+            assert outcome == "unknown" or (outcome == "applied" and whole_id and b'"ok": true' in data), bytes(data)

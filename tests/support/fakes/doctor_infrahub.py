@@ -1,7 +1,4 @@
-"""An Infrahub that tells of itself over a real socket: version, time, account, rights, branch and schema.
-
-Answers are worded as a real server of version 1.11 gives them; what a test wants to be otherwise is a field.
-"""
+"""A fake Infrahub 1.11 on a real socket, which serves what the health checks query."""
 
 from __future__ import annotations
 
@@ -29,8 +26,8 @@ _WRONG_TOKEN = {
 
 
 @dataclass
-class TellingInfrahub:
-    """What the server tells. ``rights`` are decisions by kind; a kind without one may do everything."""
+class DoctorInfrahub:
+    """The configurable state of the server. A kind that is not in ``permissions`` allows everything."""
 
     port: int = 0
     scheme: str = "http"
@@ -39,11 +36,11 @@ class TellingInfrahub:
     account: dict[str, Any] | None = field(
         default_factory=lambda: {"display_label": "Writer", "status": {"value": "active"}}
     )
-    global_rights: list[tuple[str, int]] = field(default_factory=lambda: [("edit_default_branch", 6)])
-    rights: dict[str, dict[str, str]] = field(default_factory=dict)
+    global_permissions: list[tuple[str, int]] = field(default_factory=lambda: [("edit_default_branch", 6)])
+    permissions: dict[str, dict[str, str]] = field(default_factory=dict)
     branches: dict[str, str] = field(default_factory=lambda: {"main": "OPEN", "lab1": "OPEN"})
     knows_accounts: bool = True
-    tells_date: bool = True
+    sends_date: bool = True
     idle: float | None = None
     """Seconds after which an idle connection is closed."""
     schema_document: dict[str, Any] = field(default_factory=lab_document)
@@ -56,7 +53,7 @@ class TellingInfrahub:
 
     @property
     def writes(self) -> list[str]:
-        """Documents that are no queries; a doctor sends none."""
+        """The received documents that are not queries."""
         bodies = [json.loads(sent.split(b"\r\n\r\n", 1)[1]) for sent in self.requests if sent.startswith(b"POST ")]
         return [body["query"] for body in bodies if not body["query"].startswith("query ")]
 
@@ -65,7 +62,7 @@ class TellingInfrahub:
             while not writer.is_closing():
                 request = await asyncio.wait_for(_request(reader), self.idle)
                 self.requests.append(request)
-                status, document = self._answer(request)
+                status, document = self._route(request)
                 writer.write(self._response(status, document))
                 await writer.drain()
         writer.close()
@@ -73,10 +70,10 @@ class TellingInfrahub:
     def _response(self, status: int, document: Any) -> bytes:
         body = json.dumps(document).encode()
         date = format_datetime(datetime.now(UTC) - self.behind, usegmt=True)
-        headers = f"date: {date}\r\n{self.headers}" if self.tells_date else self.headers
+        headers = f"date: {date}\r\n{self.headers}" if self.sends_date else self.headers
         return f"HTTP/1.1 {status} X\r\n{headers}content-length: {len(body)}\r\n\r\n".encode() + body
 
-    def _answer(self, request: bytes) -> tuple[int, Any]:
+    def _route(self, request: bytes) -> tuple[int, Any]:
         path = request.split(b" ", 2)[1].decode()
         if path == "/api/config":
             return 200, {"main": {}}
@@ -99,7 +96,7 @@ class TellingInfrahub:
                 return {"data": None, "errors": [{"message": message}]}
             return {"data": {"AccountProfile": self.account}}
         if "InfrahubPermissions" in text:
-            nodes = [{"node": {"action": action, "decision": str(flag)}} for action, flag in self.global_rights]
+            nodes = [{"node": {"action": action, "decision": str(flag)}} for action, flag in self.global_permissions]
             return {"data": {"InfrahubPermissions": {"global_permissions": {"edges": nodes}}}}
         if "Branch(" in text:
             row = {"name": branch, "status": self.branches[branch], "is_default": branch == "main"}
@@ -109,7 +106,7 @@ class TellingInfrahub:
         return {"data": {"__typename": "Query"}}
 
     def _permissions(self, kind: str) -> dict[str, Any]:
-        node = {"kind": kind, "view": "ALLOW", "create": "ALLOW", "update": "ALLOW"} | self.rights.get(kind, {})
+        node = {"kind": kind, "view": "ALLOW", "create": "ALLOW", "update": "ALLOW"} | self.permissions.get(kind, {})
         return {"permissions": {"edges": [{"node": node}]}}
 
 
@@ -121,9 +118,9 @@ async def _request(reader: asyncio.StreamReader) -> bytes:
 
 
 @asynccontextmanager
-async def telling_infrahub(*, tls: bool = False, **told: Any) -> AsyncIterator[TellingInfrahub]:
-    """Serve one until the block ends."""
-    state = TellingInfrahub(**told)
+async def serve_doctor_infrahub(*, tls: bool = False, **options: Any) -> AsyncIterator[DoctorInfrahub]:
+    """Run the server until the context exits."""
+    state = DoctorInfrahub(**options)
     context = None
     if tls:
         state.scheme, context = "https", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -1,4 +1,4 @@
-"""A source of Python objects: what a plug-in may hand over, which no JSON file can hold."""
+"""An in-memory source, which like a plug-in can yield values that JSON cannot represent."""
 
 from __future__ import annotations
 
@@ -26,6 +26,6 @@ class MemorySource:
                 raise failure
             yield row
 
-    def instead_of_files(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Let every plan of this test read this source, whatever its configuration names."""
+    def install(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Make every plan in this test read this source, regardless of its configuration."""
         monkeypatch.setattr("producers.planning.sync.open_source", lambda *_args, **_settings: self)

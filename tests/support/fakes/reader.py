@@ -1,4 +1,4 @@
-"""A destination in memory: read like a real one, and changed by applying operations to it."""
+"""An in-memory destination that can be read, and changed by applying operations."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _NAMESPACE = uuid.UUID("6f1f3a0e-5a52-4f0e-9d86-3a3c9a3f7b11")
 
 @cache
 def real_schema() -> DestinationSchema:
-    """The schema that both inventories are mapped to."""
+    """Return the schema of the example inventories."""
     return parse_schema(json.loads((DATA / "schema-api.json").read_bytes()))
 
 
 @dataclass(slots=True)
 class StoredObject:
-    """One object as the destination keeps it."""
+    """A stored object."""
 
     kind: str
     id: str
@@ -58,25 +58,25 @@ class FakeDestination:
 
     @property
     def binding(self) -> DestinationBinding:
-        """What is read."""
+        """The address and branch."""
         return self._binding
 
     async def schema(self) -> DestinationSchema:
-        """The schema."""
+        """Return the schema."""
         return self._schema
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        """Number of objects of each kind."""
+        """Return the number of objects of each kind."""
         return {kind: len(self.objects.get(kind, {})) for kind in kinds}
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
-        """All objects of a kind, with the requested fields only."""
+        """Yield all objects of a kind, with the requested fields only."""
         self.requested[kind] = fields
         known = self._schema.kinds[kind]
         for item in list(self.objects.get(kind, {}).values()):
-            yield self._observed(item, fields, known)
+            yield self._project(item, fields, known)
 
-    def _observed(self, item: StoredObject, fields: FieldSelection, kind: Kind) -> ObservedObject:
+    def _project(self, item: StoredObject, fields: FieldSelection, kind: Kind) -> ObservedObject:
         def value(name: str) -> Any:
             stored = item.attributes.get(name)
             return kind.attributes[name].default if stored is None else stored
@@ -90,7 +90,7 @@ class FakeDestination:
         )
 
     def add(self, kind: str, /, **fields: Any) -> StoredObject:
-        """Add an object; stored objects stand for peers, lists of them for many."""
+        """Add an object. Pass a stored object, or a list of them, for a relationship."""
         number = sum(len(objects) for objects in self.objects.values())
         item = StoredObject(kind=kind, id=str(uuid.uuid5(_NAMESPACE, f"{kind} {number}")))
         self._set(item, fields)
@@ -108,25 +108,25 @@ class FakeDestination:
                 item.many[name] = [PeerPointer(peer.kind, peer.id) for peer in value]
 
     def copy(self) -> FakeDestination:
-        """Another destination with the same objects; what is done to one does not show in the other."""
+        """Return an independent copy."""
         other = FakeDestination(self._schema, binding=self._binding, namespaces=())
         other.objects = copy.deepcopy(self.objects)
         return other
 
     def named(self, kind: str, **attributes: Any) -> StoredObject:
-        """The one object of a kind with these attribute values."""
-        found = [
+        """Return the only object of a kind with these attribute values."""
+        result = [
             item
             for item in self.objects.get(kind, {}).values()
             if all(item.attributes.get(name) == value for name, value in attributes.items())
         ]
-        assert len(found) == 1, f"{len(found)} objects of {kind} with {attributes}"
-        return found[0]
+        assert len(result) == 1, f"{len(result)} objects of {kind} with {attributes}"
+        return result[0]
 
     def apply(self, operations: Iterable[PlannedOperation]) -> None:
-        """Apply creates and updates in the given order; recorded deletes are left, as the service leaves them.
+        """Apply creates and updates in order, skipping deletes as the writer does.
 
-        A peer that is not there yet raises, so the order of the plan is checked on the way.
+        A missing peer raises, so this also checks the order of the plan.
         """
         self._by_identity.clear()
         for operation in operations:
@@ -136,7 +136,7 @@ class FakeDestination:
     def _write(self, operation: PlannedOperation) -> None:
         fields: dict[str, Any] = dict(operation.payload or {})
         for reference in operation.relationships or ():
-            peers = [self._peer(reference.peer_kind, identity) for identity in reference.peers]
+            peers = [self._find_peer(reference.peer_kind, identity) for identity in reference.peers]
             fields[reference.field] = peers if reference.cardinality == "many" else peers[0]
         if operation.action == "create":
             item = self.add(operation.kind, **fields)
@@ -145,15 +145,15 @@ class FakeDestination:
             self._set(item, fields)
         self._by_identity[self._plan_key(operation.kind, operation.identity)] = item
 
-    def _peer(self, kind: str, identity: Mapping[str, Any]) -> StoredObject:
-        found = self._by_identity.get(self._plan_key(kind, identity))
-        if found is None:
-            found = self._search(kind, identity)
-        return found
+    def _find_peer(self, kind: str, identity: Mapping[str, Any]) -> StoredObject:
+        result = self._by_identity.get(self._plan_key(kind, identity))
+        if result is None:
+            result = self._search(kind, identity)
+        return result
 
     def _search(self, kind: str, identity: Mapping[str, Any]) -> StoredObject:
         for item in self.objects.get(kind, {}).values():
-            if all(self._component(item, name) == self._wanted(value) for name, value in identity.items()):
+            if all(self._component(item, name) == self._resolve_value(value) for name, value in identity.items()):
                 self._by_identity[self._plan_key(kind, identity)] = item
                 return item
         raise LookupError(f"no {kind} {dict(identity)} yet")
@@ -164,9 +164,9 @@ class FakeDestination:
             return None if pointer is None else (pointer.kind, pointer.id)
         return item.attributes.get(name)
 
-    def _wanted(self, value: Any) -> Any:
+    def _resolve_value(self, value: Any) -> Any:
         if isinstance(value, dict) and set(value) == {"identity", "peer_kind"}:
-            peer = self._peer(value["peer_kind"], value["identity"])
+            peer = self._find_peer(value["peer_kind"], value["identity"])
             return (peer.kind, peer.id)
         return value
 

@@ -1,7 +1,6 @@
-"""Every kind of answer there is, as a finite product: how the request ended, the status, the body, and what was asked.
+"""A matrix of responses: every combination of request type, transport event, status and body.
 
-A cell stands for all answers that are alike in what may matter: statuses by their meaning, bodies by their shape, lists
-of errors by what the one error says and by what stands beside it.
+Each cell represents a class of responses that are equivalent for classification.
 """
 
 from __future__ import annotations
@@ -51,7 +50,7 @@ CODES = (
 )
 
 _IN_USE = {"field_name": "id", "constraint": f"{SENT_ID} is already in use"}
-_ABOUT: tuple[Any, ...] = (
+_ERROR_DATA: tuple[Any, ...] = (
     {"identifier": SENT_ID},
     {"identifier": OTHER_ID},
     {"identifier": OTHER_ID, "node_kind": "LabSite"},
@@ -66,7 +65,17 @@ _MESSAGES = ("no", "exists, but it is a BuiltinTag", "Violates uniqueness constr
 _PATHS: tuple[Any, ...] = ([FIELD], [FIELD, "data", "name"], ["Other"], [], None)
 _HTTP_STATUSES: tuple[Any, ...] = (404, 422, 500, 503, "404", 404.0, True, None)
 _CONFIRMED = {"ok": True, "object": {"id": SENT_ID}}
-_BESIDE: tuple[Any, ...] = (None, {FIELD: None}, {}, {FIELD: _CONFIRMED}, {"Other": {}}, [], [_CONFIRMED], "text", 0)
+_DATA_WITH_ERRORS: tuple[Any, ...] = (
+    None,
+    {FIELD: None},
+    {},
+    {FIELD: _CONFIRMED},
+    {"Other": {}},
+    [],
+    [_CONFIRMED],
+    "text",
+    0,
+)
 
 _ODD_IDS: tuple[Any, ...] = ("", " ", "a b", "\x00", "\ud800", "x" * 129, 7, None, [], {})
 _ODD_OBJECTS: tuple[Any, ...] = (None, [], SENT_ID, 0)
@@ -91,7 +100,7 @@ _RESULTS: tuple[Any, ...] = (
 _NO_GRAPHQL: tuple[Any, ...] = ([], [{"data": {}}], None, 0, "text", True, {}, {"ok": True}, {"detail": []})
 _ODD_DATA: tuple[Any, ...] = (None, [], "text", 0, {}, {"Other": _CONFIRMED}, {FIELD: _CONFIRMED, "Other": None})
 _ODD_ERRORS: tuple[Any, ...] = ([], None, {}, "", "text", 0, ["text"], [[]], [{}, "text"])
-_NO_MARKS: tuple[Any, ...] = (None, [], "text", {})
+_INVALID_EXTENSIONS: tuple[Any, ...] = (None, [], "text", {})
 _NO_JSON = (
     b"",
     b"text",
@@ -106,7 +115,7 @@ _NO_JSON = (
 
 @dataclass(frozen=True)
 class Cell:
-    """One kind of answer to one kind of request."""
+    """One class of response to one type of request."""
 
     form: str
     exchange: Exchange
@@ -117,58 +126,58 @@ class Cell:
 
 
 def cells() -> Iterator[Cell]:
-    """All of them."""
+    """Yield every cell of the matrix."""
     for form, event in itertools.product(FORMS, Event):
         if event is not Event.RESPONDED:
             yield Cell(form, Exchange(event))
     bodies = tuple(_plain_bodies())
     for form, status, body in itertools.product(FORMS, STATUSES, bodies):
-        yield Cell(form, _answered(status, body))
+        yield Cell(form, _build_exchange(status, body))
         if status == 429:
-            yield Cell(form, _answered(status, body, {"x-infrahub-admission": "shed"}))
+            yield Cell(form, _build_exchange(status, body, {"x-infrahub-admission": "shed"}))
     for form, body in itertools.product(FORMS, _bodies_with_errors()):
-        yield Cell(form, _answered(200, body))
+        yield Cell(form, _build_exchange(200, body))
 
 
-def _answered(status: int | None, body: bytes, headers: dict[str, str] | None = None) -> Exchange:
+def _build_exchange(status: int | None, body: bytes, headers: dict[str, str] | None = None) -> Exchange:
     return Exchange(Event.RESPONDED, status=status, headers=headers or {}, body=body)
 
 
 def _plain_bodies() -> Iterator[bytes]:
     yield from _NO_JSON
     for document in _NO_GRAPHQL:
-        yield _text(document)
+        yield _encode(document)
     for data in _ODD_DATA:
-        yield _text({"data": data})
+        yield _encode({"data": data})
     for result in _RESULTS:
-        yield _text({"data": {FIELD: result}})
-    for errors, data in itertools.product(_ODD_ERRORS, _BESIDE):
-        yield _text({"data": data, "errors": errors})
+        yield _encode({"data": {FIELD: result}})
+    for errors, data in itertools.product(_ODD_ERRORS, _DATA_WITH_ERRORS):
+        yield _encode({"data": data, "errors": errors})
 
 
 def _bodies_with_errors() -> Iterator[bytes]:
-    """One error in every form; then the two that are proofs, with everything beside them that takes the proof away."""
-    for code, status, about, message in itertools.product(CODES, _HTTP_STATUSES, _ABOUT, _MESSAGES):
-        yield _text({"data": {FIELD: None}, "errors": [_error(code, status, about, message, [FIELD])]})
+    """Yield every form of a single error, then the two conclusive errors with additions that invalidate them."""
+    for code, status, error_data, message in itertools.product(CODES, _HTTP_STATUSES, _ERROR_DATA, _MESSAGES):
+        yield _encode({"data": {FIELD: None}, "errors": [_error(code, status, error_data, message, [FIELD])]})
     stale = _error("NODE_NOT_FOUND", 404, {"identifier": SENT_ID}, "no", [FIELD])
     in_use = _error("ATTRIBUTE_CONSTRAINT_VIOLATION", 422, _IN_USE, "no", [FIELD])
-    for proof, data in itertools.product((stale, in_use), _BESIDE):
-        yield _text({"data": data, "errors": [proof]})
-        yield _text({"data": data, "errors": [proof, proof]})
-        yield _text({"data": data, "errors": [proof, {"message": "and one more"}]})
-        yield _text({"data": data, "errors": [{}, proof]})
-        yield _text({"errors": [proof]})
+    for proof, data in itertools.product((stale, in_use), _DATA_WITH_ERRORS):
+        yield _encode({"data": data, "errors": [proof]})
+        yield _encode({"data": data, "errors": [proof, proof]})
+        yield _encode({"data": data, "errors": [proof, {"message": "and one more"}]})
+        yield _encode({"data": data, "errors": [{}, proof]})
+        yield _encode({"errors": [proof]})
         for path in _PATHS:
-            yield _text({"data": data, "errors": [{**proof, "path": path}]})
+            yield _encode({"data": data, "errors": [{**proof, "path": path}]})
     for code, path in itertools.product(CODES, _PATHS):
-        yield _text({"data": None, "errors": [_error(code, 500, {}, "Field 'x' is not defined by type 'Y'.", path)]})
-    for marks in _NO_MARKS:
-        yield _text({"data": {FIELD: None}, "errors": [{"message": "no", "path": [FIELD], "extensions": marks}]})
+        yield _encode({"data": None, "errors": [_error(code, 500, {}, "Field 'x' is not defined by type 'Y'.", path)]})
+    for extensions in _INVALID_EXTENSIONS:
+        yield _encode({"data": {FIELD: None}, "errors": [{"message": "no", "path": [FIELD], "extensions": extensions}]})
 
 
-def _error(code: Any, status: Any, about: Any, message: Any, path: Any) -> dict[str, Any]:
-    return {"message": message, "path": path, "extensions": {"code": code, "http_status": status, "data": about}}
+def _error(code: Any, status: Any, error_data: Any, message: Any, path: Any) -> dict[str, Any]:
+    return {"message": message, "path": path, "extensions": {"code": code, "http_status": status, "data": error_data}}
 
 
-def _text(document: Any) -> bytes:
+def _encode(document: Any) -> bytes:
     return json.dumps(document).encode()

@@ -1,12 +1,12 @@
-"""An Infrahub made of prepared answers, below httpx: what was sent can be read, what comes back the test says."""
+"""A fake httpx transport that records requests and returns scripted Infrahub responses."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -27,27 +27,27 @@ URL = "http://infrahub.test"
 TOKEN = "s3cr3t-t0ken-of-the-lab"
 RUN_ID = "20261129T1200-0a1b2c3d"
 
-Answer = httpx.Response | Exception | Callable[[httpx.Request], httpx.Response]
+ScriptedResponse = httpx.Response | Exception | Callable[[httpx.Request], httpx.Response]
 
 
 def graphql(document: Any, status: int = 200, headers: dict[str, str] | None = None) -> httpx.Response:
-    """An answer with a JSON body."""
-    body = json.dumps(document).encode()  # ASCII escapes, so that any text can be answered
+    """Build a JSON response."""
+    body = json.dumps(document).encode()  # ASCII escapes allow lone surrogates.
     return httpx.Response(status, content=body, headers={"content-type": "application/json", **(headers or {})})
 
 
 def text(body: str | bytes, status: int = 200) -> httpx.Response:
-    """An answer that is no JSON."""
+    """Build a plain-text response."""
     return httpx.Response(status, content=body, headers={"content-type": "text/plain"})
 
 
 def applied(field_name: str, node_id: str) -> httpx.Response:
-    """The confirmation of a write."""
+    """Build the response to a successful write."""
     return graphql({"data": {field_name: {"ok": True, "object": {"id": node_id}}}})
 
 
 def error(message: str, *, field_name: str, code: str, http_status: int, data: dict[str, Any] | None = None) -> Any:
-    """One item of ``errors`` as the server words it."""
+    """Build an item of ``errors`` in Infrahub's format."""
     return {
         "message": message,
         "locations": [{"line": 1, "column": 1}],
@@ -57,31 +57,31 @@ def error(message: str, *, field_name: str, code: str, http_status: int, data: d
 
 
 def refused(field_name: str, *errors: Any) -> httpx.Response:
-    """A GraphQL answer that is nothing but errors, with HTTP 200 as the server sends it."""
+    """Build an HTTP 200 response that has only errors."""
     return graphql({"data": {field_name: None}, "errors": list(errors)})
 
 
 def found(kind: str, *nodes: dict[str, Any]) -> httpx.Response:
-    """The answer of a look-up."""
+    """Build the response to a lookup."""
     return graphql({"data": {kind: {"count": len(nodes), "edges": [{"node": node} for node in nodes]}}})
 
 
 @dataclass
 class ScriptedInfrahub(httpx.AsyncBaseTransport):
-    """Answers ``/api/schema`` by itself and everything else from the script, in order."""
+    """Serves ``/api/schema`` itself, and all other responses from the script."""
 
-    script: deque[Answer] = field(default_factory=deque)
+    script: deque[ScriptedResponse] = field(default_factory=deque)
     requests: list[httpx.Request] = field(default_factory=list)
     schema_document: dict[str, Any] = field(default_factory=lab_document)
     opened: int = 0
     closed: int = 0
 
-    def will_answer(self, *answers: Answer) -> None:
-        """Add answers to the script."""
-        self.script.extend(answers)
+    def enqueue(self, *responses: ScriptedResponse) -> None:
+        """Append responses to the script."""
+        self.script.extend(responses)
 
     def new_transport(self) -> httpx.AsyncBaseTransport:
-        """A transport of one pool; counts how many were opened and closed."""
+        """Create the transport for one pool, counting opens and closes."""
         self.opened += 1
         return _Pool(self)
 
@@ -90,11 +90,11 @@ class ScriptedInfrahub(httpx.AsyncBaseTransport):
         if request.url.path == "/api/schema":
             return graphql(self.schema_document)
         if not self.script:
-            raise AssertionError(f"a request that no test expected: {request.content.decode()}")
-        answer = self.script.popleft()
-        if isinstance(answer, Exception):
-            raise answer
-        return answer(request) if callable(answer) else answer
+            raise AssertionError(f"unexpected request: {request.content.decode()}")
+        response = self.script.popleft()
+        if isinstance(response, Exception):
+            raise response
+        return response(request) if callable(response) else response
 
     @property
     def sent(self) -> list[dict[str, Any]]:
@@ -103,7 +103,7 @@ class ScriptedInfrahub(httpx.AsyncBaseTransport):
 
     @property
     def mutations(self) -> list[dict[str, Any]]:
-        """Bodies of the writes among them."""
+        """Bodies of the mutation requests."""
         return [body for body in self.sent if body["query"].startswith("mutation")]
 
 
@@ -118,7 +118,7 @@ class _Pool(httpx.AsyncBaseTransport):
         self._server.closed += 1
 
 
-def _already() -> asyncio.Event:
+def _create_set_event() -> asyncio.Event:
     event = asyncio.Event()
     event.set()
     return event
@@ -126,13 +126,13 @@ def _already() -> asyncio.Event:
 
 @dataclass
 class Guard:
-    """A dispatch guard that counts, and refuses from a given request on."""
+    """A dispatch guard that counts calls, and raises from call number ``refuse_from`` onward."""
 
-    asked: int = 0
+    calls: int = 0
     writes: list[bool] = field(default_factory=list)
-    """Of each request that asked, whether it was called one that may write."""
+    """The ``write`` argument of each call."""
     refuse_from: int | None = None
-    marked: asyncio.Event = field(default_factory=_already)
+    marked: asyncio.Event = field(default_factory=_create_set_event)
     waited_for: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def ready(self) -> None:
@@ -140,18 +140,18 @@ class Guard:
         await self.marked.wait()
 
     def before_send(self, *, write: bool = True) -> None:
-        self.asked += 1
+        self.calls += 1
         self.writes.append(write)
-        if self.refuse_from is not None and self.asked >= self.refuse_from:
+        if self.refuse_from is not None and self.calls >= self.refuse_from:
             raise LeaseTooShortError
 
 
 class LeaseTooShortError(Exception):
-    """What a guard of the writer raises."""
+    """Raised by the fake guard."""
 
 
 def lab_settings(**changes: Any) -> InfrahubSettings:
-    """Settings of the scripted server; nothing waits."""
+    """Return settings for the scripted server, without retry delays."""
     values: dict[str, Any] = {
         "url": URL,
         "branch": "lab1",
@@ -167,7 +167,7 @@ def lab_settings(**changes: Any) -> InfrahubSettings:
 async def open_surface(
     server: ScriptedInfrahub, *, guard: Guard | None = None, run_id: str = RUN_ID, **changes: Any
 ) -> Any:
-    """The write surface of the scripted server, as the writer opens it."""
+    """Open the write surface of the scripted server as the writer does."""
     settings = lab_settings(**changes)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     binding = DestinationBinding(url=URL, branch="lab1")
@@ -179,14 +179,7 @@ async def open_surface(
 
 @asynccontextmanager
 async def lab_reader(server: ScriptedInfrahub, **changes: Any) -> Any:
-    """A reader of the scripted server."""
+    """Open a reader of the scripted server."""
     async with open_reader(lab_settings(**changes), factory=server.new_transport) as reader:
         assert isinstance(reader, InfrahubReader)
         yield reader
-
-
-@contextmanager
-def nothing_left(server: ScriptedInfrahub) -> Iterator[None]:
-    """Every prepared answer was asked for."""
-    yield
-    assert not server.script

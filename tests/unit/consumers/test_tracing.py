@@ -155,7 +155,7 @@ async def test_commits_that_are_taken_together_stay_in_their_own_traces(
 async def _sent(answer: httpx.Response) -> str | None:
     """The header of one request that is answered so."""
     server = ScriptedInfrahub()
-    server.will_answer(answer)
+    server.enqueue(answer)
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
     try:
         await transport(f"{URL}/graphql/main", HTTPMethod.POST, {}, 5, {"query": "query Q { x }"})

@@ -21,7 +21,7 @@ def _upsert(lab: GraphQLClient, name: str = "t") -> httpx.Response:
 
 
 @pytest.mark.parametrize("write", [True, False])
-def test_a_dropped_answer_looks_the_same_whether_it_wrote_or_not(
+def test_dropped_response_hides_whether_write_happened(
     lab: GraphQLClient, sandbox: RunningSandbox, write: bool
 ) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=write))
@@ -32,7 +32,7 @@ def test_a_dropped_answer_looks_the_same_whether_it_wrote_or_not(
     assert (entry.written, entry.fault) == (write, "drop")
 
 
-def test_a_connection_may_be_lost_behind_a_true_answer(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_connection_can_drop_after_normal_response(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     fault = sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_GONE))
     assert _upsert(lab, "first").json()["data"]["LabTagUpsert"]["ok"] is True
     with pytest.raises(httpx.RemoteProtocolError, match="without sending a response"):
@@ -41,9 +41,7 @@ def test_a_connection_may_be_lost_behind_a_true_answer(lab: GraphQLClient, sandb
     assert _upsert(lab, "third").status_code == 200, "over a connection of its own"
 
 
-def test_a_write_of_more_than_an_event_holds_loses_the_connection_behind_it(
-    lab: GraphQLClient, sandbox: RunningSandbox
-) -> None:
+def test_oversized_write_drops_connection(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     device = sandbox.store.create(
         "LabDevice", {"name": "sw1", "site": sandbox.store.create("LabSite", {"name": "dc1"})}
     )
@@ -62,7 +60,7 @@ def test_a_write_of_more_than_an_event_holds_loses_the_connection_behind_it(
         (FaultAnswer.MERGE_RECOVERY_REQUIRED, {"code": "MERGE_RECOVERY_REQUIRED", "http_status": 423}, 0),
     ],
 )
-def test_an_error_of_a_mutation_that_was_begun(
+def test_resolver_error_fault(
     lab: GraphQLClient, sandbox: RunningSandbox, answer: FaultAnswer, extensions: dict[str, Any], written: int
 ) -> None:
     sandbox.faults.add(FaultRule(answer=answer))
@@ -74,30 +72,28 @@ def test_an_error_of_a_mutation_that_was_begun(
 
 
 @pytest.mark.parametrize("write", [True, False])
-def test_a_500_of_text_looks_the_same_whether_it_wrote_or_not(
-    lab: GraphQLClient, sandbox: RunningSandbox, write: bool
-) -> None:
+def test_plain_500_hides_whether_write_happened(lab: GraphQLClient, sandbox: RunningSandbox, write: bool) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500, write=write))
     response = _upsert(lab)
     assert (response.status_code, response.headers["content-type"]) == (500, "text/plain; charset=utf-8")
     assert sandbox.store.count("LabTag") == int(write)
 
 
-def test_a_truncated_answer(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_truncated_response(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUNCATED))
     with pytest.raises(httpx.RemoteProtocolError, match="without sending complete"):
         _upsert(lab)
     assert sandbox.store.count("LabTag") == 1
 
 
-def test_an_answer_that_is_no_json(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_non_json_response(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.NOT_JSON))
     response = _upsert(lab)
     assert (response.status_code, response.headers["content-type"]) == (200, "text/html")
     assert sandbox.store.count("LabTag") == 1
 
 
-def test_an_empty_list_of_errors_beside_the_data(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_empty_errors_with_data(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.EMPTY_ERRORS))
     document = _upsert(lab).json()
     assert document["errors"] == []
@@ -113,7 +109,7 @@ def test_an_empty_list_of_errors_beside_the_data(lab: GraphQLClient, sandbox: Ru
     ],
 )
 @pytest.mark.parametrize("write", [True, False])
-def test_a_success_that_is_none(
+def test_false_success(
     lab: GraphQLClient, sandbox: RunningSandbox, answer: FaultAnswer, key: str, seen: Any, write: bool
 ) -> None:
     sandbox.faults.add(FaultRule(answer=answer, write=write))
@@ -121,13 +117,13 @@ def test_a_success_that_is_none(
     assert sandbox.store.count("LabTag") == int(write)
 
 
-def test_the_id_of_another_object_is_answered(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_wrong_id_in_response(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     tag = lab.write("LabTagUpsert", values(name="t"))
     sandbox.faults.add(FaultRule(answer=FaultAnswer.OTHER_ID))
     assert _upsert(lab).json()["data"]["LabTagUpsert"]["object"]["id"] not in ("", tag)
 
 
-def test_an_error_that_hides_a_committed_write(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_error_can_hide_committed_write(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.DEFUNCT_CONNECTION))
     response = _upsert(lab)
     (error,) = response.json()["errors"]
@@ -139,7 +135,7 @@ def test_an_error_that_hides_a_committed_write(lab: GraphQLClient, sandbox: Runn
     assert sandbox.store.count("LabTag") == 1
 
 
-def test_a_shed_request_never_ran_and_says_so(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_shed_request_is_marked_and_not_run(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429))
     response = _upsert(lab)
     assert response.status_code == 429
@@ -153,7 +149,7 @@ def test_a_shed_request_never_ran_and_says_so(lab: GraphQLClient, sandbox: Runni
     ("answer", "status"), [(FaultAnswer.UNAVAILABLE_503, 503), (FaultAnswer.UNAUTHORISED_401, 401)]
 )
 @pytest.mark.parametrize("write", [None, True])
-def test_a_refusing_status_may_lie(
+def test_error_status_can_hide_write(
     lab: GraphQLClient, sandbox: RunningSandbox, answer: FaultAnswer, status: int, write: bool | None
 ) -> None:
     sandbox.faults.add(FaultRule(answer=answer, write=write))
@@ -163,7 +159,7 @@ def test_a_refusing_status_may_lie(
     assert sandbox.store.count("LabTag") == int(bool(write))
 
 
-def test_a_request_goes_on_after_its_client_has_left(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_request_continues_after_client_disconnects(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     fault = sandbox.faults.add(FaultRule(hold="before-write"))
     lab.http.timeout = httpx.Timeout(0.2)
     with pytest.raises(httpx.ReadTimeout):
@@ -177,7 +173,7 @@ def test_a_request_goes_on_after_its_client_has_left(lab: GraphQLClient, sandbox
     assert sandbox.store.count("LabTag") == 1
 
 
-def test_a_held_answer_comes_when_it_is_released(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_held_response_is_sent_on_release(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     fault = sandbox.faults.add(FaultRule(hold="before-answer"))
     answers: list[httpx.Response] = []
     client = threading.Thread(target=lambda: answers.append(_upsert(lab)))
@@ -191,7 +187,7 @@ def test_a_held_answer_comes_when_it_is_released(lab: GraphQLClient, sandbox: Ru
 
 
 @pytest.mark.parametrize("moment", ["delay_before_write", "delay_before_answer"])
-def test_a_delay_is_longer_than_the_clients_patience(lab: GraphQLClient, sandbox: RunningSandbox, moment: str) -> None:
+def test_delay_causes_client_timeout(lab: GraphQLClient, sandbox: RunningSandbox, moment: str) -> None:
     sandbox.faults.add(FaultRule.model_validate({moment: 30}))
     lab.http.timeout = httpx.Timeout(0.2)
     with pytest.raises(httpx.ReadTimeout):
@@ -199,15 +195,13 @@ def test_a_delay_is_longer_than_the_clients_patience(lab: GraphQLClient, sandbox
     assert sandbox.store.count("LabTag") == int(moment == "delay_before_answer")
 
 
-def test_the_nth_request_and_as_many_as_wanted_are_hit(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_nth_and_count_select_requests(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     fault = sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429, nth=2, count=2))
     assert [_upsert(lab, name).status_code for name in "abcd"] == [200, 429, 429, 200]
     assert (fault.seen, fault.fired) == (4, 2)
 
 
-def test_without_a_count_every_request_is_hit_until_the_rules_are_cleared(
-    lab: GraphQLClient, sandbox: RunningSandbox
-) -> None:
+def test_unlimited_rule_fires_until_cleared(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429, count=None))
     assert [_upsert(lab, name).status_code for name in "abc"] == [429, 429, 429]
     sandbox.faults.clear()
@@ -231,9 +225,7 @@ def test_without_a_count_every_request_is_hit_until_the_rules_are_cleared(
         ({"operation": "any"}, True),
     ],
 )
-def test_a_rule_hits_what_it_names(
-    lab: GraphQLClient, sandbox: RunningSandbox, rule: dict[str, Any], fits: bool
-) -> None:
+def test_rule_matching(lab: GraphQLClient, sandbox: RunningSandbox, rule: dict[str, Any], fits: bool) -> None:
     sandbox.faults.add(FaultRule.model_validate({"answer": "shed-429", **rule}))
     assert (_upsert(lab, "needle").status_code == 429) is fits
 
@@ -245,7 +237,7 @@ def test_reads_can_fail_too(lab: GraphQLClient, sandbox: RunningSandbox) -> None
         lab.query("{ LabTag { count } }")
 
 
-def test_something_can_happen_between_two_pages(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_callback_runs_between_pages(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     first = sandbox.store.create("LabTag", {"name": "first"})
     sandbox.store.create("LabTag", {"name": "second"})
     rule = FaultRule(operation="query", nth=2)
@@ -260,15 +252,15 @@ def test_something_can_happen_between_two_pages(lab: GraphQLClient, sandbox: Run
     assert pages == [["first"], []]
 
 
-def test_the_first_rule_that_hits_serves_a_request(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_first_firing_rule_wins(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429))
     sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAVAILABLE_503))
     assert [_upsert(lab).status_code for _ in range(3)] == [429, 503, 200]
 
 
 def test_faults_over_http(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    (made,) = lab.http.post("/sandbox/faults", json={"answer": "shed-429", "kind": "LabTag"}).json()
-    assert (made["answer"], made["seen"]) == ("shed-429", 0)
+    (created,) = lab.http.post("/sandbox/faults", json={"answer": "shed-429", "kind": "LabTag"}).json()
+    assert (created["answer"], created["seen"]) == ("shed-429", 0)
     assert _upsert(lab).status_code == 429
     assert lab.http.get("/sandbox/faults").json()[0]["fired"] == 1
     many = lab.http.post("/sandbox/faults", json=[{"answer": "drop"}, {"answer": "drop"}]).json()
@@ -277,30 +269,28 @@ def test_faults_over_http(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     assert _upsert(lab).status_code == 200
 
 
-def test_a_held_request_is_released_over_http(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    (made,) = lab.http.post("/sandbox/faults", json={"hold": "before-write"}).json()
+def test_held_request_is_released_over_http(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+    (created,) = lab.http.post("/sandbox/faults", json={"hold": "before-write"}).json()
     answers: list[httpx.Response] = []
     client = threading.Thread(target=lambda: answers.append(_upsert(lab)))
     client.start()
     (fault,) = sandbox.faults.active()
     assert fault.wait_reached(10)
     with GraphQLClient(sandbox) as other:
-        assert other.http.post(f"/sandbox/faults/{made['number']}/release").status_code == 200
+        assert other.http.post(f"/sandbox/faults/{created['number']}/release").status_code == 200
         assert other.http.post("/sandbox/faults/99/release").status_code == 404
     client.join(10)
     assert answers[0].status_code == 200
 
 
 @pytest.mark.parametrize("rule", [{"answer": "nonsense"}, {"unknown": 1}, {"nth": 0}, {"delay_before_write": -1}])
-def test_a_rule_that_means_nothing_is_refused(
-    lab: GraphQLClient, sandbox: RunningSandbox, rule: dict[str, Any]
-) -> None:
+def test_invalid_rule_is_rejected(lab: GraphQLClient, sandbox: RunningSandbox, rule: dict[str, Any]) -> None:
     assert lab.http.post("/sandbox/faults", json=rule).status_code == 422
     assert sandbox.faults.active() == []
 
 
 @pytest.mark.parametrize(("method", "path"), [("GET", "faults"), ("POST", "faults"), ("GET", "journal")])
-def test_the_sandboxs_own_routes_need_the_token(sandbox: RunningSandbox, method: str, path: str) -> None:
+def test_admin_routes_need_token(sandbox: RunningSandbox, method: str, path: str) -> None:
     response = httpx.request(method, f"{sandbox.url}/sandbox/{path}", json={"answer": "drop"}, trust_env=False)
     assert response.status_code == 401
     assert sandbox.faults.active() == []

@@ -1,4 +1,4 @@
-"""What is not GraphQL: credentials, schema, malformed requests."""
+"""Authentication, the REST endpoints and malformed requests."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _post(sandbox: RunningSandbox, body: object, token: str | None) -> httpx.Res
     return httpx.post(f"{sandbox.url}/graphql", json=body, headers=headers, trust_env=False)
 
 
-def test_a_wrong_token_is_refused_for_reads_too(sandbox: RunningSandbox) -> None:
+def test_invalid_token_is_rejected_for_reads(sandbox: RunningSandbox) -> None:
     for body in (READ, WRITE):
         response = _post(sandbox, body, "wrong")
         assert response.status_code == 401
@@ -35,7 +35,7 @@ def test_a_wrong_token_is_refused_for_reads_too(sandbox: RunningSandbox) -> None
     assert httpx.get(f"{sandbox.url}/api/schema", headers={"X-INFRAHUB-KEY": "wrong"}).status_code == 401
 
 
-def test_without_a_token_one_may_read_but_not_write(sandbox: RunningSandbox) -> None:
+def test_anonymous_client_can_only_read(sandbox: RunningSandbox) -> None:
     assert _post(sandbox, READ, None).json() == {"data": {"LabTag": {"count": 0}}}
     assert _post(sandbox, WRITE, None).status_code == 401
     assert sandbox.store.count("LabTag") == 0
@@ -43,13 +43,13 @@ def test_without_a_token_one_may_read_but_not_write(sandbox: RunningSandbox) -> 
 
 
 @pytest.mark.parametrize("token", ["wrong", "lab-token\u00ff", ""])
-def test_no_part_of_a_token_is_enough(sandbox: RunningSandbox, token: str) -> None:
+def test_partial_token_is_rejected(sandbox: RunningSandbox, token: str) -> None:
     headers = httpx.Headers([(b"X-INFRAHUB-KEY", token.encode("latin-1"))])
     response = httpx.post(f"{sandbox.url}/graphql", json=WRITE, headers=headers, trust_env=False)
     assert response.status_code == 401
 
 
-def test_the_schema_is_served_as_it_was_given_under_the_hash_of_its_content(lab: GraphQLClient) -> None:
+def test_schema_is_served_with_content_hash(lab: GraphQLClient) -> None:
     served = lab.http.get("/api/schema", params={"branch": "main"}).json()
     summary = lab.http.get("/api/schema/summary", params={"branch": "main"}).json()
     assert served == sandbox_schema() | {"main": summary["main"]}
@@ -59,7 +59,7 @@ def test_the_schema_is_served_as_it_was_given_under_the_hash_of_its_content(lab:
         assert (unknown.status_code, unknown.json()["errors"][0]["message"]) == (400, "Branch: nope not found.")
 
 
-def test_another_schema_has_another_hash(lab: GraphQLClient) -> None:
+def test_hash_depends_on_schema(lab: GraphQLClient) -> None:
     other = sandbox_schema()
     other["nodes"][0]["attributes"][0]["optional"] = not other["nodes"][0]["attributes"][0]["optional"]
     with RunningSandbox(other, token="t") as running:
@@ -74,32 +74,32 @@ def test_info_and_config_need_no_token(sandbox: RunningSandbox) -> None:
     assert httpx.get(f"{sandbox.url}/api/config", trust_env=False).status_code == 200
 
 
-def test_a_list_of_requests_is_a_400(lab: GraphQLClient) -> None:
+def test_batch_request_returns_400(lab: GraphQLClient) -> None:
     assert lab.http.post("/graphql", json=[READ]).status_code == 400
 
 
 @pytest.mark.parametrize("body", [{}, {"query": 5}, {"query": "{ __typename }", "variables": [1]}])
-def test_a_body_that_is_no_request_is_a_plain_500(lab: GraphQLClient, body: object) -> None:
+def test_body_without_query_returns_plain_500(lab: GraphQLClient, body: object) -> None:
     response = lab.http.post("/graphql", json=body)
     assert (response.status_code, response.text) == (500, "Internal Server Error")
 
 
-def test_a_body_that_is_no_json_is_a_400(lab: GraphQLClient) -> None:
+def test_invalid_json_returns_400(lab: GraphQLClient) -> None:
     assert lab.http.post("/graphql", content=b"\xff{").status_code == 400
 
 
-def test_a_syntax_error_is_a_plain_500_behind_which_the_connection_is_gone_unannounced(
+def test_syntax_error_returns_plain_500_and_closes_connection(
     sandbox: RunningSandbox,
 ) -> None:
     address = urlsplit(sandbox.url)
     with socket.create_connection((str(address.hostname), address.port or 0), timeout=20) as connection:
         connection.sendall(_raw_request(SYNTAX_ERROR))
-        answer = b""
-        while not answer.endswith(b"Internal Server Error"):
-            answer += connection.recv(4096) or pytest.fail(f"the answer ends early: {answer!r}")
-        assert answer.startswith(b"HTTP/1.1 500 ")
-        assert b"connection:" not in answer.lower()
-        assert _next_answer(connection, _raw_request(READ)) == b""
+        response = b""
+        while not response.endswith(b"Internal Server Error"):
+            response += connection.recv(4096) or pytest.fail(f"the answer ends early: {response!r}")
+        assert response.startswith(b"HTTP/1.1 500 ")
+        assert b"connection:" not in response.lower()
+        assert _send_again(connection, _raw_request(READ)) == b""
 
 
 def _raw_request(document: object) -> bytes:
@@ -107,8 +107,8 @@ def _raw_request(document: object) -> bytes:
     return f"POST /graphql HTTP/1.1\r\nhost: lab\r\ncontent-length: {len(body)}\r\n\r\n".encode() + body
 
 
-def _next_answer(connection: socket.socket, request: bytes) -> bytes:
-    """What comes back for one more request on a connection: nothing, where it was closed."""
+def _send_again(connection: socket.socket, request: bytes) -> bytes:
+    """Send another request on a connection. The result is empty if it was closed."""
     try:
         connection.sendall(request)
         return connection.recv(4096)
@@ -116,7 +116,7 @@ def _next_answer(connection: socket.socket, request: bytes) -> bytes:
         return b""
 
 
-def test_the_operation_is_chosen_by_name(lab: GraphQLClient) -> None:
+def test_operation_is_chosen_by_name(lab: GraphQLClient) -> None:
     text = "query A { LabTag { count } } query B { LabSite { count } }"
     assert lab.http.post("/graphql", json={"query": text, "operationName": "B"}).json() == {
         "data": {"LabSite": {"count": 0}}
@@ -125,24 +125,24 @@ def test_the_operation_is_chosen_by_name(lab: GraphQLClient) -> None:
         assert lab.http.post("/graphql", json=body).json()["data"] is None
 
 
-def test_a_lone_surrogate_is_refused_as_a_fault_of_the_server(lab: GraphQLClient) -> None:
+def test_lone_surrogate_is_a_server_error(lab: GraphQLClient) -> None:
     text = "mutation A($v: String) { LabTagUpsert(data: {name: {value: $v}}) { object { name { value } } } }"
     response = lab.http.post("/graphql", content=json.dumps({"query": text, "variables": {"v": "\ud800"}}))
     (error,) = response.json()["errors"]
     assert (error["extensions"]["http_status"], error["path"]) == (500, ["LabTagUpsert"])
 
 
-def test_a_schema_document_of_another_shape_is_refused(tmp_path: Path) -> None:
+def test_invalid_schema_document_is_rejected(tmp_path: Path) -> None:
     for name, content in {"text": "not json", "list": "[]", "empty": "{}"}.items():
         path = tmp_path / name
         path.write_text(content)
-        with pytest.raises(ConfigurationError, match="Next: "):
+        with pytest.raises(ConfigurationError, match="schema document"):
             RunningSandbox(path, token="t")
-    with pytest.raises(ConfigurationError, match="FileNotFoundError"):
+    with pytest.raises(ConfigurationError, match="No such file"):
         RunningSandbox(tmp_path / "absent", token="t")
 
 
-def test_a_taken_port_is_refused_and_a_stopped_sandbox_has_no_address(sandbox: RunningSandbox) -> None:
+def test_busy_port_fails_and_stopped_sandbox_has_no_url(sandbox: RunningSandbox) -> None:
     taken = int(sandbox.url.rpartition(":")[2])
     second = RunningSandbox(sandbox_schema(), token="t", port=taken)
     with pytest.raises(ConfigurationError, match="Choose another port"):
@@ -151,7 +151,7 @@ def test_a_taken_port_is_refused_and_a_stopped_sandbox_has_no_address(sandbox: R
         _ = second.url
 
 
-def test_a_sandbox_starts_again_with_what_it_held(sandbox: RunningSandbox) -> None:
+def test_restart_keeps_data(sandbox: RunningSandbox) -> None:
     sandbox.store.create("LabTag", {"name": "t"})
     sandbox.stop()
     with sandbox as again, GraphQLClient(again) as client:

@@ -1,4 +1,4 @@
-"""The journal proves what was on the wire."""
+"""The journal of received mutations."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.harness.graphql_client import GraphQLClient, values
 pytestmark = pytest.mark.contract
 
 
-def test_every_mutation_is_kept_in_order_with_what_was_sent(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_mutations_are_recorded_in_order(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     tag = lab.write("LabTagUpsert", values(name="t"))
     lab.refused("LabTagUpsert", {"id": "gone"})
     lab.mutate("LabTagDelete", {"id": tag}, "ok")
@@ -29,16 +29,14 @@ def test_every_mutation_is_kept_in_order_with_what_was_sent(lab: GraphQLClient, 
     assert (entries[0].kind, entries[0].action, entries[0].branch) == ("LabTag", "Upsert", "main")
 
 
-def test_null_and_absent_stay_apart_in_what_was_sent(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_null_and_absent_are_distinguished(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.write("LabSiteUpsert", {"name": {"value": "s"}, "description": {"value": None}, "tags": []})
     data = sandbox.journal.entries()[0].data
     assert data == {"name": {"value": "s"}, "description": {"value": None}, "tags": []}
     assert "id" not in data
 
 
-def test_a_mutation_whose_variables_are_refused_was_on_the_wire_too(
-    lab: GraphQLClient, sandbox: RunningSandbox
-) -> None:
+def test_mutation_with_invalid_variables_is_recorded(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.mutate("LabTagUpsert", {"nam": {"value": "t"}})
     lab.post('mutation { LabTagUpsert(data: {nam: {value: "t"}}) { ok } }')
     entries = sandbox.journal.entries()
@@ -46,13 +44,13 @@ def test_a_mutation_whose_variables_are_refused_was_on_the_wire_too(
     assert entries[0].variables == {"data": {"nam": {"value": "t"}}}
 
 
-def test_a_values_of_the_document_are_in_the_data(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
+def test_literal_values_are_recorded(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     lab.query('mutation { one: LabTagUpsert(data: {name: {value: "t"}}) { ok } }')
     (entry,) = sandbox.journal.entries()
     assert (entry.key, entry.data, entry.variables) == ("one", {"name": {"value": "t"}}, {})
 
 
-def test_the_journal_over_http(lab: GraphQLClient) -> None:
+def test_journal_over_http(lab: GraphQLClient) -> None:
     for name in "abc":
         lab.write("LabTagUpsert", values(name=name))
     positions = [entry["position"] for entry in lab.http.get("/sandbox/journal").json()]
@@ -65,9 +63,7 @@ def test_the_journal_over_http(lab: GraphQLClient) -> None:
     assert [entry["position"] for entry in lab.http.get("/sandbox/journal").json()] == [4]
 
 
-def test_an_entry_tells_who_sent_it_and_from_when_on_it_writes_nothing_more(
-    lab: GraphQLClient, sandbox: RunningSandbox
-) -> None:
+def test_entry_has_sender_and_finish_time(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
     under_way: list[float | None] = []
     sandbox.faults.add(FaultRule(), before=lambda: under_way.append(sandbox.journal.entries()[-1].decided_at))
     sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAVAILABLE_503))

@@ -1,4 +1,4 @@
-"""A run with a seed is the same as the last one; content compares two stores."""
+"""Seeded sandboxes are reproducible, and stores can be compared by content."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ def _run(seed: str | None) -> object:
         return client.query(QUERY), sandbox.store.deployment_id
 
 
-def test_the_same_seed_gives_the_same_bytes() -> None:
+def test_same_seed_gives_same_responses() -> None:
     assert _run("one") == _run("one")
 
 
-def test_another_seed_or_none_gives_other_ids() -> None:
+def test_different_seed_gives_different_ids() -> None:
     assert len({str(_run(seed)) for seed in ("one", "two", None, None)}) == 4
 
 
-def test_content_is_equal_whatever_the_order_of_writing_and_the_ids() -> None:
+def test_content_ignores_ids_and_write_order() -> None:
     def fill(store: SandboxStore, names: list[str]) -> None:
         tags = {name: store.create("LabTag", {"name": name}) for name in names}
         site = store.create("LabSite", {"name": "s", "tags": list(tags.values())})

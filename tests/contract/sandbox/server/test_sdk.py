@@ -34,12 +34,12 @@ async def client(real_sandbox: RunningSandbox) -> InfrahubClient:
 async def _device_type(client: InfrahubClient) -> tuple[str, str]:
     maker = await client.create("OrganizationManufacturer", name="ACME")
     await maker.save(allow_upsert=True)
-    made = await client.create("DcimDeviceType", name="X1", manufacturer=maker.id, height=2)
-    await made.save(allow_upsert=True)
-    return str(maker.id), str(made.id)
+    created = await client.create("DcimDeviceType", name="X1", manufacturer=maker.id, height=2)
+    await created.save(allow_upsert=True)
+    return str(maker.id), str(created.id)
 
 
-async def test_the_schema_is_read_by_the_sdk(client: InfrahubClient) -> None:
+async def test_schema_is_read_by_the_sdk(client: InfrahubClient) -> None:
     kinds = await client.schema.all(branch="main")
     assert {"DcimDevice", "BuiltinTag", "LocationPlace"} <= set(kinds)
 
@@ -82,10 +82,10 @@ async def test_generics_with_fragments_and_prefetched_peers(client: InfrahubClie
     await _device_type(client)
     parties: list[Any] = await client.filters("OrganizationParty", fragment=True)
     assert [(node.get_kind(), node.name.value) for node in parties] == [("OrganizationManufacturer", "ACME")]
-    found: list[Any] = await client.filters(
+    result: list[Any] = await client.filters(
         "DcimDeviceType", manufacturer__name__value="ACME", prefetch_relationships=True
     )
-    assert [node.manufacturer.peer.name.value for node in found] == ["ACME"]
+    assert [node.manufacturer.peer.name.value for node in result] == ["ACME"]
 
 
 async def test_get_change_save_and_delete(client: InfrahubClient, real_sandbox: RunningSandbox) -> None:
@@ -101,13 +101,13 @@ async def test_get_change_save_and_delete(client: InfrahubClient, real_sandbox: 
 
 
 async def test_branches_by_the_sdk(client: InfrahubClient) -> None:
-    made = await client.branch.create("lab1", sync_with_git=False)
-    assert (made.name, made.is_default, made.origin_branch) == ("lab1", False, "main")
+    created = await client.branch.create("lab1", sync_with_git=False)
+    assert (created.name, created.is_default, created.origin_branch) == ("lab1", False, "main")
     tag = await client.create("BuiltinTag", branch="lab1", name="there")
     await tag.save(allow_upsert=True)
     assert (await client.count("BuiltinTag"), await client.count("BuiltinTag", branch="lab1")) == (0, 1)
     assert list(await client.branch.all()) == ["main", "lab1"]
-    assert (await client.branch.get("lab1")).id == made.id
+    assert (await client.branch.get("lab1")).id == created.id
     assert await client.branch.delete("lab1") is True
     with pytest.raises(URLNotFoundError):
         await client.count("BuiltinTag", branch="lab1")
@@ -127,7 +127,7 @@ async def test_version_and_deployment(client: InfrahubClient, real_sandbox: Runn
     assert (information.version, information.deployment_id) == ("1.11.9", real_sandbox.store.deployment_id)
 
 
-async def test_a_wrong_token_is_an_authentication_error(real_sandbox: RunningSandbox) -> None:
+async def test_wrong_token_is_an_authentication_error(real_sandbox: RunningSandbox) -> None:
     client = InfrahubClient(config=_config(real_sandbox, "wrong"))
     with pytest.raises(AuthenticationError):
         await client.execute_graphql("query { BuiltinTag { count } }")
@@ -144,6 +144,7 @@ async def test_a_wrong_token_is_an_authentication_error(real_sandbox: RunningSan
         (FaultAnswer.UNAVAILABLE_503, GraphQLError),
     ],
 )
+@pytest.mark.slow
 async def test_faults_surface_in_the_sdk_as_on_a_real_server(
     client: InfrahubClient, real_sandbox: RunningSandbox, answer: FaultAnswer, error: type[Exception]
 ) -> None:
@@ -154,7 +155,7 @@ async def test_faults_surface_in_the_sdk_as_on_a_real_server(
     assert real_sandbox.store.count("BuiltinTag") == int(answer is not FaultAnswer.UNAVAILABLE_503)
 
 
-def test_the_synchronous_client_writes_too(real_sandbox: RunningSandbox) -> None:
+def test_synchronous_client_writes_too(real_sandbox: RunningSandbox) -> None:
     client = InfrahubClientSync(config=_config(real_sandbox))
     tag = client.create("BuiltinTag", name="red")
     tag.save(allow_upsert=True)

@@ -23,7 +23,8 @@ print("ended")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_it_serves_until_a_signal_and_ends_without_a_traceback(number: signal.Signals) -> None:
+@pytest.mark.slow
+def test_signal_stops_server_without_traceback(number: signal.Signals) -> None:
     command = [sys.executable, "-W", "error", "-c", PROGRAM, str(REAL_SCHEMA)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:

@@ -1,1 +1,1 @@
-"""Hostile answers of a destination, the verdict that each deserves by the rules alone, and a runner over many."""
+"""A fuzzer for destination responses, with an independent oracle."""

@@ -1,7 +1,7 @@
-"""``python -m tests.security.fuzz.responses --count N --seed S``: so many hostile answers, each with the verdict it deserves.
+"""Fuzz the Infrahub client: ``python -m tests.security.fuzz.responses --count N --seed S``.
 
-Prints how fast it went, what was said how often, and the slowest and the largest case with what makes it again
-(``--seed S --first NUMBER --count 1``). Exits with 1 where one case violated a rule.
+Prints the throughput, the outcome counts, and the options that reproduce the slowest and the largest case. Exits with 1
+if any case violates a rule.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from unittest import mock
 from consumers.infrahub.adapter import write_surface
 from consumers.infrahub.client.classification import Row, classify
 from consumers.infrahub.client.observation import Observation
-from tests.security.fuzz.responses.results import Judged
+from tests.security.fuzz.responses.results import CaseResult
 from tests.security.fuzz.responses.trials import Trials
 
 _SHOWN = 20
 
 
 def main() -> int:
-    """Run the cases; 0 where all of them kept the rules."""
+    """Run the cases and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.security.fuzz.responses", description=__doc__)
     parser.add_argument("--count", type=int, default=10_000)
     parser.add_argument("--seed", type=int, default=0)
@@ -45,33 +45,33 @@ def main() -> int:
 
 
 class Tally:
-    """What came of all cases."""
+    """Statistics over all cases."""
 
     def __init__(self) -> None:
-        self.said: Counter[str] = Counter()
-        self.violations: list[tuple[int, Judged]] = []
+        self.outcome: Counter[str] = Counter()
+        self.violations: list[tuple[int, CaseResult]] = []
         self.slowest: tuple[float, int, str] = (0.0, 0, "")
         self.largest: tuple[int, int, str] = (0, 0, "")
         self.cases = 0
         self.seconds = 0.0
         self.core_seconds = 0.0
 
-    def add(self, number: int, judged: Judged, seconds: float) -> None:
+    def add(self, number: int, result: CaseResult, seconds: float) -> None:
         """Count one case."""
         self.cases += 1
-        self.said[judged.said] += 1
-        self.slowest = max(self.slowest, (seconds, number, judged.name))
-        self.largest = max(self.largest, (judged.size, number, judged.name))
-        if judged.violation:
-            self.violations.append((number, judged))
+        self.outcome[result.outcome] += 1
+        self.slowest = max(self.slowest, (seconds, number, result.name))
+        self.largest = max(self.largest, (result.size, number, result.name))
+        if result.violation:
+            self.violations.append((number, result))
 
     def show(self, seed: int, rows: Counter[str]) -> None:
-        """Print it."""
+        """Print the report."""
         rate, core = self.cases / self.seconds, self.cases / self.core_seconds
         lines = [
             f"{self.cases:,} answers in {self.seconds:.1f} s, seed {seed}: {rate:,.0f}/s, {core:,.0f}/s of one core"
         ]
-        lines += [f"  {count:>9,}  {said}" for said, count in sorted(self.said.items())]
+        lines += [f"  {count:>9,}  {outcome}" for outcome, count in sorted(self.outcome.items())]
         lines.append("rows of the table that decided a write:")
         lines += [f"  {count:>9,}  {row}" for row, count in rows.most_common()]
         seconds, number, name = self.slowest
@@ -79,23 +79,23 @@ class Tally:
         size, number, name = self.largest
         lines.append(f"largest: {size:,} bytes, {name}: --seed {seed} --first {number} --count 1")
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-        lines.append(f"most memory at any time: {peak:,.0f} MiB")
+        lines.append(f"peak memory: {peak:,.0f} MiB")
         lines.append(f"violations: {len(self.violations)}")
         lines += [
-            f"  --seed {seed} --first {number} --count 1: {judged.name}: {judged.violation[:500]!r}"
-            for number, judged in self.violations[:_SHOWN]
+            f"  --seed {seed} --first {number} --count 1: {result.name}: {result.violation[:500]!r}"
+            for number, result in self.violations[:_SHOWN]
         ]
         sys.stdout.write("\n".join(lines) + "\n")
 
 
 async def _run(seed: int, numbers: range) -> Tally:
     tally = Tally()
-    async with Trials.opened() as trials:
+    async with Trials.open() as trials:
         began, busy = time.perf_counter(), time.process_time()
         for number in numbers:
             start = time.perf_counter()
-            judged = await trials.drawn(Random(f"{seed}:{number}"))
-            tally.add(number, judged, time.perf_counter() - start)
+            result = await trials.run_random(Random(f"{seed}:{number}"))
+            tally.add(number, result, time.perf_counter() - start)
         tally.seconds, tally.core_seconds = time.perf_counter() - began, time.process_time() - busy
     return tally
 

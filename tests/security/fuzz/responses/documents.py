@@ -1,22 +1,19 @@
-"""JSON that nobody would send: right documents with something wrong in them, and text that is almost JSON."""
+"""Mutators that corrupt JSON documents and their encoding."""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from tests.security.fuzz.responses.leaks import disguised
-
-Odd = Callable[[Random], Any]
+from tests.security.fuzz.responses.leaks import list_disguises
 
 _SURROGATE = "lone \ud800 half"
 
 
-def odd_value(random: Random, token: str) -> Any:
-    """A value that stands nowhere in a right answer."""
+def draw_odd_value(random: Random, token: str) -> Any:
+    """Return a value that a valid response would not contain."""
     return random.choice(
         [
             None,
@@ -44,7 +41,7 @@ def odd_value(random: Random, token: str) -> Any:
             {"": {}},
             {"id": None},
             nested(random.choice([3, 60])),
-            random.choice(disguised(token)),
+            random.choice(list_disguises(token)),
         ]
     )
 
@@ -56,11 +53,11 @@ def nested(levels: int) -> Any:
     return document
 
 
-def changed(random: Random, document: Any, token: str) -> Any:
-    """The document with one part replaced, taken out, doubled, or put beside another."""
-    places = list(_places(document))
+def mutate(random: Random, document: Any, token: str) -> Any:
+    """Replace, remove, duplicate or swap one part of the document."""
+    places = list(_iter_positions(document))
     if not places:
-        return odd_value(random, token)
+        return draw_odd_value(random, token)
     holder, key = random.choice(places)
     match random.randrange(6):
         case 0:
@@ -70,18 +67,18 @@ def changed(random: Random, document: Any, token: str) -> Any:
         case 1 | 2:
             holder[key] = [holder[key]]
         case 3 if isinstance(holder, dict):
-            holder[random.choice(["data", "errors", "id", "ok", "object", "extra", f"{key} "])] = odd_value(
+            holder[random.choice(["data", "errors", "id", "ok", "object", "extra", f"{key} "])] = draw_odd_value(
                 random, token
             )
         case 4 if isinstance(holder, dict) and len(holder) > 1:
             other = random.choice(sorted(holder))
             holder[key], holder[other] = holder[other], holder[key]
         case _:
-            holder[key] = odd_value(random, token)
+            holder[key] = draw_odd_value(random, token)
     return document
 
 
-def _places(document: Any) -> Any:
+def _iter_positions(document: Any) -> Any:
     if isinstance(document, dict):
         inner: Any = list(document.items())
     elif isinstance(document, list):
@@ -90,11 +87,11 @@ def _places(document: Any) -> Any:
         return
     for key, value in inner:
         yield document, key
-        yield from _places(value)
+        yield from _iter_positions(value)
 
 
-def written(random: Random, document: Any) -> bytes:
-    """The document as text, in one of the spellings that JSON allows."""
+def serialize(random: Random, document: Any) -> bytes:
+    """Encode the document with random but valid formatting."""
     text = json.dumps(
         document,
         ensure_ascii=random.random() < 0.8,
@@ -104,8 +101,8 @@ def written(random: Random, document: Any) -> bytes:
     return text.encode("utf-8", "surrogatepass")
 
 
-def broken(random: Random, text: bytes) -> bytes:
-    """Text with something in it that strict JSON has not, or that changes it by a few bytes."""
+def corrupt(random: Random, text: bytes) -> bytes:
+    """Make the text invalid as strict JSON, or change a few of its bytes."""
     at = random.randrange(len(text) + 1)
     match random.randrange(14):
         case 0:
@@ -119,7 +116,7 @@ def broken(random: Random, text: bytes) -> bytes:
         case 4:
             return text[:at] + random.choice([b"\xff", b"\xc0\xaf", b"\xed\xa0\x80", b"\x00"]) + text[at:]
         case 5 | 6:
-            return _key_twice(random, text)
+            return _duplicate_key(random, text)
         case 7:
             return re.sub(rb"(?<=[:\[ ])(?:true|null|\d+)", lambda _: random.choice(_NO_NUMBERS), text, count=1)
         case 8:
@@ -129,7 +126,7 @@ def broken(random: Random, text: bytes) -> bytes:
         case 10:
             return b")]}',\n" + text
         case 11:
-            return _letters_as_numbers(random, text)
+            return _escape_letters(random, text)
         case 12 if text:
             where = random.randrange(len(text))
             return text[:where] + bytes([random.randrange(256)]) + text[where + 1 :]
@@ -142,7 +139,7 @@ def broken(random: Random, text: bytes) -> bytes:
 _NO_NUMBERS = [b"NaN", b"Infinity", b"-Infinity", b"1e999", b"9" * 5000, b"01", b"+1", b"1.", b"0x1"]
 
 
-def _key_twice(random: Random, text: bytes) -> bytes:
+def _duplicate_key(random: Random, text: bytes) -> bytes:
     keys = list(re.finditer(rb'"([A-Za-z]\w*)" ?:', text))
     if not keys:
         return text
@@ -151,7 +148,7 @@ def _key_twice(random: Random, text: bytes) -> bytes:
     return text[: key.start()] + key.group() + value + b"," + text[key.start() :]
 
 
-def _letters_as_numbers(random: Random, text: bytes) -> bytes:
+def _escape_letters(random: Random, text: bytes) -> bytes:
     def numbered(match: re.Match[bytes]) -> bytes:
         return b"\\u%04x" % match.group()[0] if random.random() < 0.3 else match.group()
 

@@ -1,4 +1,4 @@
-"""Draws answers: mostly right ones that were spoilt, so that every row of the table is reached and every edge of it."""
+"""Generation of responses, mostly by corrupting valid ones, to reach every row of the classification table."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from typing import Any
 
 import httpx
 
-from tests.security.fuzz.responses.documents import broken, changed, nested, odd_value, written
-from tests.security.fuzz.responses.leaks import disguised, leaks
+from tests.security.fuzz.responses.documents import corrupt, draw_odd_value, mutate, nested, serialize
+from tests.security.fuzz.responses.leaks import leaks, list_disguises
 from tests.security.fuzz.responses.oracle import Form
-from tests.security.fuzz.responses.server import Served
+from tests.security.fuzz.responses.server import FuzzResponse
 
 OTHER_ID = "18ec9baa-2624-4515-e315-0000000000ff"
 _CODES = [
@@ -68,35 +68,35 @@ _HEADERS = [
 ]
 
 
-def an_answer(random: Random, form: Form, token: str) -> Served:
-    """One answer to one write."""
-    drawn = random.random()
-    if drawn < 0.08:
-        return _no_answer(random, token)
-    if drawn < 0.16:
-        return _by_status(random, form, token)
-    if drawn < 0.165:
-        return _beyond_measure(random)
-    if drawn < 0.175:
-        return whole("deep", json.dumps({"data": {form.field: nested(random.choice([150, 800]))}}).encode())
-    name, document = a_document(random, form, token)
+def draw_response(random: Random, form: Form, token: str) -> FuzzResponse:
+    """Draw a response to a write."""
+    roll = random.random()
+    if roll < 0.08:
+        return _draw_transport_error(random, token)
+    if roll < 0.16:
+        return _draw_status(random, form, token)
+    if roll < 0.165:
+        return _draw_oversized(random)
+    if roll < 0.175:
+        return build_intact("deep", json.dumps({"data": {form.field: nested(random.choice([150, 800]))}}).encode())
+    name, document = draw_document(random, form, token)
     for _ in range(random.choice([0, 0, 1, 1, 1, 2, 3])):
-        document, name = changed(random, document, token), f"{name}, changed"
-    text = written(random, document)
+        document, name = mutate(random, document, token), f"{name}, changed"
+    text = serialize(random, document)
     if random.random() < 0.25 and not leaks(
         text.decode("utf-8", "replace"), token
-    ):  # half a secret in half an answer is beyond anybody's help
-        text, name = broken(random, text), f"{name}, broken"
-    return on_the_wire(random, whole(name, text))
+    ):  # A corrupted secret cannot be recognized.
+        text, name = corrupt(random, text), f"{name}, broken"
+    return randomize_transfer(random, build_intact(name, text))
 
 
-def whole(name: str, text: bytes) -> Served:
-    """An answer that comes as it is."""
-    return Served(name, chunks=(text,), truth=text)
+def build_intact(name: str, text: bytes) -> FuzzResponse:
+    """Build a response that arrives unchanged."""
+    return FuzzResponse(name, chunks=(text,), decoded=text)
 
 
-def a_document(random: Random, form: Form, token: str) -> tuple[str, Any]:
-    """A right answer of some kind: a confirmation, a stale id, an id in use, another refusal, or nothing."""
+def draw_document(random: Random, form: Form, token: str) -> tuple[str, Any]:
+    """Draw a well-formed document: a confirmation, a stale id, an id in use or other errors."""
     done = {"ok": True, "object": {"id": form.node_id or OTHER_ID}}
     match random.randrange(9):
         case 0 | 1:
@@ -119,7 +119,7 @@ def a_document(random: Random, form: Form, token: str) -> tuple[str, Any]:
 
 
 def stale(form: Form, node_id: str) -> dict[str, Any]:
-    """The destination's own not-found."""
+    """Build Infrahub's not-found error."""
     kind = form.field.removesuffix("Upsert")
     return {
         "message": f"Unable to find the node {node_id} / {kind} in the database.",
@@ -134,7 +134,7 @@ def stale(form: Form, node_id: str) -> dict[str, Any]:
 
 
 def in_use(form: Form, node_id: str) -> dict[str, Any]:
-    """The destination's word that an id was used before."""
+    """Build Infrahub's error for an id that is already in use."""
     about = {"field_name": "id", "constraint": f"{node_id} is already in use", "detail": None}
     extensions = {"code": "ATTRIBUTE_CONSTRAINT_VIOLATION", "http_status": 422, "data": about}
     return {"message": f"{node_id} is already in use at id", "path": [form.field], "extensions": extensions}
@@ -145,10 +145,11 @@ def _any_error(random: Random, form: Form, token: str) -> Any:
         [
             "Failed to read from defunct connection IPv4Address(...)",
             "Violates uniqueness constraint 'name'",
-            'Traceback (most recent call last):\n  File "x.py", line 1\nKeyError: ' + random.choice(disguised(token)),
+            'Traceback (most recent call last):\n  File "x.py", line 1\nKeyError: '
+            + random.choice(list_disguises(token)),
             "nul \x00 and half \ud800 a pair",
             "m" * random.choice([10, 3990, 100_000]) + token,
-            odd_value(random, token),
+            draw_odd_value(random, token),
         ]
     )
     return {
@@ -162,50 +163,52 @@ def _any_error(random: Random, form: Form, token: str) -> Any:
     }
 
 
-def _no_answer(random: Random, token: str) -> Served:
-    words = random.choice([f"reset while sending {random.choice(disguised(token))}", "", "\ud800\x00"])
+def _draw_transport_error(random: Random, token: str) -> FuzzResponse:
+    message = random.choice([f"reset while sending {random.choice(list_disguises(token))}", "", "\ud800\x00"])
     if random.random() < 0.3:
         error = random.choice(_UNSENT)
-        return Served(f"unsent, {error.__name__}", fault=lambda: error(words), left=False)
+        return FuzzResponse(f"unsent, {error.__name__}", fault=lambda: error(message), sent=False)
     if random.random() < 0.2:
-        return Served("time-out", fault=TimeoutError, left=random.random() < 0.5)
+        return FuzzResponse("time-out", fault=TimeoutError, sent=random.random() < 0.5)
     lost = random.choice(_LOST)
     if random.random() < 0.5:
-        return Served(f"lost, {lost.__name__}", fault=lambda: lost(words))
-    text = written(random, {"data": {}})
-    return Served(
-        f"broken off, {lost.__name__}", chunks=(text[: random.randrange(len(text))],), breaks=lambda: lost(words)
+        return FuzzResponse(f"lost, {lost.__name__}", fault=lambda: lost(message))
+    text = serialize(random, {"data": {}})
+    return FuzzResponse(
+        f"broken off, {lost.__name__}",
+        chunks=(text[: random.randrange(len(text))],),
+        stream_error=lambda: lost(message),
     )
 
 
-def _by_status(random: Random, form: Form, token: str) -> Served:
-    name, document = a_document(random, form, token)
-    text = written(random, document)
+def _draw_status(random: Random, form: Form, token: str) -> FuzzResponse:
+    name, document = draw_document(random, form, token)
+    text = serialize(random, document)
     if random.random() < 0.5:
         text = random.choice(
             [b"Internal Server Error", b"<html>" + token.encode() + b"</html>", b"", b"\xff\xfe", text]
         )
     status = random.choice(_STATUSES)
     headers = tuple(random.sample(_HEADERS, random.randrange(3)))
-    return Served(f"{status} with {name}", status=status, headers=headers, chunks=(text,), truth=text)
+    return FuzzResponse(f"{status} with {name}", status=status, headers=headers, chunks=(text,), decoded=text)
 
 
-def _beyond_measure(random: Random) -> Served:
+def _draw_oversized(random: Random) -> FuzzResponse:
     kind = random.randrange(3)
     if kind == 0:
-        return Served("100 MiB", chunks=(_MEGABYTE,) * 100)
+        return FuzzResponse("100 MiB", chunks=(_MEGABYTE,) * 100)
     if kind == 1:
-        return Served("bomb", headers=((b"content-encoding", b"gzip"),), chunks=(_BOMB,))
-    return Served("too many items", chunks=(b"[" + b"[]," * 2_100_000 + b"[]]",))
+        return FuzzResponse("bomb", headers=((b"content-encoding", b"gzip"),), chunks=(_BOMB,))
+    return FuzzResponse("too many items", chunks=(b"[" + b"[]," * 2_100_000 + b"[]]",))
 
 
 _MEGABYTE = b" " * 2**20
 _BOMB = gzip.compress(_MEGABYTE * 64, compresslevel=1)
 
 
-def on_the_wire(random: Random, answer: Served) -> Served:
-    """The answer in pieces, encoded, with headers that do not matter, or with an encoding that is a lie."""
-    text = answer.chunks[0]
+def randomize_transfer(random: Random, response: FuzzResponse) -> FuzzResponse:
+    """Randomize the chunks, headers and content encoding, which may also be wrong."""
+    text = response.chunks[0]
     headers = list(random.sample(_HEADERS, random.choice([0, 0, 0, 1, 2])))
     truth: bytes | None = text
     encoded = random.random()
@@ -227,4 +230,4 @@ def on_the_wire(random: Random, answer: Served) -> Served:
         chunks = (text,)
     if headers and headers[-1][0] == b"content-encoding" and not text:
         truth = b""
-    return Served(answer.name, headers=tuple(headers), chunks=chunks, truth=truth)
+    return FuzzResponse(response.name, headers=tuple(headers), chunks=chunks, decoded=truth)

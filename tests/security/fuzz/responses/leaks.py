@@ -1,4 +1,4 @@
-"""Looks for a secret in text by undoing what could hide it; knows nothing of how the product looks for one."""
+"""Detection of encoded secrets, independent of the product's redactor."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _PART = 10
 
 
 def leaks(text: str, secret: str) -> bool:
-    """Whether ten neighbouring characters of the secret can be had from the text."""
+    """Return whether ten consecutive characters of the secret can be recovered from the text."""
     parts = [secret[start : start + _PART] for start in range(len(secret) - _PART + 1)]
     spellings = {text, *_unescaped(text), *_decoded(text), *_unquoted(text)}
     return any(part in spelling for spelling in spellings for part in parts)
 
 
 def echoes(document: bytes, secret: str) -> bool:
-    """Whether the whole secret stands in the document, as JSON writes text, or encoded as in a header."""
+    """Return whether the document contains the whole secret, even JSON-escaped or in Base64."""
     text = document.decode("utf-8", "replace")
     return any(secret in spelling for spelling in {text, *_unescaped(text), *_decoded(text)})
 
@@ -47,8 +47,8 @@ def _decoded(text: str) -> set[str]:
     return spellings
 
 
-def disguised(secret: str) -> list[str]:
-    """The secret as servers, proxies and libraries write it into their errors."""
+def list_disguises(secret: str) -> list[str]:
+    """Return the forms in which servers, proxies and libraries might print the secret."""
     basic = base64.b64encode(f"admin:{secret}".encode()).decode()
     return [
         secret,

@@ -1,9 +1,8 @@
-"""What may be said of an answer to a write: P127 to P139, G5 and G6 in their own words, not in those of the product.
+"""An independent implementation of the outcome rules (P127 to P139, G5, G6).
 
-An operation is *applied* only where a whole answer with status 200 holds nothing but ``ok: true`` and the node's id,
-the sent one where one was sent. It is *unwritten* only where the destination itself says, as its only error, that it
-does not know the id of an update, and shows no result beside it. "Our id is in use" is decided by reading that id back.
-All else, whatever it says of itself, is *unknown*.
+An operation is *applied* only if a complete HTTP 200 response contains just ``ok: true`` and a node id, which must
+match any id that was sent. It is *unwritten* only if the response has no result and its only error is a not-found for
+the id of an update. A client id that is in use must be read back. Everything else is *unknown*.
 """
 
 from __future__ import annotations
@@ -12,55 +11,55 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from tests.security.fuzz.responses.leaks import echoes
-from tests.security.fuzz.responses.server import Served
+from tests.security.fuzz.responses.server import FuzzResponse
 from tests.security.fuzz.responses.strict_json import read_strictly
 
-Say = Literal["applied", "unwritten", "unknown", "read back"]
+Outcome = Literal["applied", "unwritten", "unknown", "read back"]
 
 
 @dataclass(frozen=True)
 class Form:
-    """How one operation is written: the mutation's field, and the id that is sent with it."""
+    """The field, action and node id of a mutation."""
 
     field: str
     action: Literal["create", "update"]
     node_id: str | None
 
 
-def may_be_said(form: Form, answer: Served, token: str) -> Say:
-    """The verdict on one answer to one write."""
-    document: Any = read_strictly(answer.truth) if answer.truth is not None and answer.status == 200 else None
+def expect_outcome(form: Form, response: FuzzResponse, token: str) -> Outcome:
+    """Return the correct outcome for a response to a write."""
+    document: Any = read_strictly(response.decoded) if response.decoded is not None and response.status == 200 else None
     match document:
-        case {"errors": [{"path": [form.field, *_], "extensions": {"code": str() as code, **marks}}]}:
+        case {"errors": [{"path": [form.field, *_], "extensions": {"code": str() as code, **extensions}}]}:
             if any(value is not None for value in _results(document.get("data"))):
                 return "unknown"
-            data = marks.get("data")
-            about: dict[str, Any] = data if isinstance(data, dict) else {}
-            status, sent = marks.get("http_status"), form.node_id is not None
+            data = extensions.get("data")
+            details: dict[str, Any] = data if isinstance(data, dict) else {}
+            status, sent = extensions.get("http_status"), form.node_id is not None
             stale = code == "NODE_NOT_FOUND" and type(status) is int and status == 404
-            if form.action == "update" and sent and stale and about.get("identifier") == form.node_id:
+            if form.action == "update" and sent and stale and details.get("identifier") == form.node_id:
                 return "unwritten"
-            words = about.get("constraint")
-            in_use = code == "ATTRIBUTE_CONSTRAINT_VIOLATION" and about.get("field_name") == "id"
-            if form.action == "create" and sent and in_use and isinstance(words, str):
-                return "read back" if words.startswith(f"{form.node_id} is already in use") else "unknown"
+            constraint = details.get("constraint")
+            in_use = code == "ATTRIBUTE_CONSTRAINT_VIOLATION" and details.get("field_name") == "id"
+            if form.action == "create" and sent and in_use and isinstance(constraint, str):
+                return "read back" if constraint.startswith(f"{form.node_id} is already in use") else "unknown"
         case {"data": {form.field: {"ok": True as ok, "object": {"id": str() as node_id}}} as data, **rest}:
-            right = node_id == form.node_id if form.node_id is not None else _can_be_an_id(node_id)
+            id_matches = node_id == form.node_id if form.node_id is not None else _is_valid_id(node_id)
             if (
                 "errors" not in rest
                 and len(data) == 1
                 and ok is True
-                and right
-                and not echoes(answer.truth or b"", token)
+                and id_matches
+                and not echoes(response.decoded or b"", token)
             ):
                 return "applied"
     return "unknown"
 
 
-def is_read_back(kind: str, node_id: str, answer: Served, token: str) -> bool:
-    """Whether the answer to the question for our own id shows that node, counts it once, and shows nothing else."""
-    document: Any = read_strictly(answer.truth) if answer.truth is not None and answer.status == 200 else None
-    if not isinstance(document, dict) or "errors" in document or echoes(answer.truth or b"", token):
+def is_read_back(kind: str, node_id: str, response: FuzzResponse, token: str) -> bool:
+    """Return whether a read-back response contains exactly the node with the client id."""
+    document: Any = read_strictly(response.decoded) if response.decoded is not None and response.status == 200 else None
+    if not isinstance(document, dict) or "errors" in document or echoes(response.decoded or b"", token):
         return False
     match document.get("data"):
         case dict() as data if isinstance(data.get(kind), dict):
@@ -73,5 +72,5 @@ def _results(data: Any) -> list[Any]:
     return list(data.values()) if isinstance(data, dict) else [data]
 
 
-def _can_be_an_id(text: str) -> bool:
+def _is_valid_id(text: str) -> bool:
     return 0 < len(text) <= 128 and all("!" <= letter <= "~" for letter in text)

@@ -1,4 +1,4 @@
-"""What became of one case, and what every case must keep: named errors only, and no secret in any word of them."""
+"""The result of a fuzz case, and the checks that every error must pass."""
 
 from __future__ import annotations
 
@@ -9,38 +9,38 @@ from tests.security.fuzz.responses.leaks import leaks
 
 
 @dataclass(frozen=True)
-class Judged:
-    """One case. ``said`` is the verdict, ``violation`` is empty where it was the right one."""
+class CaseResult:
+    """The outcome of one case. ``violation`` is empty if it was correct."""
 
     name: str
-    said: str
+    outcome: str
     size: int
     violation: str = ""
 
 
-def told(error: BaseException) -> str:
-    """Everything that a reader would see of an error and of the errors behind it."""
-    words = []
+def format_error_chain(error: BaseException) -> str:
+    """Return all visible text of an error and its causes."""
+    text = []
     current: BaseException | None = error
     while current is not None:
-        words.append(f"{type(current).__name__}: {current}")
+        text.append(f"{type(current).__name__}: {current}")
         if isinstance(current, ApplyLedgerError):
-            words.append(repr(current.findings))
-            words += [repr(getattr(current, name, "")) for name in ("code", "http_status")]
-        behind = None if current.__suppress_context__ else current.__context__
-        current = current.__cause__ or behind
-    return "\n".join(words)
+            text.append(repr(current.findings))
+            text += [repr(getattr(current, name, "")) for name in ("server_code", "http_status")]
+        context = None if current.__suppress_context__ else current.__context__
+        current = current.__cause__ or context
+    return "\n".join(text)
 
 
-def leak_in(error: BaseException, token: str) -> str:
-    """What is wrong with an error's words, empty where nothing is."""
-    words = told(error)
-    if leaks(words, token):
-        return "the token stands in the error"
-    if "\x00" in words or len(words) > 40_000:
+def check_error_text(error: BaseException, token: str) -> str:
+    """Return why an error is unsafe to record, or an empty string."""
+    text = format_error_chain(error)
+    if leaks(text, token):
+        return "the error contains the token"
+    if "\x00" in text or len(text) > 40_000:
         return "the error cannot be recorded"
     try:
-        words.encode()
+        text.encode()
     except UnicodeEncodeError:
-        return "the error is no text"
+        return "the error is not valid Unicode"
     return ""

@@ -1,4 +1,4 @@
-"""One answer as a destination serves it, and the layer below the HTTP client that serves it."""
+"""Generated responses, and the httpx transport that serves them."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ Raise = Callable[[], BaseException]
 
 
 @dataclass(frozen=True)
-class Served:
-    """What comes back for one request.
+class FuzzResponse:
+    """The result of one request.
 
     Attributes:
-        name: the class of answers that it was drawn from.
-        status: of the answer.
-        headers: as on the wire, in order.
-        chunks: the body as on the wire.
-        fault: raised instead of an answer.
-        breaks: raised after the chunks.
-        truth: the body that a careful reader sees; None where there is no whole answer.
-        left: whether a byte of the request can have left.
+        name: The category that it was drawn from.
+        status: The HTTP status.
+        headers: The raw headers.
+        chunks: The raw body.
+        fault: Creates an exception to raise instead of responding.
+        stream_error: Creates an exception to raise after the last chunk.
+        decoded: The correctly decoded body, or None if the response is incomplete.
+        sent: Whether the request may have been sent.
     """
 
     name: str
@@ -30,9 +30,9 @@ class Served:
     headers: tuple[tuple[bytes, bytes], ...] = ()
     chunks: tuple[bytes, ...] = ()
     fault: Raise | None = None
-    breaks: Raise | None = None
-    truth: bytes | None = None
-    left: bool = True
+    stream_error: Raise | None = None
+    decoded: bytes | None = None
+    sent: bool = True
 
     @property
     def size(self) -> int:
@@ -40,29 +40,29 @@ class Served:
 
 
 class _Body(httpx.AsyncByteStream):
-    def __init__(self, served: Served) -> None:
+    def __init__(self, served: FuzzResponse) -> None:
         self._served = served
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         for chunk in self._served.chunks:
             yield chunk
-        if self._served.breaks is not None:
-            raise self._served.breaks()
+        if self._served.stream_error is not None:
+            raise self._served.stream_error()
 
 
 @dataclass
-class HostileLayer(httpx.AsyncBaseTransport):
-    """Asks ``answer`` for what to serve to each request."""
+class FuzzTransport(httpx.AsyncBaseTransport):
+    """Serves the response that a callback returns for each request."""
 
-    answer: Callable[[httpx.Request], Served]
+    response: Callable[[httpx.Request], FuzzResponse]
     requests: list[httpx.Request] = field(default_factory=list)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        served = self.answer(request)
+        served = self.response(request)
         self.requests.append(request)
         trace = request.extensions["trace"]
         await trace("connection.connect_tcp.started", {})
-        if served.left:
+        if served.sent:
             await trace("http11.send_request_headers.started", {})
         if served.fault is not None:
             raise served.fault()

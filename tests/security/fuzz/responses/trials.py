@@ -1,4 +1,4 @@
-"""Every kind of case behind one door."""
+"""The entry point for all types of fuzz case."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings
 from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from tests.security.fuzz.responses.lookups import Lookups
 from tests.security.fuzz.responses.pages import Pages
-from tests.security.fuzz.responses.results import Judged
+from tests.security.fuzz.responses.results import CaseResult
 from tests.security.fuzz.responses.schemas import Schemas
-from tests.security.fuzz.responses.server import HostileLayer
+from tests.security.fuzz.responses.server import FuzzTransport
 from tests.security.fuzz.responses.writes import BINDING, SCHEMA, TOKEN, Writes
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 
 
 class Trials:
-    """Draws a case of some kind and judges it."""
+    """Generates and checks cases of every type."""
 
     def __init__(self, writes: Writes, lookups: Lookups, pages: Pages) -> None:
         self.writes = writes
@@ -30,9 +30,9 @@ class Trials:
 
     @classmethod
     @asynccontextmanager
-    async def opened(cls) -> AsyncIterator[Trials]:
-        """All that is needed for many cases: two tries of what never ran, no waits, small pages."""
-        layer = HostileLayer(lambda _request: SCHEMA)
+    async def open(cls) -> AsyncIterator[Trials]:
+        """Open the clients with two attempts, no retry delays and small pages."""
+        layer = FuzzTransport(lambda _request: SCHEMA)
         settings = lab_settings(token=TOKEN, attempts=2, page_size=3)
         opener = InfrahubOpener(build_settings_lookup(settings), factory=lambda: layer)
         async with (
@@ -44,24 +44,24 @@ class Trials:
             assert isinstance(surface, InfrahubWriteSurface)
             yield cls(Writes(surface, layer), Lookups(surface, layer, TOKEN), Pages(reader, layer, TOKEN))
 
-    async def drawn(self, random: Random) -> Judged:
-        """One case from nothing but ``random``: five in six are writes; a schema takes as long as forty of them."""
+    async def run_random(self, random: Random) -> CaseResult:
+        """Generate and run one case. Most are writes, and schemas are rare because they are slow."""
         kind = random.random()
         if kind < 0.84:
-            return await self.writes.drawn(random)
+            return await self.writes.run_random(random)
         if kind < 0.93:
-            return await self.lookups.drawn(random)
+            return await self.lookups.run_random(random)
         if kind < 0.99:
-            return await self.pages.drawn(random)
-        return await self.schemas.drawn(random)
+            return await self.pages.run_random(random)
+        return await self.schemas.run_random(random)
 
 
-class OnOneLoop:
-    """The trials for callers that are not asynchronous: opened once, every case on the same loop."""
+class SyncTrials:
+    """Runs cases from synchronous tests on a shared event loop."""
 
     def __init__(self, runner: asyncio.Runner) -> None:
         self._runner = runner
-        self._opened = Trials.opened()
+        self._opened = Trials.open()
         self.trials: Trials
 
     def __enter__(self) -> Self:
@@ -71,6 +71,6 @@ class OnOneLoop:
     def __exit__(self, *exc: object) -> None:
         self._runner.run(self._opened.__aexit__(None, None, None))
 
-    def judge(self, case: Coroutine[Any, Any, Judged]) -> Judged:
-        """One case."""
+    def run(self, case: Coroutine[Any, Any, CaseResult]) -> CaseResult:
+        """Run one case."""
         return self._runner.run(case)

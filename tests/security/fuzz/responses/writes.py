@@ -1,4 +1,4 @@
-"""One write against one hostile answer: what the write surface said, and whether that may be said."""
+"""Fuzzing of writes, whose outcome must match the oracle."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from consumers.infrahub.adapter.write_surface import InfrahubWriteSurface
 from ledger.core.binding import DestinationBinding
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
-from tests.security.fuzz.responses.documents import broken, changed, written
-from tests.security.fuzz.responses.generate import an_answer, on_the_wire, whole
-from tests.security.fuzz.responses.oracle import Form, is_read_back, may_be_said
-from tests.security.fuzz.responses.results import Judged, leak_in
-from tests.security.fuzz.responses.server import HostileLayer, Served
+from tests.security.fuzz.responses.documents import corrupt, mutate, serialize
+from tests.security.fuzz.responses.generate import build_intact, draw_response, randomize_transfer
+from tests.security.fuzz.responses.oracle import Form, expect_outcome, is_read_back
+from tests.security.fuzz.responses.results import CaseResult, check_error_text
+from tests.security.fuzz.responses.server import FuzzResponse, FuzzTransport
 from tests.support.fakes.scripted_infrahub import RUN_ID, URL
 from tests.support.plans.lab_schema import lab_document
 from tests.support.plans.operations import create, one, update
 
 TOKEN = "CANARY_7F3A9C2E51D84B60_TOKEN"
-"""Looks like a code, so that a place for codes must not be trusted either."""
+"""Has the format of an error code, to detect leaks through the code field."""
 
 BINDING = DestinationBinding(url=URL, branch="lab1")
 _SITE_ID = "18ec9baa-2624-4515-e315-189fdf3551df"
 _PLACE = {"peer_kind": "LabSite", "identity": {"name": "dc1"}}
 _VLAN = create("LabVlan", {"vid": 7, "place": _PLACE}, {"vid": 7}, one("place", "LabSite", name="dc1"))
-_OWN_ID = derive_client_id(BINDING, run_id=RUN_ID, operation_id=_VLAN.operation_id)
+_CLIENT_ID = derive_client_id(BINDING, run_id=RUN_ID, operation_id=_VLAN.operation_id)
 
 FORMS: tuple[tuple[Form, PlannedOperation], ...] = (
     (
@@ -33,59 +33,63 @@ FORMS: tuple[tuple[Form, PlannedOperation], ...] = (
         update("LabSite", {"name": "a"}, {"name": "a", "description": "b"}, destination_id=_SITE_ID),
     ),
     (Form("LabSiteUpsert", "create", None), create("LabSite", {"name": "a"}, {"name": "a"})),
-    (Form("LabVlanCreate", "create", _OWN_ID), _VLAN),
+    (Form("LabVlanCreate", "create", _CLIENT_ID), _VLAN),
 )
 
-SCHEMA = whole("schema", written(Random(0), lab_document()))
+SCHEMA = build_intact("schema", serialize(Random(0), lab_document()))
 
 
 class Writes:
-    """A write surface whose destination answers whatever it is told to."""
+    """Runs the write surface against generated responses."""
 
-    def __init__(self, surface: InfrahubWriteSurface, layer: HostileLayer) -> None:
+    def __init__(self, surface: InfrahubWriteSurface, layer: FuzzTransport) -> None:
         self._surface = surface
         self._layer = layer
 
-    async def drawn(self, random: Random) -> Judged:
-        """One case from nothing but ``random``."""
+    async def run_random(self, random: Random) -> CaseResult:
+        """Generate and run one case."""
         form, operation = random.choice(FORMS)
-        return await self.judged(form, operation, an_answer(random, form, TOKEN), _read_back(random))
+        return await self.check(form, operation, draw_response(random, form, TOKEN), _read_back(random))
 
-    async def judged(self, form: Form, operation: PlannedOperation, answer: Served, second: Served) -> Judged:
-        """One case: ``answer`` to the write as often as it is sent, ``second`` to the question for our own id."""
+    async def check(
+        self, form: Form, operation: PlannedOperation, response: FuzzResponse, second: FuzzResponse
+    ) -> CaseResult:
+        """Run one write. Every attempt gets ``response``, and a read-back gets ``second``."""
         self._layer.requests.clear()
-        self._layer.answer = lambda request: second if b'"query":"query' in request.content else answer
-        may = may_be_said(form, answer, TOKEN)
-        if may == "read back":
-            may = "applied" if is_read_back("LabVlan", _OWN_ID, second, TOKEN) else "unknown"
+        self._layer.response = lambda request: second if b'"query":"query' in request.content else response
+        expected = expect_outcome(form, response, TOKEN)
+        if expected == "read back":
+            expected = "applied" if is_read_back("LabVlan", _CLIENT_ID, second, TOKEN) else "unknown"
         peers = self._surface.new_peer_resolver()
         peers.remember("LabSite", {"name": "dc1"}, _SITE_ID)
         try:
             node_id = await self._surface.apply_planned_operation(operation=operation, peers=peers)
-            said, wrong = "applied", "" if node_id == (form.node_id or node_id) else "another id is returned"
+            outcome, violation = "applied", "" if node_id == (form.node_id or node_id) else "another id is returned"
         except ProvenUnwrittenError as error:
-            said, wrong = "unwritten", leak_in(error, TOKEN)
+            outcome, violation = "unwritten", check_error_text(error, TOKEN)
         except OutcomeUnknownError as error:
-            said, wrong = "unknown", leak_in(error, TOKEN)
-            if error.sent != answer.left:
-                wrong = wrong or f"called {'sent' if error.sent else 'unsent'}"
-        except Exception as error:  # noqa: BLE001 - whatever else comes out is what is looked for
-            said, wrong = "defect", f"{type(error).__name__}: {error}"
-        if said != may:
-            wrong = f"said {said}, may be said: {may}; {wrong}"
-        return Judged(answer.name, said, answer.size, wrong or self._sent_too_often(answer))
+            outcome, violation = "unknown", check_error_text(error, TOKEN)
+            if error.sent != response.sent:
+                violation = violation or f"called {'sent' if error.sent else 'unsent'}"
+        except Exception as error:  # noqa: BLE001  # Any other exception is a finding.
+            outcome, violation = "defect", f"{type(error).__name__}: {error}"
+        if outcome != expected:
+            violation = f"got {outcome}, expected {expected}; {violation}"
+        return CaseResult(response.name, outcome, response.size, violation or self._sent_too_often(response))
 
-    def _sent_too_often(self, answer: Served) -> str:
-        """A write goes out once; again only what provably never ran (FF24)."""
+    def _sent_too_often(self, response: FuzzResponse) -> str:
+        """Report a repeated write, unless the first attempt provably never ran (FF24)."""
         sent = [request for request in self._layer.requests if b'"query":"mutation' in request.content]
-        never_ran = answer.status == 429 or (answer.fault is not None and not answer.left)
+        never_ran = response.status == 429 or (response.fault is not None and not response.sent)
         return "" if len(sent) == 1 or (never_ran and len(sent) == 2) else f"sent {len(sent)} times"
 
 
-def _read_back(random: Random) -> Served:
-    """The answer to the question for our own id, right in half of all cases."""
-    document = {"data": {"LabVlan": {"count": 1, "edges": [{"node": {"id": _OWN_ID}}]}}}
+def _read_back(random: Random) -> FuzzResponse:
+    """Draw a response to the read-back query, valid half of the time."""
+    document = {"data": {"LabVlan": {"count": 1, "edges": [{"node": {"id": _CLIENT_ID}}]}}}
     if random.random() < 0.5:
-        return whole("read back", written(random, document))
-    text = written(random, changed(random, document, TOKEN))
-    return on_the_wire(random, whole("read back, changed", broken(random, text) if random.random() < 0.3 else text))
+        return build_intact("read back", serialize(random, document))
+    text = serialize(random, mutate(random, document, TOKEN))
+    return randomize_transfer(
+        random, build_intact("read back, changed", corrupt(random, text) if random.random() < 0.3 else text)
+    )

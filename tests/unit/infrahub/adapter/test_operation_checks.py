@@ -1,4 +1,4 @@
-"""What the write surface refuses before it sends anything, and that each refusal is a proof."""
+"""Operations that the write surface rejects before sending anything."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consumers.infrahub.adapter import operation_checks as refusals
+from consumers.infrahub.adapter import operation_checks
 from consumers.infrahub.adapter.operation_checks import OperationRefusedError, combine_errors, validate_operation
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -24,7 +24,7 @@ def device(**payload: Any) -> PlannedOperation:
 
 
 def unchecked(**payload: Any) -> PlannedOperation:
-    """An operation that went around its model's own checks."""
+    """Build an operation that bypasses model validation."""
     return device().model_copy(update={"payload": {"name": "sw1", **payload}})
 
 
@@ -78,7 +78,7 @@ REFUSED: list[tuple[PlannedOperation, type[ApplyLedgerError]]] = [
 
 @pytest.mark.rules("P21", "P22", "P29", "P63", "P65", "P66", "P92", "P105", "P132", "P145", "G5", "G11")
 @pytest.mark.parametrize(("operation", "expected"), REFUSED, ids=lambda value: getattr(value, "__name__", None))
-async def test_g05_a_refusal_sends_nothing_and_is_both_its_own_class_and_a_proof(
+async def test_g05_invalid_operation_is_proven_unwritten(
     operation: PlannedOperation, expected: type[ApplyLedgerError]
 ) -> None:
     server = ScriptedInfrahub()
@@ -103,7 +103,7 @@ async def test_g05_a_refusal_sends_nothing_and_is_both_its_own_class_and_a_proof
         if expected in (planning.UnkeyedCreateRefusedError, planning.UnaccountedIdentityComponentError)
     ],
 )
-def test_planning_refuses_for_the_same_reason_in_the_same_words(operation: PlannedOperation) -> None:
+def test_planning_reports_same_finding(operation: PlannedOperation) -> None:
     schema = lab_schema()
     kind = schema.kinds[operation.kind]
     with pytest.raises(planning.PlanArtifactError) as planned:
@@ -116,7 +116,7 @@ def test_planning_refuses_for_the_same_reason_in_the_same_words(operation: Plann
 
 
 @pytest.mark.rules("G11")
-async def test_g11_every_fault_of_an_operation_is_named() -> None:
+async def test_g11_all_problems_are_reported() -> None:
     async with open_surface(ScriptedInfrahub()) as surface:
         with pytest.raises(OperationRefusedError) as caught:
             await surface.apply_planned_operation(
@@ -127,9 +127,9 @@ async def test_g11_every_fault_of_an_operation_is_named() -> None:
 
 
 @pytest.mark.rules("P31")
-async def test_an_update_may_leave_out_its_key() -> None:
+async def test_update_may_omit_key() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(applied("LabRackUpsert", "r-1"))
+    server.enqueue(applied("LabRackUpsert", "r-1"))
     async with open_surface(server) as surface:
         operation = update("LabRack", {"name": "r1"}, {"name": "r1"}, destination_id="r-1")
         await surface.apply_planned_operation(operation=operation, peers=surface.new_peer_resolver())
@@ -137,27 +137,42 @@ async def test_an_update_may_leave_out_its_key() -> None:
 
 
 @pytest.mark.rules("P132")
-def test_a_fault_without_a_form_of_its_own_keeps_its_name() -> None:
+def test_unmapped_error_keeps_its_code() -> None:
     class NewFault(ApplyLedgerError):
-        """A refusal that planning may get later."""
+        """A planning error without a counterpart in the write surface."""
 
-    raised = combine_errors([NewFault(checked="a", expected="b", found="c", next_action="d")], operation_id="a")
+    raised = combine_errors(
+        [NewFault("Invalid.", checked="a", expected="b", found="c", next_action="d")], operation_id="a"
+    )
     assert isinstance(raised, ProvenUnwrittenError)
     assert [finding.name for finding in raised.findings] == ["NewFault"]
 
 
 @pytest.mark.rules("P132", "P63")
-def test_every_form_is_named_like_the_planning_error_it_is() -> None:
-    forms = [
-        form
-        for form in vars(refusals).values()
-        if isinstance(form, type) and issubclass(form, planning.PlanArtifactError)
+def test_write_errors_mirror_planning_errors() -> None:
+    classes = [
+        error_class
+        for error_class in vars(operation_checks).values()
+        if isinstance(error_class, type) and issubclass(error_class, planning.PlanArtifactError)
     ]
-    assert len(forms) == 7
-    for form in forms:
-        planned = getattr(planning, form.__name__)
-        assert issubclass(form, planned)
-        assert issubclass(form, ProvenUnwrittenError)
-        fault = planned(checked="a", expected="b", found="c", next_action="d")
+    assert len(classes) == 6
+    for error_class in classes:
+        planned = getattr(planning, error_class.__name__)
+        assert issubclass(error_class, planned)
+        assert issubclass(error_class, ProvenUnwrittenError)
+        fault = planned("Invalid.", checked="a", expected="b", found="c", next_action="d")
         raised: object = combine_errors([fault], operation_id="a")
-        assert type(raised) is form
+        assert type(raised) is error_class
+
+
+@pytest.mark.rules("P34", "P145")
+@pytest.mark.parametrize(
+    ("operation", "message"),
+    [
+        (update("LabSite", {"name": "a"}, {"name": "a"}, destination_id=None), "does not have the id"),
+        (delete("LabSite", {"name": "a"}), "deletes are never executed"),
+    ],
+)
+def test_unsendable_operation_error_states_reason(operation: PlannedOperation, message: str) -> None:
+    with pytest.raises(OperationRefusedError, match=message):
+        operation_checks.require_writable_kind(operation, lab_schema())

@@ -1,4 +1,4 @@
-"""Peers: found by the destination's own key, proven by the answer, refused loudly in every other case."""
+"""Peer lookup, verification and caching."""
 
 from __future__ import annotations
 
@@ -11,18 +11,26 @@ from consumers.infrahub.adapter.peers import InfrahubPeerResolver
 from consumers.infrahub.client.errors import PeerAmbiguousError, PeerLookupFailedError, PeerNotFoundError
 from ledger.core.schema import parse_schema
 from ledger.destination import ProvenUnwrittenError
-from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, applied, found, graphql, open_surface, text
+from tests.support.fakes.scripted_infrahub import (
+    ScriptedInfrahub,
+    ScriptedResponse,
+    applied,
+    found,
+    graphql,
+    open_surface,
+    text,
+)
 from tests.support.plans.lab_schema import lab_document
 from tests.support.plans.operations import create, one
 
 OPERATION = "op_00000000000000aa"
 
 
-async def resolved(
-    server: ScriptedInfrahub, kind: str, identity: dict[str, Any], *answers: Answer, times: int = 1
+async def resolve_peer(
+    server: ScriptedInfrahub, kind: str, identity: dict[str, Any], *responses: ScriptedResponse, times: int = 1
 ) -> list[str]:
-    """The ids of ``times`` look-ups of one peer by one resolver."""
-    server.will_answer(*answers)
+    """Resolve the same peer ``times`` times with one resolver."""
+    server.enqueue(*responses)
     async with open_surface(server) as surface:
         resolver = surface.new_peer_resolver()
         return [
@@ -31,13 +39,13 @@ async def resolved(
         ]
 
 
-def query_of(server: ScriptedInfrahub, number: int = 0) -> tuple[str, dict[str, Any]]:
+def get_query(server: ScriptedInfrahub, number: int = 0) -> tuple[str, dict[str, Any]]:
     body = server.sent[number]
     return body["query"], body["variables"]
 
 
 @pytest.mark.rules("P68", "P75")
-def test_the_resolver_has_one_entry_point_and_remember() -> None:
+def test_resolver_has_only_resolve_and_remember() -> None:
     assert {name for name in vars(InfrahubPeerResolver) if not name.startswith("_")} == {"resolve", "remember"}
     signature = inspect.signature(InfrahubPeerResolver.resolve)
     assert [name for name, parameter in signature.parameters.items() if parameter.kind is parameter.KEYWORD_ONLY] == [
@@ -49,10 +57,10 @@ def test_the_resolver_has_one_entry_point_and_remember() -> None:
 
 
 @pytest.mark.rules("P77", "P79", "P72")
-async def test_a_direct_component_is_looked_up_once_and_kept() -> None:
+async def test_attribute_key_is_looked_up_once() -> None:
     server = ScriptedInfrahub()
     hit = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
-    assert await resolved(server, "LabSite", {"name": "dc1"}, hit, times=3) == ["s-1"] * 3
+    assert await resolve_peer(server, "LabSite", {"name": "dc1"}, hit, times=3) == ["s-1"] * 3
     assert server.sent == [
         {
             "query": "query Peer($v0: String!) { LabSite(name__value: $v0, limit: 2) "
@@ -63,24 +71,24 @@ async def test_a_direct_component_is_looked_up_once_and_kept() -> None:
 
 
 @pytest.mark.rules("P78")
-async def test_a_crossing_component_is_read_from_the_nested_identity() -> None:
+async def test_key_across_relationship_uses_nested_identity() -> None:
     server = ScriptedInfrahub()
     identity = {"name": "r1", "site": {"peer_kind": "LabSite", "identity": {"name": "dc1"}}}
     hit = found("LabRack", {"id": "r-1", "name": {"value": "r1"}, "site": {"node": {"name": {"value": "dc1"}}}})
-    assert await resolved(server, "LabRack", identity, hit) == ["r-1"]
-    query, variables = query_of(server)
+    assert await resolve_peer(server, "LabRack", identity, hit) == ["r-1"]
+    query, variables = get_query(server)
     assert "LabRack(site__name__value: $v0, name__value: $v1, limit: 2)" in query
     assert variables == {"v0": "dc1", "v1": "r1"}
 
 
 @pytest.mark.rules("P84")
-async def test_a_kind_without_a_key_resolves_its_own_peer_first_and_filters_by_its_id() -> None:
+async def test_kind_without_hfid_is_filtered_by_peer_id() -> None:
     server = ScriptedInfrahub()
     identity = {"vid": 7, "place": {"peer_kind": "LabSite", "identity": {"name": "dc1"}}}
     site = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
     hit = found("LabVlan", {"id": "v-1", "vid": {"value": 7}, "place": {"node": {"id": "s-1"}}})
-    assert await resolved(server, "LabVlan", identity, site, hit) == ["v-1"]
-    query, variables = query_of(server, 1)
+    assert await resolve_peer(server, "LabVlan", identity, site, hit) == ["v-1"]
+    query, variables = get_query(server, 1)
     assert query.startswith(
         "query Peer($v0: [ID!]!, $v1: BigInt!) { LabVlan(place__ids: $v0, vid__value: $v1, limit: 2)"
     )
@@ -88,74 +96,74 @@ async def test_a_kind_without_a_key_resolves_its_own_peer_first_and_filters_by_i
 
 
 @pytest.mark.rules("P84")
-async def test_what_the_key_leaves_open_of_the_identity_is_a_condition_as_well() -> None:
+async def test_identity_fields_outside_key_are_also_filters() -> None:
     server = ScriptedInfrahub()
     identity = {"name": "sw1", "site": {"peer_kind": "LabSite", "identity": {"name": "dc1"}}}
     site = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
     hit = found("LabDevice", {"id": "d-1", "name": {"value": "sw1"}, "site": {"node": {"id": "s-2"}}})
-    with pytest.raises(PeerNotFoundError, match="does not carry"):
-        await resolved(server, "LabDevice", identity, site, hit)
-    assert query_of(server, 1)[1] == {"v0": "sw1", "v1": ["s-1"]}
+    with pytest.raises(PeerNotFoundError, match="does not have the requested values"):
+        await resolve_peer(server, "LabDevice", identity, site, hit)
+    assert get_query(server, 1)[1] == {"v0": "sw1", "v1": ["s-1"]}
 
 
 @pytest.mark.rules("P78", "P84")
-async def test_a_nested_identity_of_several_parts_is_resolved_by_itself() -> None:
+async def test_compound_nested_identity_is_resolved_separately() -> None:
     server = ScriptedInfrahub()
     nested = {"name": "dc1", "description": "x"}
     identity = {"name": "r1", "site": {"peer_kind": "LabSite", "identity": nested}}
     site = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}, "description": {"value": "x"}})
     rack = found("LabRack", {"id": "r-1", "name": {"value": "r1"}, "site": {"node": {"id": "s-1"}}})
-    assert await resolved(server, "LabRack", identity, site, rack) == ["r-1"]
-    assert query_of(server, 1)[1] == {"v0": ["s-1"], "v1": "r1"}
+    assert await resolve_peer(server, "LabRack", identity, site, rack) == ["r-1"]
+    assert get_query(server, 1)[1] == {"v0": ["s-1"], "v1": "r1"}
 
 
 @pytest.mark.rules("P80", "P82", "P83", "P87", "P132", "G11")
-async def test_g11_no_object_is_a_refusal_that_names_everything() -> None:
+async def test_g11_missing_peer_error_names_peer_and_operation() -> None:
     with pytest.raises(PeerNotFoundError) as caught:
-        await resolved(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, found("LabSite"))
+        await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, found("LabSite"))
     assert isinstance(caught.value, ProvenUnwrittenError)
-    words = str(caught.value)
-    assert all(part in words for part in ("LabSite", "dc1", OPERATION, "create the peer"))
+    message = str(caught.value)
+    assert all(part in message for part in ("LabSite", "dc1", OPERATION, "Create the peer"))
 
 
 @pytest.mark.rules("P81", "P82", "P132")
-async def test_several_objects_are_a_refusal_that_names_everything() -> None:
+async def test_ambiguous_peer_error_lists_matches() -> None:
     hits = found("LabSite", *({"id": f"s-{n}", "name": {"value": "dc1"}} for n in (1, 2)))
     with pytest.raises(PeerAmbiguousError) as caught:
-        await resolved(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, hits)
+        await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, hits)
     assert isinstance(caught.value, ProvenUnwrittenError)
-    words = str(caught.value)
-    assert all(part in words for part in ("LabSite", "dc1", OPERATION, "s-1, s-2", "delete or rename"))
+    message = str(caught.value)
+    assert all(part in message for part in ("LabSite", "dc1", OPERATION, "s-1, s-2", "Delete or rename"))
 
 
 @pytest.mark.rules("P73")
-async def test_a_miss_is_never_kept() -> None:
+async def test_miss_is_not_cached() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(found("LabSite"), found("LabSite", {"id": "s-1", "name": {"value": "dc1"}}))
+    server.enqueue(found("LabSite"), found("LabSite", {"id": "s-1", "name": {"value": "dc1"}}))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
-        wanted = {"peer_kind": "LabSite", "identity": {"name": "dc1"}, "referring_operation_id": OPERATION}
+        arguments = {"peer_kind": "LabSite", "identity": {"name": "dc1"}, "referring_operation_id": OPERATION}
         with pytest.raises(PeerNotFoundError):
-            await peers.resolve(**wanted)
-        assert await peers.resolve(**wanted) == "s-1"
+            await peers.resolve(**arguments)
+        assert await peers.resolve(**arguments) == "s-1"
 
 
 @pytest.mark.rules("P70", "P71", "P69", "P67")
-async def test_what_was_written_is_known_and_only_to_that_resolver() -> None:
+async def test_cache_belongs_to_one_resolver() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(found("LabSite"))
+    server.enqueue(found("LabSite"))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         peers.remember("LabSite", {"name": "dc1"}, "s-1")
-        wanted = {"peer_kind": "LabSite", "identity": {"name": "dc1"}, "referring_operation_id": OPERATION}
-        assert await peers.resolve(**wanted) == "s-1"
+        arguments = {"peer_kind": "LabSite", "identity": {"name": "dc1"}, "referring_operation_id": OPERATION}
+        assert await peers.resolve(**arguments) == "s-1"
         assert server.sent == []
         with pytest.raises(PeerNotFoundError):
-            await surface.new_peer_resolver().resolve(**wanted)
+            await surface.new_peer_resolver().resolve(**arguments)
 
 
 @pytest.mark.rules("P70")
-async def test_one_and_true_are_two_peers() -> None:
+async def test_cache_distinguishes_value_types() -> None:
     identities = [{"name": 1}, {"name": True}, {"name": "1"}, {"name": 1.0}]
     async with open_surface(ScriptedInfrahub()) as surface:
         peers = surface.new_peer_resolver()
@@ -169,16 +177,16 @@ async def test_one_and_true_are_two_peers() -> None:
 
 
 @pytest.mark.rules("P70", "P80")
-async def test_another_spelling_of_an_address_is_the_same_peer() -> None:
+async def test_addresses_are_normalized() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(found("LabAddress", {"id": "a-2", "address": {"value": "10.0.0.2/32"}}))
+    server.enqueue(found("LabAddress", {"id": "a-2", "address": {"value": "10.0.0.2/32"}}))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         peers.remember("LabAddress", {"address": "10.0.0.1/32"}, "a-1")
-        wanted = {"peer_kind": "LabAddress", "referring_operation_id": OPERATION}
-        assert await peers.resolve(identity={"address": "10.0.0.1"}, **wanted) == "a-1"
-        assert await peers.resolve(identity={"address": "10.0.0.2"}, **wanted) == "a-2"
-    assert query_of(server)[1] == {"v0": "10.0.0.2/32"}
+        arguments = {"peer_kind": "LabAddress", "referring_operation_id": OPERATION}
+        assert await peers.resolve(identity={"address": "10.0.0.1"}, **arguments) == "a-1"
+        assert await peers.resolve(identity={"address": "10.0.0.2"}, **arguments) == "a-2"
+    assert get_query(server)[1] == {"v0": "10.0.0.2/32"}
 
 
 @pytest.mark.rules("P83", "P132", "G5")
@@ -206,12 +214,10 @@ async def test_another_spelling_of_an_address_is_the_same_peer() -> None:
     ],
     ids=str,
 )
-async def test_g05_an_identity_that_names_nothing_is_refused_before_any_query(
-    kind: str, identity: dict[str, Any]
-) -> None:
+async def test_g05_unusable_identity_is_rejected_before_query(kind: str, identity: dict[str, Any]) -> None:
     server = ScriptedInfrahub()
     with pytest.raises(PeerNotFoundError) as caught:
-        await resolved(server, kind, identity)
+        await resolve_peer(server, kind, identity)
     assert server.sent == []
     assert "create the peer" not in caught.value.next_action
     assert "pa55word" not in str(caught.value)
@@ -222,8 +228,8 @@ async def test_g05_an_identity_that_names_nothing_is_refused_before_any_query(
 async def test_zero_is_sent_and_matched(vid: int) -> None:
     server = ScriptedInfrahub()
     hit = found("LabVlan", {"id": "v-1", "vid": {"value": vid}})
-    assert await resolved(server, "LabVlan", {"vid": vid}, hit) == ["v-1"]
-    assert query_of(server)[1] == {"v0": vid}
+    assert await resolve_peer(server, "LabVlan", {"vid": vid}, hit) == ["v-1"]
+    assert get_query(server)[1] == {"v0": vid}
 
 
 @pytest.mark.rules("P83", "G5")
@@ -236,23 +242,23 @@ async def test_zero_is_sent_and_matched(vid: int) -> None:
         {"id": "s-1"},
     ],
 )
-async def test_g05_one_hit_proves_nothing_unless_it_carries_the_values_asked_for(node: dict[str, Any]) -> None:
-    with pytest.raises(PeerNotFoundError, match="does not carry"):
-        await resolved(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, found("LabSite", node))
+async def test_g05_result_must_have_requested_values(node: dict[str, Any]) -> None:
+    with pytest.raises(PeerNotFoundError, match="does not have the requested values"):
+        await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, found("LabSite", node))
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [graphql({"data": {}}), graphql({"data": {"LabSite": None}}), graphql({"data": {"LabSite": {"edges": [None]}}})],
 )
-async def test_an_answer_without_objects_is_no_hit(answer: Answer) -> None:
+async def test_malformed_result_is_not_a_match(response: ScriptedResponse) -> None:
     with pytest.raises(PeerNotFoundError, match="without a list"):
-        await resolved(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, answer)
+        await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, response)
 
 
 @pytest.mark.rules("G5", "P132")
 @pytest.mark.parametrize(
-    ("answer", "final"),
+    ("response", "final"),
     [
         (text("broken", 500), False),
         (graphql({"errors": [{"message": "no"}]}, 401), False),
@@ -260,9 +266,9 @@ async def test_an_answer_without_objects_is_no_hit(answer: Answer) -> None:
     ],
     ids=["fault", "token", "refused"],
 )
-async def test_g05_a_look_up_that_failed_is_unknown_and_the_write_was_not_sent(answer: Answer, final: bool) -> None:
+async def test_g05_failed_lookup_is_unknown_and_unsent(response: ScriptedResponse, final: bool) -> None:
     with pytest.raises(PeerLookupFailedError) as caught:
-        await resolved(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, *[answer] * 4)
+        await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, *[response] * 4)
     assert (caught.value.sent, caught.value.final) == (False, final)
 
 
@@ -270,8 +276,8 @@ async def test_g05_a_look_up_that_failed_is_unknown_and_the_write_was_not_sent(a
 async def test_values_are_never_part_of_the_query_text(name: str) -> None:
     server = ScriptedInfrahub()
     hit = found("LabSite", {"id": "s-1", "name": {"value": name}})
-    assert await resolved(server, "LabSite", {"name": name}, hit) == ["s-1"]
-    query, variables = query_of(server)
+    assert await resolve_peer(server, "LabSite", {"name": name}, hit) == ["s-1"]
+    query, variables = get_query(server)
     assert name not in query
     assert variables == {"v0": name}
 
@@ -281,33 +287,31 @@ async def test_values_are_never_part_of_the_query_text(name: str) -> None:
     ("sites", "racks", "expected"),
     [(["s-1"], [], "s-1"), ([], [], PeerNotFoundError), (["s-1", "s-2"], [], PeerAmbiguousError)],
 )
-async def test_a_generic_stands_for_the_kinds_whose_key_the_identity_names(
-    sites: list[str], racks: list[str], expected: Any
-) -> None:
+async def test_generic_searches_kinds_whose_key_is_covered(sites: list[str], racks: list[str], expected: Any) -> None:
     server = ScriptedInfrahub()
     hits = found("LabSite", *({"id": node_id, "name": {"value": "x"}} for node_id in sites))
     if isinstance(expected, str):
-        assert await resolved(server, "LabPlace", {"name": "x"}, hits) == [expected]
+        assert await resolve_peer(server, "LabPlace", {"name": "x"}, hits) == [expected]
     else:
         with pytest.raises(expected):
-            await resolved(server, "LabPlace", {"name": "x"}, hits)
+            await resolve_peer(server, "LabPlace", {"name": "x"}, hits)
     assert len(server.sent) == 1, "a rack has no key without its site"
 
 
 @pytest.mark.rules("P71", "P81")
-async def test_a_written_peer_of_a_generic_is_found_under_its_own_kind() -> None:
+async def test_generic_finds_peer_cached_under_node_kind() -> None:
     async with open_surface(ScriptedInfrahub()) as surface:
         peers = surface.new_peer_resolver()
         peers.remember("LabSite", {"name": "x"}, "s-1")
-        wanted = {"peer_kind": "LabPlace", "identity": {"name": "x"}, "referring_operation_id": OPERATION}
-        assert await peers.resolve(**wanted) == "s-1"
+        arguments = {"peer_kind": "LabPlace", "identity": {"name": "x"}, "referring_operation_id": OPERATION}
+        assert await peers.resolve(**arguments) == "s-1"
 
 
 @pytest.mark.rules("P70", "P81")
-async def test_an_identity_under_a_generic_takes_the_normal_form_of_the_kind_that_has_the_field() -> None:
+async def test_generic_identity_is_normalized_for_node_kind() -> None:
     document = lab_document()
     address = next(node for node in document["nodes"] if node["name"] == "Address")
-    address["inherit_from"] = ["LabPlace"]  # which declares no address, so it cannot know that this is one
+    address["inherit_from"] = ["LabPlace"]  # The generic has no address attribute, so it cannot normalize one.
     async with open_surface(ScriptedInfrahub()) as surface:
         peers = InfrahubPeerResolver(surface._gateway, parse_schema(document))
         peers.remember("LabAddress", {"address": "10.0.0.1/32"}, "a-1")
@@ -321,9 +325,9 @@ class _Untouchable:
 
 
 @pytest.mark.rules("P74", "P67")
-async def test_the_store_of_the_library_is_never_touched() -> None:
+async def test_sdk_store_is_not_used() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(
+    server.enqueue(
         found("LabSite", {"id": "s-1", "name": {"value": "dc1"}}), applied("LabRackUpsert", "r-1"), found("LabSite")
     )
     async with open_surface(server) as surface:

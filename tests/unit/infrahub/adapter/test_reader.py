@@ -1,4 +1,4 @@
-"""Reading a branch completely, or saying that it was not read completely."""
+"""Pagination, and the detection of incomplete reads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consumers.infrahub.client.errors import DestinationReadError
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
-from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, text
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, graphql, lab_reader, text
 
 NAME = FieldSelection(attributes=("name",))
 
@@ -26,35 +26,37 @@ def peers(*ids: str) -> dict[str, Any]:
 
 
 def more_peers(*ids: str, count: int) -> httpx.Response:
-    """A further page of the tags of device d-1."""
+    """Build a further page of the tags of device d-1."""
     tags = {**peers(*ids), "count": count}
     return graphql({"data": {"LabDevice": {"edges": [{"node": {"id": "d-1", "tags": tags}}]}}})
 
 
-async def everything(
+async def read_all(
     server: ScriptedInfrahub, kind: str = "LabSite", fields: FieldSelection = NAME, **changes: Any
 ) -> list[ObservedObject]:
     async with lab_reader(server, **{"page_size": 3, **changes}) as reader:
         return [observed async for observed in reader.read(kind, fields)]
 
 
-async def incomplete(server: ScriptedInfrahub, *answers: httpx.Response, **reading: Any) -> IncompleteExtractionError:
-    server.will_answer(*answers)
+async def expect_incomplete(
+    server: ScriptedInfrahub, *responses: httpx.Response, **options: Any
+) -> IncompleteExtractionError:
+    server.enqueue(*responses)
     with pytest.raises(IncompleteExtractionError) as caught:
-        await everything(server, **reading)
+        await read_all(server, **options)
     assert caught.value.exit_code is ExitCode.REFUSED
     assert "destination" in caught.value.checked
     return caught.value
 
 
-async def test_pages_overlap_by_one_object_and_each_object_comes_once() -> None:
+async def test_pages_overlap_by_one_object() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(
+    server.enqueue(
         page("LabSite", ["a", "b", "c"], count=6),
         page("LabSite", ["c", "d", "e"], count=6),
         page("LabSite", ["e", "f"], count=6),
     )
-    assert [observed.id for observed in await everything(server)] == ["a", "b", "c", "d", "e", "f"]
+    assert [observed.id for observed in await read_all(server)] == ["a", "b", "c", "d", "e", "f"]
     assert [body["variables"] for body in server.sent] == [{"offset": n, "limit": 3} for n in (0, 2, 4)]
     assert {body["query"] for body in server.sent} == {
         "query Page($offset: Int!, $limit: Int!) { LabSite(offset: $offset, limit: $limit, order: { disable: true }) "
@@ -62,16 +64,16 @@ async def test_pages_overlap_by_one_object_and_each_object_comes_once() -> None:
     }
 
 
-async def test_a_kind_without_objects_is_one_page() -> None:
+async def test_empty_kind_needs_one_request() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(page("LabSite", [], count=0))
-    assert await everything(server) == []
+    server.enqueue(page("LabSite", [], count=0))
+    assert await read_all(server) == []
 
 
-async def test_values_and_peers_come_as_served() -> None:
+async def test_values_and_peers_are_not_normalized() -> None:
     server = ScriptedInfrahub()
     fields = FieldSelection(attributes=("name", "mtu", "extra"), one=("site", "rack"), many=("tags",))
-    server.will_answer(
+    server.enqueue(
         page(
             "LabDevice",
             ["d-1"],
@@ -83,7 +85,7 @@ async def test_values_and_peers_come_as_served() -> None:
             tags=peers("t-1", "t-2"),
         )
     )
-    assert await everything(server, "LabDevice", fields) == [
+    assert await read_all(server, "LabDevice", fields) == [
         ObservedObject(
             kind="LabDevice",
             id="d-1",
@@ -95,19 +97,19 @@ async def test_values_and_peers_come_as_served() -> None:
 
 
 @pytest.mark.rules("C37", "G11")
-async def test_an_object_on_two_pages_is_named_with_side_kind_and_id() -> None:
-    refused = await incomplete(
+async def test_repeated_object_error_names_side_kind_and_id() -> None:
+    error = await expect_incomplete(
         ScriptedInfrahub(), page("LabSite", ["a", "b", "c"], count=5), page("LabSite", ["c", "b", "e"], count=5)
     )
-    assert all(part in refused.checked for part in ("destination", "LabSite", "at b"))
+    assert all(part in error.checked for part in ("destination", "LabSite", "at b"))
 
 
 @pytest.mark.rules("C37")
-async def test_a_page_that_slipped_by_one_is_noticed_although_nothing_comes_twice() -> None:
-    refused = await incomplete(
+async def test_shifted_page_is_detected() -> None:
+    error = await expect_incomplete(
         ScriptedInfrahub(), page("LabSite", ["a", "b", "c"], count=5), page("LabSite", ["d", "e", "f"], count=5)
     )
-    assert "begins with c" in refused.expected
+    assert "begins with c" in error.expected
 
 
 @pytest.mark.rules("C37")
@@ -121,21 +123,21 @@ async def test_a_page_that_slipped_by_one_is_noticed_although_nothing_comes_twic
     ],
     ids=["another total", "nothing new", "nothing at all", "more than the total"],
 )
-async def test_a_total_that_is_not_met_is_noticed(later: httpx.Response) -> None:
-    await incomplete(ScriptedInfrahub(), page("LabSite", ["a", "b", "c"], count=5), later)
+async def test_wrong_total_is_detected(later: httpx.Response) -> None:
+    await expect_incomplete(ScriptedInfrahub(), page("LabSite", ["a", "b", "c"], count=5), later)
 
 
 @pytest.mark.rules("C37")
-async def test_an_object_twice_on_one_page_is_noticed() -> None:
-    await incomplete(ScriptedInfrahub(), page("LabSite", ["a", "a"], count=2))
+async def test_duplicate_within_page_is_detected() -> None:
+    await expect_incomplete(ScriptedInfrahub(), page("LabSite", ["a", "a"], count=2))
 
 
-async def test_a_list_of_peers_that_the_server_cut_is_read_on() -> None:
+async def test_truncated_peer_list_is_completed() -> None:
     server = ScriptedInfrahub()
     first = {**peers("t-1", "t-2"), "count": 5}
     rest = [["t-2", "t-3", "t-4"], ["t-4", "t-5"]]
-    server.will_answer(page("LabDevice", ["d-1"], count=1, tags=first), *(more_peers(*ids, count=5) for ids in rest))
-    (observed,) = await everything(server, "LabDevice", FieldSelection(many=("tags",)))
+    server.enqueue(page("LabDevice", ["d-1"], count=1, tags=first), *(more_peers(*ids, count=5) for ids in rest))
+    (observed,) = await read_all(server, "LabDevice", FieldSelection(many=("tags",)))
     assert [peer.id for peer in observed.many["tags"]] == ["t-1", "t-2", "t-3", "t-4", "t-5"]
     assert [body["variables"] for body in server.sent[1:]] == [
         {"ids": ["d-1"], "offset": offset, "limit": 3} for offset in (1, 3)
@@ -156,15 +158,17 @@ async def test_a_list_of_peers_that_the_server_cut_is_read_on() -> None:
     ],
     ids=["double edges", "nothing new", "one twice", "slipped by one", "another total", "gone", "more than counted"],
 )
-async def test_a_list_of_peers_that_cannot_be_completed_is_named(count: int, more: httpx.Response | None) -> None:
+async def test_incomplete_peer_list_is_reported(count: int, more: httpx.Response | None) -> None:
     tags = {**peers("t-1", "t-2"), "count": count}
-    answers = [page("LabDevice", ["d-1"], count=1, tags=tags), *([more] if more is not None else [])]
-    refused = await incomplete(ScriptedInfrahub(), *answers, kind="LabDevice", fields=FieldSelection(many=("tags",)))
-    assert "d-1" in refused.checked
+    responses = [page("LabDevice", ["d-1"], count=1, tags=tags), *([more] if more is not None else [])]
+    error = await expect_incomplete(
+        ScriptedInfrahub(), *responses, kind="LabDevice", fields=FieldSelection(many=("tags",))
+    )
+    assert "d-1" in error.checked
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         page("LabSite", ["a"], count=1, name=None),
         page("LabSite", ["a"], count=1, name={}),
@@ -179,18 +183,18 @@ async def test_a_list_of_peers_that_cannot_be_completed_is_named(count: int, mor
     ],
 )
 @pytest.mark.rules("G11")
-async def test_a_page_that_cannot_be_read_is_never_an_empty_one(answer: httpx.Response) -> None:
+async def test_unreadable_page_is_not_treated_as_empty(response: httpx.Response) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(answer)
+    server.enqueue(response)
     with pytest.raises(DestinationReadError, match="LabSite"):
-        await everything(server, attempts=1)
+        await read_all(server, attempts=1)
 
 
-@pytest.mark.parametrize("passing", [text("broken", 500), text("away", 502), httpx.ReadError("reset")], ids=repr)
-async def test_a_read_that_failed_in_passing_is_asked_again(passing: Answer) -> None:
+@pytest.mark.parametrize("transient", [text("broken", 500), text("away", 502), httpx.ReadError("reset")], ids=repr)
+async def test_transient_read_failure_is_retried(transient: ScriptedResponse) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(passing, page("LabSite", ["a"], count=1))
-    assert [observed.id for observed in await everything(server)] == ["a"]
+    server.enqueue(transient, page("LabSite", ["a"], count=1))
+    assert [observed.id for observed in await read_all(server)] == ["a"]
     assert server.sent[0] == server.sent[1]
 
 
@@ -209,18 +213,18 @@ async def test_a_read_that_failed_in_passing_is_asked_again(passing: Answer) -> 
     ids=str,
 )
 @pytest.mark.rules("G12", "G11")
-async def test_a_field_that_must_not_or_cannot_be_read_is_refused_before_any_query(
+async def test_unknown_or_secret_field_is_rejected_before_query(
     kind: str, fields: FieldSelection, refusal: type[Exception]
 ) -> None:
     server = ScriptedInfrahub()
     with pytest.raises(refusal):
-        await everything(server, kind, fields)
+        await read_all(server, kind, fields)
     assert server.sent == []
 
 
 async def test_objects_of_several_kinds_are_counted_in_one_request() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(graphql({"data": {"LabSite": counted(7), "LabDevice": counted(0)}}))
+    server.enqueue(graphql({"data": {"LabSite": build_count(7), "LabDevice": build_count(0)}}))
     async with lab_reader(server) as reader:
         assert str(reader.binding) == "http://infrahub.test [lab1]"
         assert await reader.counts(("LabSite", "LabDevice")) == {"LabSite": 7, "LabDevice": 0}
@@ -231,7 +235,7 @@ async def test_objects_of_several_kinds_are_counted_in_one_request() -> None:
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         {"count": None, "edges": []},
         {"count": 7},
@@ -242,14 +246,14 @@ async def test_objects_of_several_kinds_are_counted_in_one_request() -> None:
     ],
     ids=str,
 )
-async def test_ff01_a_count_that_is_missing_or_contradicts_itself_is_none(answer: Any) -> None:
+async def test_ff01_missing_or_inconsistent_count_is_rejected(response: Any) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(graphql({"data": {"LabDevice": counted(0), "LabSite": answer}}))
+    server.enqueue(graphql({"data": {"LabDevice": build_count(0), "LabSite": response}}))
     async with lab_reader(server) as reader:
         with pytest.raises(DestinationReadError, match="without a count") as caught:
             await reader.counts(("LabDevice", "LabSite"))
     assert "LabSite" in caught.value.checked
 
 
-def counted(number: int) -> dict[str, Any]:
+def build_count(number: int) -> dict[str, Any]:
     return {"count": number, "edges": [{"node": {"id": "1"}}] * min(number, 1)}

@@ -1,4 +1,4 @@
-"""The live schema: fetched once, as complete as the document, and named refusals for everything that is none."""
+"""Fetching and parsing of the live schema."""
 
 from __future__ import annotations
 
@@ -12,32 +12,39 @@ from consumers.infrahub.client.errors import DestinationReadError
 from ledger.core.schema import parse_schema
 from scripts.paths import ROOT
 from tests.contract.harness.schema import sandbox_document
-from tests.support.fakes.scripted_infrahub import Answer, ScriptedInfrahub, graphql, lab_reader, open_surface, text
+from tests.support.fakes.scripted_infrahub import (
+    ScriptedInfrahub,
+    ScriptedResponse,
+    graphql,
+    lab_reader,
+    open_surface,
+    text,
+)
 from tests.support.plans.lab_schema import lab_document, lab_schema
 
 REAL = json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8"))
 
 
-class Answering(ScriptedInfrahub):
-    """Answers the schema from the script as well."""
+class ScriptedSchemaServer(ScriptedInfrahub):
+    """A fake server that also takes its schema responses from the script."""
 
     async def handle(self, request: httpx.Request) -> httpx.Response:
         self.requests.append(request)
-        answer = self.script.popleft()
-        if isinstance(answer, Exception):
-            raise answer
-        return answer(request) if callable(answer) else answer
+        response = self.script.popleft()
+        if isinstance(response, Exception):
+            raise response
+        return response(request) if callable(response) else response
 
 
 @pytest.mark.rules("P18", "P43")
 @pytest.mark.parametrize("document", [REAL, lab_document()], ids=["real", "lab"])
-async def test_the_library_loses_nothing_of_the_document(document: dict[str, Any]) -> None:
+async def test_sdk_preserves_schema_document(document: dict[str, Any]) -> None:
     async with lab_reader(ScriptedInfrahub(schema_document=document)) as reader:
         assert await reader.schema() == parse_schema(document)
 
 
 @pytest.mark.rules("P18")
-async def test_the_schema_is_fetched_once() -> None:
+async def test_schema_is_fetched_once() -> None:
     server = ScriptedInfrahub()
     async with lab_reader(server) as reader:
         assert await reader.schema() == await reader.schema() == lab_schema()
@@ -56,7 +63,7 @@ def test_kinds_whose_key_crosses_a_relationship_are_read_from_the_schema() -> No
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         text("broken", 500),
         text("<html>Sign in</html>"),
@@ -69,11 +76,11 @@ def test_kinds_whose_key_crosses_a_relationship_are_read_from_the_schema() -> No
         httpx.ReadError("reset"),
         httpx.ConnectError("refused"),
     ],
-    ids=lambda answer: type(answer).__name__,
+    ids=lambda response: type(response).__name__,
 )
-async def test_g11_a_schema_that_cannot_be_read_is_named(answer: Answer) -> None:
-    server = Answering()
-    server.will_answer(answer)
+async def test_g11_unreadable_schema_raises_read_error(response: ScriptedResponse) -> None:
+    server = ScriptedSchemaServer()
+    server.enqueue(response)
     async with lab_reader(server, attempts=1) as reader:
         with pytest.raises(DestinationReadError) as caught:
             await reader.schema()
@@ -81,40 +88,40 @@ async def test_g11_a_schema_that_cannot_be_read_is_named(answer: Answer) -> None
     assert caught.value.next_action
 
 
-async def test_a_refused_connection_is_tried_again() -> None:
-    server = Answering()
-    server.will_answer(httpx.ConnectError("refused"), graphql(lab_document()))
+async def test_refused_connection_is_retried() -> None:
+    server = ScriptedSchemaServer()
+    server.enqueue(httpx.ConnectError("refused"), graphql(lab_document()))
     async with lab_reader(server) as reader:
         assert (await reader.schema()).node("LabSite") is not None
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    "answer", [text("no", 401), text("away", 503), httpx.ConnectError("refused")], ids=["token", "fault", "refused"]
+    "response", [text("no", 401), text("away", 503), httpx.ConnectError("refused")], ids=["token", "fault", "refused"]
 )
-async def test_g11_who_plans_is_told_to_plan_again_and_who_applies_to_resume(answer: Answer) -> None:
-    planning, applying = Answering(), Answering()
+async def test_g11_next_action_differs_for_planning_and_apply(response: ScriptedResponse) -> None:
+    planning, applying = ScriptedSchemaServer(), ScriptedSchemaServer()
     for server in (planning, applying):
-        server.will_answer(answer)
-    with pytest.raises(DestinationReadError) as told:
+        server.enqueue(response)
+    with pytest.raises(DestinationReadError) as planning_error:
         async with lab_reader(planning, attempts=1) as reader:
             await reader.schema()
-    with pytest.raises(DestinationReadError) as told_a_writer:
+    with pytest.raises(DestinationReadError) as apply_error:
         async with open_surface(applying, attempts=1):
             raise AssertionError("the schema was fetched")
-    assert not {"resume", "order"} & set(told.value.next_action.split())
-    assert {"resume", "order"} & set(told_a_writer.value.next_action.split())
+    assert not {"resume", "command"} & set(planning_error.value.next_action.split())
+    assert {"resume", "command"} & set(apply_error.value.next_action.split())
 
 
 @pytest.mark.rules("P40", "P43", "P59")
-def test_a_key_that_only_a_generic_guards_without_having_it_is_not_matched() -> None:
-    """What the contract cases show of the real server: such a kind's second upsert is refused."""
+def test_key_constrained_only_by_generic_is_not_matched() -> None:
+    """The contract cases show that Infrahub rejects a second upsert of such a kind."""
     kinds = parse_schema(sandbox_document()).kinds
-    found = {name: kinds[f"Probe{name}"] for name in ("Stall", "Booth", "Rack", "Vlan", "Port")}
-    assert {name: kind.key_is_matched for name, kind in found.items() if kind.human_friendly_id} == {
+    probes = {name: kinds[f"Probe{name}"] for name in ("Stall", "Booth", "Rack", "Vlan", "Port")}
+    assert {name: kind.key_is_matched for name, kind in probes.items() if kind.human_friendly_id} == {
         "Stall": False,
         "Booth": True,
         "Rack": True,
         "Vlan": True,
     }
-    assert [name for name, kind in found.items() if kind.keyed_by_constraint_alone] == ["Stall", "Port"]
+    assert [name for name, kind in probes.items() if kind.keyed_by_constraint_alone] == ["Stall", "Port"]

@@ -1,4 +1,4 @@
-"""One operation, one mutation: what is on the wire, and what is believed of the answer."""
+"""The mutation sent for each operation, and the handling of its response."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from consumers.infrahub.client.errors import StaleDestinationIdError
 from ledger.destination import OutcomeUnknownError, PlannedWriteDestination, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_infrahub import (
-    Answer,
+    TOKEN,
     Guard,
     LeaseTooShortError,
     ScriptedInfrahub,
+    ScriptedResponse,
     applied,
     error,
     found,
@@ -33,10 +34,12 @@ from tests.support.plans.operations import create, many, one, update
 SITE = found("LabSite", {"id": "s-1", "name": {"value": "dc1"}})
 
 
-async def apply(server: ScriptedInfrahub, operation: PlannedOperation, *answers: Answer, **opening: Any) -> str:
-    """Write one operation; returns the node id."""
-    server.will_answer(*answers)
-    async with open_surface(server, **opening) as surface:
+async def apply(
+    server: ScriptedInfrahub, operation: PlannedOperation, *responses: ScriptedResponse, **options: Any
+) -> str:
+    """Write one operation and return the node id."""
+    server.enqueue(*responses)
+    async with open_surface(server, **options) as surface:
         node_id: str = await surface.apply_planned_operation(operation=operation, peers=surface.new_peer_resolver())
     return node_id
 
@@ -48,15 +51,15 @@ def device(action: str = "create", **payload: Any) -> PlannedOperation:
     return update("LabDevice", {"name": "sw1"}, values, destination_id="d-1")
 
 
-def written(server: ScriptedInfrahub) -> dict[str, Any]:
-    """The data of the one write."""
+def get_sent_input(server: ScriptedInfrahub) -> dict[str, Any]:
+    """Return the input of the only mutation sent."""
     (body,) = server.mutations
     data: dict[str, Any] = body["variables"]["data"]
     return data
 
 
 @pytest.mark.rules("P5", "P6", "P7", "P8", "P16")
-def test_the_surface_opts_in_and_has_exactly_the_two_members() -> None:
+def test_surface_has_exactly_two_public_methods() -> None:
     assert issubclass(InfrahubWriteSurface, PlannedWriteDestination)
     assert PlannedWriteDestination.__abstractmethods__ == {"new_peer_resolver", "apply_planned_operation"}
     public = {name for name in vars(InfrahubWriteSurface) if not name.startswith("_")}
@@ -67,7 +70,7 @@ def test_the_surface_opts_in_and_has_exactly_the_two_members() -> None:
 
 
 @pytest.mark.rules("P17", "P19", "P20", "P25", "P26", "P32", "P34", "P42", "P64", "P99")
-async def test_a_create_is_one_upsert_without_any_id() -> None:
+async def test_create_is_one_upsert_without_id() -> None:
     server = ScriptedInfrahub()
     operation = device(mtu=9000, enabled=False, description="")
     assert await apply(server, operation, SITE, applied("LabDeviceUpsert", "d-1")) == "d-1"
@@ -86,17 +89,17 @@ async def test_a_create_is_one_upsert_without_any_id() -> None:
     }
 
 
-async def test_an_answer_is_taken_apart_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Strictly, below the library, which is handed what was read: each operation waits for it."""
+async def test_response_is_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The transport parses the body and hands the result to the SDK."""
     server, loads, read = ScriptedInfrahub(), json.loads, []
-    server.will_answer(applied("LabSiteUpsert", "s-1"))
+    server.enqueue(applied("LabSiteUpsert", "s-1"))
 
-    def counted(*given: Any, **how: Any) -> Any:
-        read.append(given)
-        return loads(*given, **how)
+    def counting_loads(*args: Any, **kwargs: Any) -> Any:
+        read.append(args)
+        return loads(*args, **kwargs)
 
     async with open_surface(server) as surface:
-        monkeypatch.setattr(json, "loads", counted)
+        monkeypatch.setattr(json, "loads", counting_loads)
         operation = create("LabSite", {"name": "a"}, {"name": "a"})
         await surface.apply_planned_operation(operation=operation, peers=surface.new_peer_resolver())
         monkeypatch.undo()
@@ -104,25 +107,25 @@ async def test_an_answer_is_taken_apart_once(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.rules("P24", "P25", "P32", "P33", "P34", "P41", "P53", "P54")
-async def test_an_update_is_the_same_upsert_with_the_recorded_id_beside_the_data() -> None:
+async def test_update_is_one_upsert_with_recorded_id() -> None:
     server = ScriptedInfrahub()
     operation = update("LabDevice", {"name": "renamed"}, {"name": "renamed"}, destination_id="d-1")
     assert await apply(server, operation, applied("LabDeviceUpsert", "d-1")) == "d-1"
     assert len(server.sent) == 1, "no read, no second write"
-    assert written(server) == {"name": {"value": "renamed"}, "id": "d-1"}
+    assert get_sent_input(server) == {"name": {"value": "renamed"}, "id": "d-1"}
 
 
 @pytest.mark.rules("P31", "P53")
-async def test_an_update_of_a_kind_without_any_key_is_written() -> None:
+async def test_keyless_kind_can_be_updated() -> None:
     server = ScriptedInfrahub()
     operation = update("LabNote", {"text": "a"}, {"text": "a"}, destination_id="n-1")
     assert await apply(server, operation, applied("LabNoteUpsert", "n-1")) == "n-1"
 
 
 @pytest.mark.rules("P3", "P18")
-async def test_the_schema_is_fetched_once_and_nothing_else_is_read() -> None:
+async def test_schema_is_the_only_read() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(applied("LabSiteUpsert", "s-1"), applied("LabSiteUpsert", "s-2"))
+    server.enqueue(applied("LabSiteUpsert", "s-1"), applied("LabSiteUpsert", "s-2"))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         for name in ("a", "b"):
@@ -134,9 +137,9 @@ async def test_the_schema_is_fetched_once_and_nothing_else_is_read() -> None:
 
 
 @pytest.mark.rules("P28", "P71")
-async def test_a_written_object_is_remembered_for_later_references() -> None:
+async def test_written_object_is_cached_for_later_references() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(applied("LabSiteUpsert", "s-9"), applied("LabDeviceUpsert", "d-1"))
+    server.enqueue(applied("LabSiteUpsert", "s-9"), applied("LabDeviceUpsert", "d-1"))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         await surface.apply_planned_operation(
@@ -147,9 +150,9 @@ async def test_a_written_object_is_remembered_for_later_references() -> None:
 
 
 @pytest.mark.rules("P28", "G6")
-async def test_g06_what_was_not_confirmed_is_not_remembered() -> None:
+async def test_g06_unconfirmed_write_is_not_cached() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(text("broken", 500), found("LabSite"))
+    server.enqueue(text("broken", 500), found("LabSite"))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         with pytest.raises(OutcomeUnknownError):
@@ -172,22 +175,22 @@ async def test_g06_what_was_not_confirmed_is_not_remembered() -> None:
     ],
     ids=str,
 )
-async def test_a_set_of_peers_is_sent_whole_in_the_one_write(names: list[str] | None, expected: Any) -> None:
+async def test_all_peers_are_sent_in_one_mutation(names: list[str] | None, expected: Any) -> None:
     server = ScriptedInfrahub()
     references = [] if names is None else [many("tags", "BuiltinTag", *({"name": name} for name in names))]
     operation = update("LabDevice", {"name": "sw1"}, {"name": "sw1"}, *references, destination_id="d-1")
-    server.will_answer(applied("LabDeviceUpsert", "d-1"))
+    server.enqueue(applied("LabDeviceUpsert", "d-1"))
     async with open_surface(server) as surface:
         peers = surface.new_peer_resolver()
         for name in ("a", "c"):
             peers.remember("BuiltinTag", {"name": name}, f"t-{name}")
         await surface.apply_planned_operation(operation=operation, peers=peers)
     assert len(server.sent) == 1
-    assert written(server).get("tags") == expected
+    assert get_sent_input(server).get("tags") == expected
 
 
 @pytest.mark.rules("P83", "P65", "P132")
-async def test_one_missing_peer_of_a_set_refuses_the_whole_write() -> None:
+async def test_missing_peer_prevents_write() -> None:
     server = ScriptedInfrahub()
     tags = many("tags", "BuiltinTag", {"name": "a"}, {"name": "missing"})
     operation = update("LabDevice", {"name": "sw1"}, {"name": "sw1"}, tags, destination_id="d-1")
@@ -197,16 +200,16 @@ async def test_one_missing_peer_of_a_set_refuses_the_whole_write() -> None:
 
 
 @pytest.mark.rules("P76", "P82")
-async def test_the_referring_operation_is_named_to_the_resolver() -> None:
+async def test_resolver_receives_operation_id() -> None:
     operation = device()
     with pytest.raises(errors.PeerNotFoundError, match=operation.operation_id):
         await apply(ScriptedInfrahub(), operation, found("LabSite"))
 
 
-async def test_a_null_attribute_is_sent_as_a_null_value() -> None:
+async def test_null_attribute_is_sent_as_null_value() -> None:
     server = ScriptedInfrahub()
     await apply(server, device("update", description=None, mtu=None), applied("LabDeviceUpsert", "d-1"))
-    assert written(server) == {
+    assert get_sent_input(server) == {
         "id": "d-1",
         "name": {"value": "sw1"},
         "description": {"value": None},
@@ -215,11 +218,11 @@ async def test_a_null_attribute_is_sent_as_a_null_value() -> None:
 
 
 @pytest.mark.rules("P88", "P90", "P91")
-async def test_a_null_peer_of_an_update_is_left_out_and_said() -> None:
+async def test_null_peer_in_update_is_omitted_with_warning() -> None:
     server, operation = ScriptedInfrahub(), device("update", rack=None)
     with capture_logs() as logs:
         await apply(server, operation, applied("LabDeviceUpsert", "d-1"))
-    assert "rack" not in written(server)
+    assert "rack" not in get_sent_input(server)
     (line,) = logs
     assert (line["log_level"], line["operation_id"], line["kind"], line["field"]) == (
         "warning",
@@ -230,20 +233,20 @@ async def test_a_null_peer_of_an_update_is_left_out_and_said() -> None:
 
 
 @pytest.mark.rules("P88", "P89")
-async def test_a_null_peer_of_a_create_is_left_out_silently() -> None:
+async def test_null_peer_in_create_is_omitted_silently() -> None:
     server = ScriptedInfrahub()
     with capture_logs() as logs:
         await apply(server, device(rack=None), SITE, applied("LabDeviceUpsert", "d-1"))
-    assert "rack" not in written(server)
+    assert "rack" not in get_sent_input(server)
     assert logs == []
 
 
-async def test_every_value_reaches_the_wire_as_it_is() -> None:
+async def test_values_are_sent_unchanged() -> None:
     extra = {"auth-token": 1, "1a": 2, "": 3, "$x": ["$y", 2**40, 'a"b', None, True]}
     values = {"description": 'two\r\nlines\t\\ "q" Ünï 😀 $x', "extra": extra, "labels": ["$x", 1, "b"]}
     server = ScriptedInfrahub()
     await apply(server, device("update", **values), applied("LabDeviceUpsert", "d-1"))
-    assert {name: written(server)[name]["value"] for name in values} == values
+    assert {name: get_sent_input(server)[name]["value"] for name in values} == values
 
 
 @pytest.mark.rules("P27", "P38", "P39", "P55", "P133", "G5")
@@ -254,7 +257,7 @@ async def test_every_value_reaches_the_wire_as_it_is() -> None:
         ("Node with id d-1 exists, but it is a BuiltinTag, not LabDevice", "another kind"),
     ],
 )
-async def test_g05_a_recorded_id_that_is_gone_is_proven_unwritten(message: str, advice: str) -> None:
+async def test_g05_stale_id_is_proven_unwritten(message: str, advice: str) -> None:
     stale = error(
         message,
         field_name="LabDeviceUpsert",
@@ -273,7 +276,7 @@ async def test_g05_a_recorded_id_that_is_gone_is_proven_unwritten(message: str, 
 
 
 @pytest.mark.rules("P39", "P133", "G5")
-async def test_g05_a_missing_peer_gives_the_same_pair_and_proves_nothing() -> None:
+async def test_g05_not_found_for_peer_is_unknown() -> None:
     missing = error(
         "Unable to find the node t-1 / BuiltinTag in the database.",
         field_name="LabDeviceUpsert",
@@ -309,7 +312,7 @@ async def test_g06_applied_needs_ok_and_the_recorded_id(result: Any) -> None:
 
 @pytest.mark.rules("G5", "P127", "P128", "P129", "P131")
 @pytest.mark.parametrize(
-    ("answer", "error_class", "status", "code"),
+    ("response", "error_class", "status", "code"),
     [
         (httpx.ReadError("reset"), errors.ResponseLostError, None, None),
         (httpx.ReadTimeout("late"), errors.ResponseLostError, None, None),
@@ -336,12 +339,12 @@ async def test_g06_applied_needs_ok_and_the_recorded_id(result: Any) -> None:
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-async def test_g05_no_other_answer_says_whether_it_wrote(
-    answer: Answer, error_class: type[OutcomeUnknownError], status: int | None, code: str | None
+async def test_g05_other_failures_are_unknown(
+    response: ScriptedResponse, error_class: type[OutcomeUnknownError], status: int | None, code: str | None
 ) -> None:
     server = ScriptedInfrahub()
     with pytest.raises(error_class) as caught:
-        await apply(server, device("update"), answer)
+        await apply(server, device("update"), response)
     assert isinstance(caught.value, OutcomeUnknownError)
     assert not isinstance(caught.value, ProvenUnwrittenError)
     assert (caught.value.sent, caught.value.http_status, caught.value.server_code) == (True, status, code)
@@ -350,9 +353,9 @@ async def test_g05_no_other_answer_says_whether_it_wrote(
 
 
 @pytest.mark.rules("G5", "G11")
-async def test_g11_a_key_that_is_held_out_of_reach_is_named_as_that() -> None:
-    """A fresh plan reads the same branch and plans the same create: alone it would lead round in a circle."""
-    held = error(
+async def test_g11_hidden_key_conflict_suggests_rebase() -> None:
+    """A fresh plan would contain the same create, so the next action must suggest more than that."""
+    conflict = error(
         "Node main-1 / LabDevice uses this human-friendly ID, but does not exist on this branch. Please rebase ...",
         field_name="LabDeviceUpsert",
         code="NODE_NOT_FOUND",
@@ -360,21 +363,35 @@ async def test_g11_a_key_that_is_held_out_of_reach_is_named_as_that() -> None:
         data={"node_kind": "LabDevice", "identifier": "main-1"},
     )
     with pytest.raises(errors.UniquenessConflictError, match="main-1") as caught:
-        await apply(ScriptedInfrahub(), device(), SITE, refused("LabDeviceUpsert", held))
+        await apply(ScriptedInfrahub(), device(), SITE, refused("LabDeviceUpsert", conflict))
     assert (caught.value.sent, caught.value.final) == (True, True)
     assert "rebase the branch" in caught.value.next_action
 
 
 @pytest.mark.rules("G11", "G5")
-async def test_g11_every_message_of_a_list_of_errors_is_kept() -> None:
+async def test_g11_all_server_errors_are_reported() -> None:
     items = [error(f"bad {n}", field_name="x", code="ATTRIBUTE_REQUIRED", http_status=422) for n in range(3)]
     with pytest.raises(errors.DestinationRejectedError) as caught:
         await apply(ScriptedInfrahub(), device("update"), refused("LabDeviceUpsert", *items))
     assert all(f"bad {n}" in caught.value.found for n in range(3))
 
+    @pytest.mark.rules("G11", "G12")
+    @pytest.mark.parametrize(
+        ("response", "start"),
+        [
+            (graphql({"errors": [{"message": f"bad key {TOKEN}"}]}), "Infrahub did not confirm the request to update"),
+            (httpx.ConnectTimeout(f"bad key {TOKEN}"), "Could not send the request to update"),
+        ],
+    )
+    async def test_g11_message_names_object_and_quotes_redacted_reason(response: ScriptedResponse, start: str) -> None:
+        with pytest.raises(OutcomeUnknownError) as caught:
+            await apply(ScriptedInfrahub(), device("update"), response)
+        assert caught.value.message.startswith(start)
+        assert all(part in caught.value.message for part in ("LabDevice", "sw1", "bad key [redacted]"))
+
 
 @pytest.mark.rules("G2")
-async def test_g02_the_guard_is_asked_before_every_request_and_its_refusal_passes() -> None:
+async def test_g02_guard_can_block_every_request() -> None:
     server = ScriptedInfrahub()
     for refuse_from, sent in ((2, 0), (3, 1)):
         server = ScriptedInfrahub()
@@ -384,7 +401,7 @@ async def test_g02_the_guard_is_asked_before_every_request_and_its_refusal_passe
 
 
 @pytest.mark.rules("P36", "P37")
-async def test_a_create_of_an_object_that_is_there_converges_under_its_own_action() -> None:
+async def test_create_of_existing_object_converges() -> None:
     server = ScriptedInfrahub()
     operation = create("LabSite", {"name": "dc1"}, {"name": "dc1"})
     assert await apply(server, operation, applied("LabSiteUpsert", "there-already")) == "there-already"

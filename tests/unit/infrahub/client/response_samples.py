@@ -1,4 +1,4 @@
-"""Whole answers for every row of the classification, as a real server, a proxy or a broken one words them."""
+"""Sample responses for every row of the classification table."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OWN_ID = Expectation(field="LabVlanCreate", action="create", node_id="own-1")
 
 @dataclass(frozen=True)
 class Sample:
-    """One answer and the row that it must reach."""
+    """A response and the row that it must match."""
 
     row: str
     exchange: Exchange

@@ -1,4 +1,4 @@
-"""The table of answers, line by line: from the table, over every combination of facts, and with whole answers."""
+"""The classification table, checked against every observation and against sample responses."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.unit.infrahub.client.response_samples import SAMPLES, UPDATE, Sample
 CODES = [None, "SOMETHING_NEW", *sorted({code for row in TABLE for code in row.codes or ()})]
 
 
-def every_observation() -> Iterator[Observation]:
-    """The whole product of what can be observed."""
+def iter_observations() -> Iterator[Observation]:
+    """Yield every possible observation."""
     for event in Event:
         if event is not Event.RESPONDED:
             yield Observation(event=event)
@@ -32,35 +32,35 @@ def every_observation() -> Iterator[Observation]:
 
 
 @pytest.mark.rules("G5", "G6")
-def test_g05_every_combination_of_facts_has_a_row_and_no_row_is_dead() -> None:
-    reached = {classify(seen).name for seen in every_observation()}
+def test_g05_table_is_complete_and_every_row_is_reachable() -> None:
+    reached = {classify(observation).name for observation in iter_observations()}
     assert reached == {row.name for row in TABLE}
     assert len({row.name for row in TABLE}) == len(TABLE)
 
 
 @pytest.mark.rules("G5", "P130", "P132", "P133")
-def test_g05_only_the_destinations_own_not_found_for_the_recorded_id_proves_unwritten() -> None:
+def test_g05_only_stale_id_proves_unwritten() -> None:
     proofs = [row for row in TABLE if row.verdict is Verdict.UNWRITTEN]
     assert {diagnosis for row in proofs for diagnosis in row.diagnoses or ()} == {
         Diagnosis.STALE_ID,
         Diagnosis.STALE_ID_OTHER_KIND,
     }
-    for seen in every_observation():
-        if classify(seen).verdict is Verdict.UNWRITTEN:
-            assert seen.shape is Shape.ERRORS
-            assert seen.diagnosis in (Diagnosis.STALE_ID, Diagnosis.STALE_ID_OTHER_KIND)
+    for observation in iter_observations():
+        if classify(observation).verdict is Verdict.UNWRITTEN:
+            assert observation.shape is Shape.ERRORS
+            assert observation.diagnosis in (Diagnosis.STALE_ID, Diagnosis.STALE_ID_OTHER_KIND)
 
 
 @pytest.mark.rules("G6")
-def test_g06_only_ok_with_the_node_id_is_applied() -> None:
-    for seen in every_observation():
-        if classify(seen).verdict is Verdict.APPLIED:
-            assert (seen.status, seen.shape, seen.result) == (Status.OK, Shape.DATA, Result.DONE)
+def test_g06_only_ok_with_node_id_is_applied() -> None:
+    for observation in iter_observations():
+        if classify(observation).verdict is Verdict.APPLIED:
+            assert (observation.status, observation.shape, observation.result) == (Status.OK, Shape.DATA, Result.DONE)
 
 
 @pytest.mark.rules("G5", "G11")
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
-def test_g05_each_row_names_an_error_of_its_own_family_and_a_next_action(row: Row) -> None:
+def test_g05_row_has_specific_error_and_next_action(row: Row) -> None:
     assert row.next_action
     if row.verdict in (Verdict.UNKNOWN, Verdict.READ_BACK):
         assert row.error is not None
@@ -72,14 +72,14 @@ def test_g05_each_row_names_an_error_of_its_own_family_and_a_next_action(row: Ro
 
 @pytest.mark.rules("G5", "G6", "P128", "P130")
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
-def test_g05_each_row_is_reached_by_whole_answers(row: Row) -> None:
+def test_g05_row_matches_its_samples(row: Row) -> None:
     samples = [sample for sample in SAMPLES if sample.row == row.name]
     assert samples, f"no sample answer for row {row.name!r}"
     for sample in samples:
-        assert classify(observed(sample)).name == row.name, sample
+        assert classify(observe_sample(sample)).name == row.name, sample
 
 
-def observed(sample: Sample) -> Observation:
+def observe_sample(sample: Sample) -> Observation:
     return observe(sample.exchange, parse_body(sample.exchange), sample.expected)
 
 
@@ -104,50 +104,50 @@ def observed(sample: Sample) -> Observation:
     ],
     ids=str,
 )
-def test_g05_a_stale_id_needs_every_half_of_its_proof_in_one_error(change: dict[str, object]) -> None:
+def test_g05_stale_id_needs_complete_proof_in_one_error(change: dict[str, object]) -> None:
     assert classify(_not_found({})).verdict is Verdict.UNWRITTEN
     assert classify(_not_found(change)).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.rules("P39", "G5")
-def test_g05_code_and_status_in_two_different_errors_prove_nothing() -> None:
+def test_g05_code_and_status_in_separate_errors_prove_nothing() -> None:
     halves = [
         {"message": "a", "path": ["LabSiteUpsert"], "extensions": {"code": "NODE_NOT_FOUND", "http_status": 500}},
         {"message": "b", "path": ["LabSiteUpsert"], "extensions": {"code": "UNDEFINED_ERROR", "http_status": 404}},
     ]
     for half in halves:
         half["extensions"]["data"] = {"identifier": "id-1"}  # type: ignore[index]  # the literal above is a mapping
-    seen = observe(_answered({"data": {"LabSiteUpsert": None}, "errors": halves}), _read(halves), UPDATE)
-    assert classify(seen).verdict is Verdict.UNKNOWN
+    observation = observe(_build_exchange({"data": {"LabSiteUpsert": None}, "errors": halves}), _read(halves), UPDATE)
+    assert classify(observation).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.rules("P133", "G5")
-def test_g05_a_create_is_never_proven_unwritten_by_an_answer() -> None:
+def test_g05_response_never_proves_create_unwritten() -> None:
     create = Expectation(field="LabSiteUpsert", action="create", node_id="id-1")
-    exchange = _answered(_not_found_document({}))
+    exchange = _build_exchange(_not_found_document({}))
     assert classify(observe(exchange, parse_body(exchange), create)).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.rules("G5")
-def test_g05_sent_is_false_only_where_no_byte_left() -> None:
+def test_g05_sent_is_false_only_if_nothing_was_sent() -> None:
     assert {event for event in Event if not Exchange(event).sent} == NEVER_SENT
     assert Exchange(Event.RESPONDED, status=429, headers={"x-infrahub-admission": "shed"}).sent
 
 
-def _answered(document: object, status: int = 200) -> Exchange:
+def _build_exchange(document: object, status: int = 200) -> Exchange:
     import json
 
     return Exchange(Event.RESPONDED, status=status, body=json.dumps(document).encode())
 
 
 def _read(errors: object) -> ResponseBody:
-    return parse_body(_answered({"data": {"LabSiteUpsert": None}, "errors": errors}))
+    return parse_body(_build_exchange({"data": {"LabSiteUpsert": None}, "errors": errors}))
 
 
 def _not_found(change: dict[str, object]) -> Observation:
     status = change.get("status", 200)
     assert isinstance(status, int)
-    exchange = _answered(_not_found_document(change), status)
+    exchange = _build_exchange(_not_found_document(change), status)
     return observe(exchange, parse_body(exchange), UPDATE)
 
 
@@ -167,7 +167,7 @@ def _not_found_document(change: dict[str, object]) -> dict[str, object]:
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
-def test_g11_while_planning_nobody_is_told_to_resume_a_run_that_does_not_exist(row: Row) -> None:
+def test_g11_planning_advice_never_suggests_resume(row: Row) -> None:
     advice = get_planning_advice(row)
     assert advice
     assert "resume" not in advice
@@ -175,16 +175,16 @@ def test_g11_while_planning_nobody_is_told_to_resume_a_run_that_does_not_exist(r
 
 @pytest.mark.rules("G5", "G11")
 @pytest.mark.parametrize("row", [row for row in TABLE if row.next_action != "nothing"], ids=lambda row: row.name)
-def test_g11_every_advice_ends_in_this_run_or_in_another_plan(row: Row) -> None:
-    """And the writer repeats by itself only where the advice is to go on with the run."""
+def test_g11_next_action_is_resume_or_fresh_plan(row: Row) -> None:
+    """The writer retries automatically only if the next action is to resume."""
     assert row.is_final is ("resume the run" not in row.next_action)
     assert "resume the run" in row.next_action or "fresh plan" in row.next_action
 
 
 @pytest.mark.rules("G11")
-def test_g11_who_cannot_reach_the_holder_of_a_key_is_told_where_it_is() -> None:
-    """A fresh plan reads the same branch and does not see that object either."""
-    told = {row.name: row.next_action for row in TABLE if row.name in ("key elsewhere", "uniqueness")}
-    assert len(told) == 2
-    for words in told.values():
-        assert all(word in words for word in ("main", "rebase", "sibling kind", "fresh plan"))
+def test_g11_key_conflict_advice_lists_possible_locations() -> None:
+    """A fresh plan alone would not help, because it cannot see the conflicting object either."""
+    actions = {row.name: row.next_action for row in TABLE if row.name in ("key elsewhere", "uniqueness")}
+    assert len(actions) == 2
+    for action in actions.values():
+        assert all(word in action for word in ("main", "rebase", "sibling kind", "fresh plan"))

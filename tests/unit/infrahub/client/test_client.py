@@ -1,4 +1,4 @@
-"""The SDK's client as we make it: the environment changes nothing, and no text of it holds the token."""
+"""The SDK client ignores the environment and never reveals the token."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ HOSTILE = {
 
 
 async def requester(*_: object, **__: object) -> None:
-    """Never called."""
+    """Stand in for a transport that is never called."""
 
 
 def sdk_config(settings: InfrahubSettings) -> Config:
@@ -60,16 +60,16 @@ def sdk_config(settings: InfrahubSettings) -> Config:
 
 
 @pytest.mark.rules("G5")
-def test_every_field_of_the_sdk_configuration_is_passed() -> None:
+def test_every_sdk_option_is_passed() -> None:
     assert set(build_sdk_options(lab_settings(), requester)) == set(Config.model_fields)  # type: ignore[arg-type]
 
 
-def test_the_sdk_trusts_nobody_because_it_makes_no_request_of_its_own() -> None:
+def test_sdk_loads_no_ca_certificates() -> None:
     assert sdk_config(lab_settings()).tls_context.cert_store_stats()["x509"] == 0
 
 
 @pytest.mark.rules("G5")
-def test_g05_nothing_in_the_environment_changes_the_client(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_g05_environment_does_not_affect_client(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(HOSTILE) == 19
     before = sdk_config(lab_settings()).model_dump(exclude={"custom_recorder", "requester"})
     for name, value in HOSTILE.items():
@@ -80,7 +80,7 @@ def test_g05_nothing_in_the_environment_changes_the_client(monkeypatch: pytest.M
     assert (config.retry_on_failure, config.rate_limit_max_retries, config.username) == (False, 0, None)
 
 
-def test_g05_proxy_mounts_of_the_environment_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_g05_proxy_mount_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("INFRAHUB_PROXY_MOUNTS_HTTP", "http://127.0.0.1:9")
     monkeypatch.setenv("INFRAHUB_PROXY_MOUNTS_HTTPS", "http://127.0.0.1:9")
     assert ProxyMountsConfig().is_set, "the variables are read by the library"
@@ -89,21 +89,21 @@ def test_g05_proxy_mounts_of_the_environment_change_nothing(monkeypatch: pytest.
 
 @pytest.mark.rules("G5")
 @pytest.mark.parametrize("name", sorted(Config.model_fields))
-def test_g05_a_variable_that_the_sdk_cannot_read_is_nothing_to_us(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_g05_malformed_sdk_variable_is_ignored(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     before = sdk_config(lab_settings()).model_dump(exclude={"custom_recorder", "requester"})
     monkeypatch.setenv(f"INFRAHUB_{name}".upper(), "\x7f not a value")
     assert sdk_config(lab_settings()).model_dump(exclude={"custom_recorder", "requester"}) == before
 
 
 @pytest.mark.rules("G5", "P127")
-async def test_g05_a_write_under_a_hostile_environment_is_one_request_to_the_right_place(
+async def test_g05_write_ignores_sdk_variables(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     for name, value in HOSTILE.items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
     server = ScriptedInfrahub()
-    server.will_answer(applied("LabSiteUpsert", "id-1"))
+    server.enqueue(applied("LabSiteUpsert", "id-1"))
     async with open_surface(server) as surface:
         await surface.apply_planned_operation(
             operation=create("LabSite", {"name": "a"}, {"name": "a"}), peers=surface.new_peer_resolver()
@@ -118,7 +118,7 @@ async def test_g05_a_write_under_a_hostile_environment_is_one_request_to_the_rig
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_branch_is_quoted_into_the_path() -> None:
+def test_branch_is_url_quoted() -> None:
     client = create_client(lab_settings(branch="feature/one"), requester)  # type: ignore[arg-type]  # never called
     assert client._graphql_url(branch_name="feature/one") == "http://infrahub.test/graphql/feature%2Fone"
 
@@ -134,7 +134,7 @@ def test_g12_settings_never_show_the_token() -> None:
 
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize("token", [f"{TOKEN}\n", f"{TOKEN} x", f"{TOKEN}é", f"\t{TOKEN}"])
-def test_g12_a_token_that_http_cannot_carry_is_refused_without_showing_it(token: str) -> None:
+def test_g12_invalid_token_is_rejected_without_leaking(token: str) -> None:
     with pytest.raises(ConfigurationError) as caught:
         lab_settings(token=token)
     assert TOKEN not in "".join(traceback.format_exception(caught.value))
@@ -152,14 +152,14 @@ def test_g12_a_token_that_http_cannot_carry_is_refused_without_showing_it(token:
         ("infrahub.test", "scheme"),
     ],
 )
-def test_g12_an_address_with_a_credential_is_refused_without_showing_it(url: str, what: str) -> None:
+def test_g12_url_with_credential_is_rejected_without_leaking(url: str, what: str) -> None:
     with pytest.raises(ConfigurationError, match=what) as caught:
         lab_settings(url=url)
     assert "pa55word" not in "".join(traceback.format_exception(caught.value))
 
 
 @pytest.mark.rules("G12")
-def test_g12_what_the_sdk_refuses_is_said_without_its_own_text() -> None:
+def test_g12_sdk_validation_message_is_dropped() -> None:
     settings = lab_settings().model_copy(update={"page_size": TOKEN})
     with pytest.raises(ConfigurationError) as caught:
         sdk_config(settings)
@@ -169,17 +169,17 @@ def test_g12_what_the_sdk_refuses_is_said_without_its_own_text() -> None:
     assert caught.value.__context__ is None
 
 
-def test_an_empty_token_is_no_token() -> None:
+def test_empty_token_becomes_none() -> None:
     assert lab_settings(token="").token is None
 
 
-def test_a_destination_that_is_not_declared_is_refused() -> None:
+def test_undeclared_destination_is_rejected() -> None:
     opener = InfrahubOpener(build_settings_lookup(lab_settings()))
     with pytest.raises(ConfigurationError, match="not declared"):
         opener(DestinationBinding(url="http://infrahub.test", branch="main"), run_id=RUN_ID, guard=Guard())
 
 
-async def test_another_spelling_of_a_declared_destination_is_found() -> None:
+async def test_destination_lookup_normalizes_url() -> None:
     server = ScriptedInfrahub()
     opener = InfrahubOpener(build_settings_lookup(lab_settings()), factory=server.new_transport)
     binding = DestinationBinding(url="HTTP://InfraHub.test:80/", branch="lab1")
@@ -188,7 +188,7 @@ async def test_another_spelling_of_a_declared_destination_is_found() -> None:
     assert server.opened == server.closed == 1
 
 
-async def test_the_client_is_closed_when_opening_fails() -> None:
+async def test_client_is_closed_when_opening_fails() -> None:
     server = ScriptedInfrahub(schema_document={"nodes": "none"})
     with pytest.raises(DestinationReadError):
         async with open_surface(server):
@@ -197,15 +197,15 @@ async def test_the_client_is_closed_when_opening_fails() -> None:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_the_guard_is_asked_for_the_schema_as_well() -> None:
+async def test_g02_schema_request_passes_guard() -> None:
     server, guard = ScriptedInfrahub(), Guard()
     async with open_surface(server, guard=guard):
-        assert guard.asked == len(server.requests) == 1
+        assert guard.calls == len(server.requests) == 1
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("content", [None, "no certificate"])
-def test_g11_an_unusable_file_of_authorities_is_named(content: str | None, tmp_path: Path) -> None:
+def test_g11_invalid_ca_file_is_reported(content: str | None, tmp_path: Path) -> None:
     file = tmp_path / "ca.pem"
     if content is not None:
         file.write_text(content)
@@ -213,6 +213,6 @@ def test_g11_an_unusable_file_of_authorities_is_named(content: str | None, tmp_p
         PooledTransport(lab_settings(url="https://a.test", ca_file=file), guard=Guard(), deadline=1)
 
 
-async def test_an_unverified_destination_can_be_asked_for() -> None:
+async def test_tls_verification_can_be_disabled() -> None:
     unverified = PooledTransport(lab_settings(url="https://a.test", verify_tls=False), guard=Guard(), deadline=1)
     await unverified.aclose()

@@ -1,4 +1,4 @@
-"""Foreign text before it is stored: masked, then escaped, then cut."""
+"""Masking, escaping and truncation of server text."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from ledger.destination import OutcomeUnknownError
 from tests.security.fuzz.responses.leaks import leaks
 from tests.support.fakes.scripted_infrahub import (
     TOKEN,
-    Answer,
     ScriptedInfrahub,
+    ScriptedResponse,
     error,
     graphql,
     lab_reader,
@@ -54,37 +54,37 @@ pytestmark = pytest.mark.rules("G12")
         "password=other-pa55word",
     ],
 )
-def test_g12_nothing_of_a_credential_is_left(leak: str) -> None:
-    shown = Redactor([TOKEN]).text(leak)
-    assert TOKEN not in shown
-    assert "other-pa55word" not in shown
-    assert "dXNlcjpvdGhlci1wYTU1d29yZA" not in shown
-    assert MASK in shown
+def test_g12_credentials_are_masked(leak: str) -> None:
+    redacted = Redactor([TOKEN]).text(leak)
+    assert TOKEN not in redacted
+    assert "other-pa55word" not in redacted
+    assert "dXNlcjpvdGhlci1wYTU1d29yZA" not in redacted
+    assert MASK in redacted
 
 
-def test_g12_a_percent_encoded_secret_is_masked_too() -> None:
+def test_g12_percent_encoded_secret_is_masked() -> None:
     assert Redactor(["a/b+c=="]).text("https://x.test/a%2Fb%2Bc%3D%3D/y") == f"https://x.test/{MASK}/y"
 
 
 @given(before=st.integers(0, 60), limit=st.integers(1, 80))
-def test_g12_a_secret_across_the_cut_leaves_no_half(before: int, limit: int) -> None:
-    shown = Redactor([TOKEN]).text("x" * before + TOKEN + "y" * 50, limit=limit)
-    assert not any(TOKEN[start : start + 6] in shown for start in range(len(TOKEN) - 5))
+def test_g12_truncation_leaves_no_partial_secret(before: int, limit: int) -> None:
+    redacted = Redactor([TOKEN]).text("x" * before + TOKEN + "y" * 50, limit=limit)
+    assert not any(TOKEN[start : start + 6] in redacted for start in range(len(TOKEN) - 5))
 
 
 @given(st.text(st.characters(codec=None), max_size=60))
-def test_recorded_text_can_always_be_stored(words: str) -> None:
-    shown = Redactor([TOKEN]).text(words)
-    assert "\x00" not in shown
-    shown.encode("utf-8")
+def test_recorded_text_can_always_be_stored(message: str) -> None:
+    redacted = Redactor([TOKEN]).text(message)
+    assert "\x00" not in redacted
+    redacted.encode("utf-8")
 
 
-def test_ordinary_words_stay_as_they_are() -> None:
-    words = "Violates uniqueness constraint 'name' at LabSite: keys=3, token ring, Réseaux ‐ 8‑Port\nsecond line"
-    assert Redactor([TOKEN]).text(words) == words
+def test_ordinary_text_is_unchanged() -> None:
+    message = "Violates uniqueness constraint 'name' at LabSite: keys=3, token ring, Réseaux ‐ 8‑Port\nsecond line"
+    assert Redactor([TOKEN]).text(message) == message
 
 
-def test_a_cut_says_how_much_there_was_and_how_to_know_it_again() -> None:
+def test_truncation_adds_length_and_digest() -> None:
     digest = hashlib.sha256(b"abcdef").hexdigest()
     assert Redactor().text("abcdef", limit=3) == f"abc… (6 characters, sha256 {digest})"
     assert Redactor().text("abcdef", limit=6) == "abcdef"
@@ -119,33 +119,33 @@ ODD_TOKEN = "od\"d\\/t0ken+of=the&<lab>'s"
         lambda token: base64.b64encode(token.encode()).decode(),
     ],
 )
-def test_g12_a_secret_is_masked_in_every_spelling(token: str, spell: Callable[[str], str]) -> None:
-    shown = Redactor([token]).text(f"<pre>it was {spell(token)}</pre>")
-    assert MASK in shown
-    assert not leaks(shown, token)
+def test_g12_secret_is_masked_in_every_encoding(token: str, spell: Callable[[str], str]) -> None:
+    redacted = Redactor([token]).text(f"<pre>it was {spell(token)}</pre>")
+    assert MASK in redacted
+    assert not leaks(redacted, token)
 
 
-def test_g12_a_message_of_ten_megabytes_is_cut_and_its_digest_holds_no_secret() -> None:
+def test_g12_digest_of_large_message_covers_masked_text() -> None:
     message = f"echo {TOKEN} " * 350_000
-    shown = Redactor([TOKEN]).text(message)
+    redacted = Redactor([TOKEN]).text(message)
     masked = message.replace(TOKEN, MASK)
-    assert len(shown) < MAX_TEXT + 128
-    assert shown.endswith(f"({len(masked)} characters, sha256 {hashlib.sha256(masked.encode()).hexdigest()})")
+    assert len(redacted) < MAX_TEXT + 128
+    assert redacted.endswith(f"({len(masked)} characters, sha256 {hashlib.sha256(masked.encode()).hexdigest()})")
 
 
 @settings(deadline=None)
 @given(before=st.integers(65_490, 65_540))
-def test_g12_a_secret_across_the_window_of_the_search_leaves_no_half(before: int) -> None:
-    shown = Redactor([TOKEN]).text("x" * before + TOKEN + "y" * 50, limit=200_000)
-    assert TOKEN[:6] not in shown
+def test_g12_secret_at_window_boundary_is_masked(before: int) -> None:
+    redacted = Redactor([TOKEN]).text("x" * before + TOKEN + "y" * 50, limit=200_000)
+    assert TOKEN[:6] not in redacted
 
 
 @pytest.mark.parametrize("unit", ["\\", "%25", "&#0", "://", "key=", "basic ", "authorization: ", TOKEN[0]])
-def test_no_text_makes_the_search_endless(unit: str) -> None:
-    assert len(Redactor([TOKEN]).text(unit * 60_000)) < MAX_TEXT + 128  # the suite's time limit is the judge
+def test_patterns_do_not_backtrack_catastrophically(unit: str) -> None:
+    assert len(Redactor([TOKEN]).text(unit * 60_000)) < MAX_TEXT + 128  # Fails by the test timeout.
 
 
-def test_a_recorded_message_keeps_the_mark_of_its_cut() -> None:
+def test_recorded_message_keeps_truncation_suffix() -> None:
     long = sanitize_event_text("x" * 5000)
     assert len(long) <= MAX_MESSAGE_CHARACTERS
     assert long.endswith(f"… (5000 characters, sha256 {hashlib.sha256(b'x' * 5000).hexdigest()})")
@@ -153,7 +153,7 @@ def test_a_recorded_message_keeps_the_mark_of_its_cut() -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         refused("LabSiteUpsert", error(f"echo {TOKEN} \x00 \ud800", field_name="x", code="Z", http_status=422)),
         graphql({"errors": [f"echo {TOKEN}"]}, 403),
@@ -162,24 +162,24 @@ def test_a_recorded_message_keeps_the_mark_of_its_cut() -> None:
     ],
     ids=["graphql", "rest", "page", "fault"],
 )
-async def test_g12_an_error_of_a_write_holds_no_token(answer: Answer) -> None:
+async def test_g12_write_error_does_not_contain_token(response: ScriptedResponse) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(answer)
+    server.enqueue(response)
     async with open_surface(server) as surface:
         with pytest.raises(OutcomeUnknownError) as caught:
             await surface.apply_planned_operation(
                 operation=create("LabSite", {"name": "a"}, {"name": "a"}), peers=surface.new_peer_resolver()
             )
-    words = f"{caught.value.findings} {''.join(traceback.format_exception(caught.value))}"
-    assert TOKEN not in words
-    words.encode("utf-8")
-    assert "\x00" not in words
+    message = f"{caught.value.findings} {''.join(traceback.format_exception(caught.value))}"
+    assert TOKEN not in message
+    message.encode("utf-8")
+    assert "\x00" not in message
 
 
 @pytest.mark.parametrize("code", [f"X {TOKEN}", TOKEN, "A\x00", "lower", "", "A" * 65, 429])
-async def test_g12_what_does_not_look_like_a_code_is_not_stored_as_one(code: object) -> None:
+async def test_g12_invalid_server_code_is_dropped(code: object) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(graphql({"data": None, "errors": [{"message": "no", "extensions": {"code": code}}]}))
+    server.enqueue(graphql({"data": None, "errors": [{"message": "no", "extensions": {"code": code}}]}))
     async with open_surface(server) as surface:
         with pytest.raises(OutcomeUnknownError) as caught:
             await surface.apply_planned_operation(
@@ -188,9 +188,9 @@ async def test_g12_what_does_not_look_like_a_code_is_not_stored_as_one(code: obj
     assert caught.value.server_code is None
 
 
-async def test_g12_no_chain_of_exceptions_shows_foreign_text() -> None:
+async def test_g12_exception_chain_has_no_unredacted_text() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(*[httpx.ReadError(f"reset while sending {TOKEN}")] * 2)
+    server.enqueue(*[httpx.ReadError(f"reset while sending {TOKEN}")] * 2)
     async with open_surface(server, attempts=1) as surface:
         with pytest.raises(OutcomeUnknownError) as looked_up:
             await surface.new_peer_resolver().resolve(
@@ -200,6 +200,6 @@ async def test_g12_no_chain_of_exceptions_shows_foreign_text() -> None:
         with pytest.raises(DestinationReadError) as read:
             await reader.counts(("LabSite",))
     for caught in (looked_up.value, read.value):
-        shown = "".join(traceback.format_exception(caught))
-        assert "ReadError: reset while sending [redacted]" in shown
-        assert TOKEN not in shown
+        redacted = "".join(traceback.format_exception(caught))
+        assert "ReadError: reset while sending [redacted]" in redacted
+        assert TOKEN not in redacted

@@ -1,4 +1,4 @@
-"""The HTTP layer over real sockets: what was sent, what was not, and what happens to connections."""
+"""The transport over real sockets: send tracking, the dispatch guard and connection handling."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CLEAN = b'{"data": {"LabSite": {"count": 0}}}'
 
 
 @asynccontextmanager
-async def transport_to(url: str, guard: Guard | None = None, deadline: float = 5) -> AsyncIterator[PooledTransport]:
+async def open_transport(url: str, guard: Guard | None = None, deadline: float = 5) -> AsyncIterator[PooledTransport]:
     settings = lab_settings(url=url)
     transport = PooledTransport(settings, guard=guard or Guard(), deadline=deadline)
     try:
@@ -41,7 +41,7 @@ async def post(transport: PooledTransport, url: str) -> httpx.Response:
     return await transport(f"{url}/graphql/main", HTTPMethod.POST, {"x-test": "1"}, 10, {"query": "query Q { x }"})
 
 
-async def failure(transport: PooledTransport, url: str) -> Exchange:
+async def post_expecting_failure(transport: PooledTransport, url: str) -> Exchange:
     with pytest.raises(FailedExchange) as caught:
         await post(transport, url)
     return caught.value.exchange
@@ -55,61 +55,61 @@ def closed_port() -> int:
 
 
 @pytest.mark.rules("G5")
-async def test_g05_a_refused_connection_was_provably_not_sent() -> None:
+async def test_g05_refused_connection_is_unsent() -> None:
     url = f"http://127.0.0.1:{closed_port()}"
-    async with transport_to(url) as transport:
-        exchange = await failure(transport, url)
+    async with open_transport(url) as transport:
+        exchange = await post_expecting_failure(transport, url)
     assert (exchange.event, exchange.sent, exchange.status) == (Event.REFUSED, False, None)
 
 
 @pytest.mark.rules("G5")
-async def test_g05_an_unknown_host_was_provably_not_sent() -> None:
+async def test_g05_unknown_host_is_unsent() -> None:
     url = "http://no-such-host.invalid"
-    async with transport_to(url) as transport:
-        exchange = await failure(transport, url)
+    async with open_transport(url) as transport:
+        exchange = await post_expecting_failure(transport, url)
     assert (exchange.event, exchange.sent) == (Event.REFUSED, False)
 
 
 @pytest.mark.rules("G5", "P128")
 @pytest.mark.parametrize("behaviour", [closes(), answers_half()], ids=["closed", "half an answer"])
-async def test_g05_a_connection_lost_after_sending_counts_as_sent(behaviour: Behaviour) -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+async def test_g05_connection_lost_after_sending_counts_as_sent(behaviour: Behaviour) -> None:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.append(behaviour)
-        exchange = await failure(transport, server.url)
+        exchange = await post_expecting_failure(transport, server.url)
         assert len(server.requests) == 1, "nothing is sent twice"
     assert (exchange.event, exchange.sent) == (Event.CONNECTION_LOST, True)
 
 
 @pytest.mark.rules("G5", "P128")
 @pytest.mark.parametrize("behaviour", [hangs, dribbles])
-async def test_g05_no_answer_within_the_total_deadline_counts_as_sent(
+async def test_g05_response_timeout_counts_as_sent(
     behaviour: Callable[[asyncio.Event], Behaviour],
 ) -> None:
-    async with raw_server() as server, transport_to(server.url, deadline=0.3) as transport:
+    async with raw_server() as server, open_transport(server.url, deadline=0.3) as transport:
         server.behaviours.append(behaviour(server.ended))
-        exchange = await failure(transport, server.url)
+        exchange = await post_expecting_failure(transport, server.url)
     assert (exchange.event, exchange.sent) == (Event.TIMED_OUT, True)
 
 
 @pytest.mark.rules("G5")
-async def test_g05_a_deadline_that_passes_before_a_byte_left_is_known_as_unsent() -> None:
+async def test_g05_timeout_before_sending_is_unsent() -> None:
     class StuckConnect(httpx.AsyncBaseTransport):
         async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
             await request.extensions["trace"]("connection.connect_tcp.started", {})
             raise TimeoutError
 
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=StuckConnect)
-    exchange = await failure(transport, "http://infrahub.test")
+    exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.DEADLINE_UNSENT, False)
 
 
 @pytest.mark.rules("G5")
-async def test_g05_without_evidence_of_the_layer_below_a_deadline_counts_as_sent() -> None:
+async def test_g05_timeout_without_trace_counts_as_sent() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(TimeoutError())
+    server.enqueue(TimeoutError())
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
-    exchange = await failure(transport, "http://infrahub.test")
+    exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
     assert (exchange.event, exchange.sent) == (Event.TIMED_OUT, True)
 
@@ -139,7 +139,7 @@ def test_g05_every_httpx_error_has_an_event(error: type[httpx.RequestError], eve
     assert classify_http_error(error("words")) is event
 
 
-def test_the_list_of_httpx_errors_above_is_complete() -> None:
+def test_httpx_error_cases_are_complete() -> None:
     def leaves(kind: type[Exception]) -> set[str]:
         below = kind.__subclasses__()
         return {name for child in below for name in leaves(child)} or {kind.__name__}
@@ -153,32 +153,32 @@ def test_the_list_of_httpx_errors_above_is_complete() -> None:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_the_guard_is_asked_last_and_a_refusal_sends_nothing() -> None:
+async def test_g02_guard_error_prevents_sending() -> None:
     guard = Guard(refuse_from=2)
-    async with raw_server() as server, transport_to(server.url, guard) as transport:
+    async with raw_server() as server, open_transport(server.url, guard) as transport:
         server.behaviours.append(answers(CLEAN))
         await post(transport, server.url)
         with pytest.raises(LeaseTooShortError):
             await post(transport, server.url)
         assert len(server.requests) == 1
-    assert guard.asked == 2
+    assert guard.calls == 2
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_request_waits_until_its_operation_is_marked() -> None:
+async def test_g04_request_waits_for_in_flight_marker() -> None:
     guard = Guard(marked=asyncio.Event())
-    async with raw_server() as server, transport_to(server.url, guard) as transport:
+    async with raw_server() as server, open_transport(server.url, guard) as transport:
         server.behaviours.append(answers(CLEAN))
         posting = asyncio.create_task(post(transport, server.url))
         await guard.waited_for.wait()
-        assert (guard.asked, len(server.requests)) == (0, 0)
+        assert (guard.calls, len(server.requests)) == (0, 0)
         guard.marked.set()
         await posting
-        assert (guard.asked, len(server.requests)) == (1, 1)
+        assert (guard.calls, len(server.requests)) == (1, 1)
 
 
 async def test_connections_are_reused() -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.extend([answers(CLEAN)] * 3)
         for _ in range(3):
             await post(transport, server.url)
@@ -188,25 +188,25 @@ async def test_connections_are_reused() -> None:
 @pytest.mark.rules("G5")
 @pytest.mark.parametrize("status", ["500 Internal Server Error", "503 Unavailable"])
 async def test_g05_connections_are_dropped_after_a_server_fault(status: str) -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.extend([answers(b"Internal Server Error", status), answers(CLEAN)])
-        exchange = await failure(transport, server.url)
+        exchange = await post_expecting_failure(transport, server.url)
         assert (exchange.status, exchange.body) == (int(status[:3]), b"Internal Server Error")
         await post(transport, server.url)
         assert server.connections == 2
 
 
-async def test_a_redirect_is_not_followed() -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+async def test_redirect_is_not_followed() -> None:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.append(answers(b"", "302 Found", f"location: {server.url}/elsewhere\r\n"))
-        exchange = await failure(transport, server.url)
+        exchange = await post_expecting_failure(transport, server.url)
         assert (exchange.status, len(server.requests)) == (302, 1)
 
 
-async def test_proxies_and_netrc_of_the_environment_are_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_proxy_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "HTTPS_PROXY"):
         monkeypatch.setenv(name, f"http://127.0.0.1:{closed_port()}")
-    async with raw_server() as server, transport_to(server.url) as transport:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.append(answers(CLEAN))
         assert (await post(transport, server.url)).status_code == 200
 
@@ -216,7 +216,7 @@ def test_idle_connections_are_dropped_before_the_server_does() -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         graphql({"data": {}, "errors": []}),
         graphql({"data": None}),
@@ -227,21 +227,21 @@ def test_idle_connections_are_dropped_before_the_server_does() -> None:
         graphql({"data": {"x": 1}}, 500),
         graphql({"errors": ["text"]}),
     ],
-    ids=lambda answer: f"{answer.status_code} {answer.text[:20]}",
+    ids=lambda response: f"{response.status_code} {response.text[:20]}",
 )
-async def test_nothing_but_a_clean_answer_reaches_the_library(answer: httpx.Response) -> None:
+async def test_only_successful_responses_reach_sdk(response: httpx.Response) -> None:
     server = ScriptedInfrahub()
-    server.will_answer(answer)
+    server.enqueue(response)
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
-    exchange = await failure(transport, "http://infrahub.test")
+    exchange = await post_expecting_failure(transport, "http://infrahub.test")
     await transport.aclose()
-    assert (exchange.event, exchange.status) == (Event.RESPONDED, answer.status_code)
+    assert (exchange.event, exchange.status) == (Event.RESPONDED, response.status_code)
 
 
-async def test_a_broken_content_encoding_is_an_event_of_its_own() -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+async def test_corrupt_encoding_is_reported_as_undecodable() -> None:
+    async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.append(answers(b"no gzip", headers="content-encoding: gzip\r\n"))
-        assert (await failure(transport, server.url)).event is Event.UNDECODABLE
+        assert (await post_expecting_failure(transport, server.url)).event is Event.UNDECODABLE
 
 
 class _BreakingBody(httpx.AsyncByteStream):
@@ -258,31 +258,31 @@ class _BreakingBody(httpx.AsyncByteStream):
         self.closed = True
 
 
-async def test_a_body_that_breaks_off_is_closed_at_once() -> None:
+async def test_interrupted_body_is_closed_immediately() -> None:
     body = _BreakingBody()
     layer = httpx.MockTransport(lambda _request: httpx.Response(200, stream=body))
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=lambda: layer)
-    assert (await failure(transport, "http://infrahub.test")).event is Event.CONNECTION_LOST
-    assert body.closed, "its connection would stay taken until somebody collects garbage"
+    assert (await post_expecting_failure(transport, "http://infrahub.test")).event is Event.CONNECTION_LOST
+    assert body.closed, "the connection would leak until garbage collection"
     await transport.aclose()
 
 
-def test_no_request_looks_for_a_package_that_is_not_there() -> None:
+def test_sniffio_is_installed() -> None:
     assert "sniffio" in sys.modules, "httpcore would search every folder for it, several times in each request"
 
 
 async def test_every_connection_is_closed_with_the_transport() -> None:
     server = ScriptedInfrahub()
-    server.will_answer(text("broken", 500), graphql({"data": {}}))
+    server.enqueue(text("broken", 500), graphql({"data": {}}))
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=1, factory=server.new_transport)
-    await failure(transport, "http://infrahub.test")
+    await post_expecting_failure(transport, "http://infrahub.test")
     await post(transport, "http://infrahub.test")
     await transport.aclose()
     assert (server.opened, server.closed) == (2, 2)
 
 
-async def test_a_pool_that_is_still_used_is_closed_by_its_last_request() -> None:
-    async with raw_server() as server, transport_to(server.url) as transport:
+async def test_retired_pool_lets_active_request_finish() -> None:
+    async with raw_server() as server, open_transport(server.url) as transport:
         arrived, release = asyncio.Event(), asyncio.Event()
 
         async def slow(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -294,7 +294,7 @@ async def test_a_pool_that_is_still_used_is_closed_by_its_last_request() -> None
         waiting = asyncio.create_task(post(transport, server.url))
         await arrived.wait()
         server.behaviours.append(answers(b"broken", "500 Internal Server Error"))
-        await failure(transport, server.url)
+        await post_expecting_failure(transport, server.url)
         release.set()
         assert (await waiting).status_code == 200
 
@@ -312,11 +312,11 @@ async def test_a_pool_that_is_still_used_is_closed_by_its_last_request() -> None
         (HTTPMethod.POST, None, True),
     ],
 )
-async def test_g05_the_guard_is_told_of_every_request_that_may_write(
+async def test_g05_guard_learns_whether_request_may_write(
     method: HTTPMethod, payload: dict[str, str] | None, may_write: bool
 ) -> None:
     server, guard = ScriptedInfrahub(), Guard()
-    server.will_answer(graphql({"data": {}}))
+    server.enqueue(graphql({"data": {}}))
     transport = PooledTransport(lab_settings(), guard=guard, deadline=1, factory=server.new_transport)
     await transport("http://infrahub.test/graphql/main", method, {}, 10, payload)
     assert guard.writes == [may_write]
