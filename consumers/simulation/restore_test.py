@@ -16,7 +16,7 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.simulation.destination import NullGuard
 from consumers.simulation.observed import select_fields
-from ledger.audit.history.outcomes import iter_outcomes
+from ledger.audit.history.outcomes import drop_null_relationships, iter_outcomes
 from ledger.audit.history.spill import ObjectSpill
 from ledger.audit.history.state import ObjectState, iter_states
 from ledger.core.errors import ApplyLedgerError
@@ -208,8 +208,9 @@ class _Comparison:
         if node_id is None or kind is None or state.object_key in self.restorer.failed_keys:
             self.result.passed_over += 1
             return
-        self._fields.setdefault(kind.kind, set()).update(state.fields)
-        values = {name: await self._normalise_expected(kind, name, value) for name, value in state.fields.items()}
+        fields = drop_null_relationships(state.fields, kind.relationships)
+        self._fields.setdefault(kind.kind, set()).update(fields)
+        values = {name: await self._normalise_expected(kind, name, value) for name, value in fields.items()}
         self._store(_EXPECTED, node_id, {"kind": kind.kind, "identity": state.identity, "values": values})
 
     async def compare(self, reader: DestinationReader) -> None:

@@ -209,19 +209,6 @@ select recorded_at from ledger.event where binding_id = $1 and position = $2;
 select position, kind, run_id, ordinal, recorded_at, body from ledger.event
 where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
 
--- name: outcome_heads
--- Like outcomes_page, with the columns packed into one value. OutcomeHeads describes the format.
-select position, run_id, ordinal,
-    case when kind in ('operation.applied', 'operation.unknown', 'operation.skipped') and ordinal is not null then
-        case kind when 'operation.applied' then '\x61'::bytea when 'operation.unknown' then '\x75' else '\x64' end
-        || case when recorded_at < '9999-12-01 00:00:00+00' then timestamptz_send(recorded_at + interval '262968 hours')
-                else '\x7fffffffffffffff' end
-        || int4send(octet_length(run_id)) || textsend(run_id)
-        || case kind when 'operation.applied' then int4send(octet_length(body)) || textsend(body) else '\x00000000' end
-    end
-from ledger.event
-where binding_id = $1 and position > $2 and position <= $3 order by position limit $4;
-
 -- name: live_documents_page
 -- A projection's live documents after the key ($4, $5), or from the start if it is null.
 select subject, item, document from ledger.projection_document

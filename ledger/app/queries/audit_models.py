@@ -44,7 +44,7 @@ class LevelView(View):
     """One thing that was looked at."""
 
     level: str = Field(examples=["chain"])
-    says: str = Field(description="What is true where it held.")
+    description: str = Field(description="What is true where it held.")
     status: Literal["held", "failed", "not checked", "nothing there"]
     checked: int = Field(description="How many things were looked at.")
     findings: list[Finding] = Field(description="What is wrong, the first 200 in full.")

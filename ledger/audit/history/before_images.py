@@ -33,12 +33,12 @@ async def find_coverage(
     guess, max_index = min(ordinal, high - 1), ordinal + high - plan.operations_count
     while low < high:
         record = await _fetch_record(ledger, checksum, guess)
-        order = None if record is None else get_sort_key(record)
-        if record is None or order is None:
+        sort_key = None if record is None else get_sort_key(record)
+        if record is None or sort_key is None:
             return None
-        if order == target and record.get("operation_id") == target[1]:
+        if sort_key == target and record.get("operation_id") == target[1]:
             return record
-        low, high = (guess + 1, high) if order < target else (low, guess)
+        low, high = (guess + 1, high) if sort_key < target else (low, guess)
         guess = (low + (min(high, max_index + 1) if low <= max_index else high)) // 2
     return None
 

@@ -74,7 +74,7 @@ class Assertion:
 
     @cached_property
     def provenance(self) -> Mapping[str, Any]:
-        """The event, run and actor behind this attempt, as a JSON object."""
+        """The event, run and actor of this attempt, as a JSON object."""
         outcome, body = self.outcome, try_parse_object(self.outcome.body) or {}
         commit = try_parse_object(outcome.commit) or {}
         return {

@@ -259,7 +259,7 @@ class VerifyReport:
             "levels": [
                 {
                     "level": str(level.level),
-                    "says": LEVEL_DESCRIPTIONS[level.level],
+                    "description": LEVEL_DESCRIPTIONS[level.level],
                     "status": str(level.status),
                     "checked": level.checked,
                     "findings": [finding.model_dump(mode="json") for finding in level.findings],

@@ -18,18 +18,18 @@ class RunAudits:
 
     ledger: AuditSource
     row: BindingRow
-    heads: CheckpointVerifier
+    checkpoints: CheckpointVerifier
     plans: LevelReport
     outcomes: LevelReport
     _unmatched_seals: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
-        self._unmatched_seals = set(self.heads.seals)
+        self._unmatched_seals = set(self.checkpoints.seals)
 
     async def audit(self, trace: RunTrace) -> None:
         """Audit one run."""
         audit = RunAudit(
-            self.ledger, self.row.id, self.row.head_position, trace, self.plans, self.outcomes, self.heads.seals
+            self.ledger, self.row.id, self.row.head_position, trace, self.plans, self.outcomes, self.checkpoints.seals
         )
         checksum = await audit.run()
         if checksum is not None:

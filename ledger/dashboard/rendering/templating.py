@@ -32,6 +32,7 @@ def new_environment(assets: Assets) -> Environment:
         auto_reload=False,
         cache_size=200,
     )
+    environment.tests["timestamp"] = is_timestamp
     environment.filters |= {
         "number": number,
         "moment": moment_text,
@@ -57,6 +58,15 @@ def number(value: int | None) -> str:
 def moment(value: datetime | str) -> datetime:
     """A time of the ledger, in UTC."""
     return (datetime.fromisoformat(value) if isinstance(value, str) else value).astimezone(UTC)
+
+
+def is_timestamp(value: str | None) -> bool:
+    """Return whether text supplied by a client can be displayed as a timestamp."""
+    try:
+        moment(value or "")
+    except (ValueError, OverflowError):
+        return False
+    return True
 
 
 def moment_text(value: datetime | str) -> str:

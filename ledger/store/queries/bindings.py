@@ -14,7 +14,7 @@ from ledger.events.encoding import decode_position
 from ledger.projections.registry import PROJECTIONS
 from ledger.store.db.errors import UnknownBindingError
 from ledger.store.db.pool import PAGE_SIZE, Session, read_ahead
-from ledger.store.queries.records import BindingRow, InFlight, OutcomeHeads, OutcomeRow
+from ledger.store.queries.records import BindingRow, InFlight, OutcomeRow
 
 _COUNT_BATCH_SIZE = 1_000_000
 """Positions counted per statement, so that a long log does not hit the statement timeout."""
@@ -142,16 +142,6 @@ class BindingQueries:
                 return
             yield [OutcomeRow._make(row) for row in rows]
             after = rows[-1]["position"]
-
-    async def iter_outcome_heads(self, binding_id: int, *, until: int) -> AsyncGenerator[OutcomeHeads, None]:
-        """Yield the data of :meth:`iter_outcome_pages` in packed, columnar form."""
-
-        def fetch_page(position: int) -> Awaitable[list[Any]]:
-            return self._session.fetch_all("outcome_heads", binding_id, position, until, PAGE_SIZE)
-
-        async with aclosing(read_ahead(fetch_page, 0, lambda rows: int(rows[-1][0]), chunk_size=PAGE_SIZE)) as pages:
-            async for rows in pages:
-                yield OutcomeHeads(*zip(*rows, strict=True))
 
     async def list_binding_states(self) -> list[BindingState]:
         """Return the metrics of each binding, oldest first."""

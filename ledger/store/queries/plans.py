@@ -129,16 +129,6 @@ class PlanQueries:
         rows = await self._session.fetch_all("plan_lines_between", bytes.fromhex(checksum), first, last)
         return {row["ordinal"]: (row["object_key"], row["line"].encode()) for row in rows}
 
-    async def get_plan_columns(
-        self, checksum: str, first: int, last: int
-    ) -> tuple[Sequence[int], Sequence[bytes], Sequence[bytes]]:
-        """Return ``(ordinals, object keys, lines)`` from ``first`` to ``last`` inclusive."""
-        rows = await self._session.fetch_all("plan_columns", bytes.fromhex(checksum), first, last)
-        if not rows:
-            return (), (), ()
-        ordinals, keys, lines = zip(*rows, strict=True)
-        return ordinals, keys, lines
-
     async def get_coverage_line(self, checksum: str, ordinal: int) -> bytes | None:
         """Return the coverage line with this ordinal, or None."""
         line: str | None = await self._session.fetch_value("coverage_line", bytes.fromhex(checksum), ordinal)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
@@ -273,16 +273,3 @@ class OutcomeRow(NamedTuple):
     ordinal: int | None
     recorded_at: datetime
     body: str
-
-
-class OutcomeHeads(NamedTuple):
-    """A columnar batch of events for reconstructing object state.
-
-    Each item of ``heads`` packs a kind letter (``a`` applied, ``u`` unknown, ``d`` recorded delete), 8 bytes of Unix
-    microseconds, and the run ID and body with 4-byte length prefixes. It is None for other event kinds.
-    """
-
-    positions: Sequence[int]
-    run_ids: Sequence[str | None]
-    ordinals: Sequence[int | None]
-    heads: Sequence[bytes | None]

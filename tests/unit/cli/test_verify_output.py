@@ -85,7 +85,9 @@ def test_g08_report_on_stdout_is_self_contained(
     record = VerificationInfo("the embedded ledger in /data", Evidence([KEY], digests={"head.note": "5eed"}))
     print_report(report, record)
     output = capsys.readouterr()
-    assert "first break: at or before event 9, where a signed head differs (behind event 4" in output.out
+    assert (
+        "first break: at or before event 9, where a checkpoint does not match (the checkpoint at event 4" in output.out
+    )
     for expected in (
         "CheckpointMismatch",
         "checked  head.note",
