@@ -17,9 +17,9 @@ from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import Gate
 from ledger.api.http.streaming import HeadWatch
-from ledger.app.commands import Orders
 from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.errors import ConfigurationError
 from ledger.plan.storage.private_copy import get_temp_folder
@@ -66,7 +66,7 @@ async def open_api(
     dsns: Connections,
     *,
     limits: ApiLimits,
-    orders: Orders | None,
+    orders: Submitter | None,
     local: bool,
     keys: KeyFolder,
     pages: PagesMaker | None = None,

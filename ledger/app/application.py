@@ -7,7 +7,7 @@ from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Self
 
-from ledger.app.context import Context, LogReporter, Reporter
+from ledger.app.context import Context, Reporter
 from ledger.settings.installation import Settings, load_settings
 
 if TYPE_CHECKING:
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
     from ledger.app.plans import Plans
+    from ledger.app.runs import Runs
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
 
@@ -42,7 +43,7 @@ class Application:
         Raises:
             ConfigurationError: The settings are invalid.
         """
-        async with aclosing(Context(settings or load_settings(), reporter or LogReporter())) as context:
+        async with aclosing(Context(settings or load_settings(), reporter)) as context:
             yield cls(context)
 
     @cached_property
@@ -51,6 +52,13 @@ class Application:
         from ledger.app.plans import Plans
 
         return Plans(self.context)
+
+    @cached_property
+    def runs(self) -> Runs:
+        """Commit, apply, control and read runs."""
+        from ledger.app.runs import Runs
+
+        return Runs(self.context)
 
     @cached_property
     def audit(self) -> Audit:

@@ -30,7 +30,7 @@ logger = logging.getLogger("ledger.app")
 
 
 class Reporter(Protocol):
-    """Receives notices and progress while a use case runs. Messages are complete sentences."""
+    """Receives notices and progress while a use case runs."""
 
     def info(self, message: str) -> None:
         """Report what is happening, such as the reason for a wait."""
@@ -65,10 +65,12 @@ class LedgerMissingError(ConfigurationError):
 class Context:
     """The settings, reporter and database connections of an open application."""
 
-    def __init__(self, settings: Settings, reporter: Reporter) -> None:
+    def __init__(
+        self, settings: Settings, reporter: Reporter | None = None, *, ledger: ApiLedger | None = None
+    ) -> None:
         self.settings = settings
-        self.reporter = reporter
-        self._ledger: ApiLedger | None = None
+        self.reporter = reporter or LogReporter()
+        self._ledger = ledger
         self._lock = asyncio.Lock()
 
     async def get_dsns(self) -> Dsns:

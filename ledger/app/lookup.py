@@ -116,10 +116,19 @@ def get_replan_command(root: Path, run: str) -> str:
 
 
 async def find_run_binding(ledger: ApiLedger, run_id: str) -> BindingRow:
-    """Return the binding that a run was committed to, or raise ``RunNotFoundError``."""
-    for row in await ledger.list_bindings():
-        if await ledger.get_run_commit(row.id, run_id) is not None:
-            return row
+    """Return the binding that a run was last committed to, or raise ``RunNotFoundError``."""
+    return (await find_run_bindings(ledger, run_id))[-1]
+
+
+async def find_run_bindings(ledger: ApiLedger, run_id: str) -> list[BindingRow]:
+    """Return the bindings of a run in the order of its commits, or raise ``RunNotFoundError``.
+
+    There are several if a plan was committed again with ``allow_destination_change``.
+    """
+    rows = await ledger.list_bindings()
+    times = {row.id: commit.committed_at for row in rows if (commit := await ledger.get_run_commit(row.id, run_id))}
+    if times:
+        return sorted((row for row in rows if row.id in times), key=lambda row: times[row.id])
     committed = [row.run_id for row in await ledger.list_runs(before=None, limit=_MAX_CANDIDATES)]
     raise RunNotFoundError(
         f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
@@ -147,15 +156,13 @@ def parse_url_option(url: str) -> str:
 async def select_bindings(
     ledger: ApiLedger, url: str | None, branch: str | None, run_id: str | None = None
 ) -> list[BindingRow]:
-    """Return the binding of a run, or all bindings that match ``url`` and ``branch``.
+    """Return the bindings that match ``url`` and ``branch`` and, if given, have the run ``run_id``.
 
     Raises:
         UsageError: ``url`` or ``branch`` is given and matches nothing.
         RunNotFoundError: The run has not been committed.
     """
-    if run_id is not None:
-        return [await find_run_binding(ledger, run_id)]
-    rows = await ledger.list_bindings()
+    rows = await (ledger.list_bindings() if run_id is None else find_run_bindings(ledger, run_id))
     url = None if url is None else parse_url_option(url)
     matches = [row for row in rows if url in (None, row.url) and branch in (None, row.branch)]
     if not matches and (url is not None or branch is not None):

@@ -14,7 +14,7 @@ from consumers.service.status import StatusServer
 from consumers.service.supervisor import Component
 from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
-from ledger.app.apply import new_writer
+from ledger.app.apply import create_writer
 from ledger.app.context import Context, get_embedded_server
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.plan.storage.private_copy import get_temp_folder
@@ -96,15 +96,14 @@ class ServiceRunner:
             dsn=dsns.writer,
             declared=bindings,
             writers=[
-                new_writer(
-                    self._settings,
-                    dsns,
+                create_writer(
+                    self._context,
+                    dsns.writer,
                     binding,
-                    None,
-                    turns=balancer,
-                    bell=listener,
+                    balancer=balancer,
+                    listener=listener,
                     observe=metrics.create_progress_observer(binding),
-                    recorded=metrics.create_append_observer(binding),
+                    on_append=metrics.create_append_observer(binding),
                 )
                 for binding in bindings
                 if writers

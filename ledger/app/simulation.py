@@ -24,6 +24,7 @@ from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.state.errors import DryRunRefusedError
 from ledger.app.context import Context, build_infrahub_settings
 from ledger.app.lookup import find_run_directory, get_run_name, require_kind, select_binding
+from ledger.app.submit import Submitter
 from ledger.audit.history.window import Bound, resolve_upper_bound
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
@@ -89,6 +90,9 @@ class Simulation:
         config_file: Path | None = None,
         schema_file: Path | None = None,
         kind: str | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        allow_destination_change: bool = False,
     ) -> DryRunResult:
         """Apply a saved plan to an in-memory copy of its destination.
 
@@ -98,6 +102,9 @@ class Simulation:
             config_file: The sync's configuration file, if it has moved.
             schema_file: A saved response of ``GET /api/schema``. With it, the destination is not contacted.
             kind: Keep only the effects on this kind. All operations are still run and counted.
+            url: The destination to copy, selected as for a commit.
+            branch: The branch to copy.
+            allow_destination_change: Accept another destination than the plan's.
 
         Raises:
             DryRunRefusedError: The writer would refuse the plan before its first write.
@@ -105,14 +112,16 @@ class Simulation:
         """
         run_dir = find_run_directory(self._settings.cache_dir, run)
         artifact = parse_artifact(read_raw_artifact(run_dir))
+        policy = Policy(allow_destination_change=allow_destination_change)
         commit = build_commit(
             run_dir,
             actor="dry-run",
             reason="",
-            policy=Policy(),
+            policy=policy,
             clock=lambda: datetime.now(UTC),
             expected_checksum=expected_checksum,
             configuration=config_file,
+            select_binding=lambda planned: Submitter(self._context).select_destination(planned, url, branch, policy),
         )
         require_kind(kind, {operation.kind for operation in artifact.operations})
         baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file)

@@ -1,224 +1,353 @@
-"""Delivers a commit to the writer: into the inbox, or to the topic from which an intake moves it there.
+"""The one path by which the command line, the HTTP API, the dashboard and Python callers submit commands.
 
-From the inbox on, both ways are the same. They differ in when the result is known: the inbox says at once what
-became of a commit, a broker only that it has the message.
+A commit goes into the inbox, or to a Kafka topic from which an intake moves it there. Resume and stop commands always
+go into the inbox.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
-from dataclasses import dataclass
+import getpass
+import os
+from collections.abc import Mapping
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from uuid import UUID
 
-from rich.text import Text
+from consumers.writer.state.errors import AliasRecordedError, DestinationBindingMismatchError
+from ledger.app.context import Context, LogReporter, ledger_exists
+from ledger.app.lookup import (
+    RunNotFoundError,
+    find_run_bindings,
+    find_run_directory,
+    parse_run_id,
+    parse_url_option,
+    read_plan_origin,
+)
+from ledger.app.queries.errors import IdempotencyConflictError, build_not_found_error
+from ledger.app.queries.models import Receipt
+from ledger.app.queries.runs import build_open_command, is_served
+from ledger.app.validation import validate_command
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.events.commit import PlanCommit, Policy, PolicyChanges
+from ledger.runtime import spans
+from ledger.store.queries import records
+from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
+from producers.runs.commit import build_commit, store_run
 
-from ledger.app.context import ledger_exists, open_ledger
-from ledger.cli.terminal.output import stderr
-from ledger.core.errors import ApplyLedgerError
-from ledger.core.exit_codes import ExitCode
-from ledger.events.commit import Policy
 
-if TYPE_CHECKING:
-    from ledger.core.binding import DestinationBinding
-    from ledger.settings.installation import Settings
-    from ledger.store.ledger import Ledger
+class Submitter:
+    """Submits commit, resume and stop commands. Submitting the same command twice is safe (G7).
 
+    Every method checks ``reason`` and ``actor`` with :func:`ledger.app.validation.validate_command`. The actor defaults
+    to the current user.
 
-async def binding_to_write(settings: Settings, ledger: Ledger, named: DestinationBinding) -> DestinationBinding:
-    """The binding under which a declared destination is committed to and written, whichever of its names is given.
-
-    Raises:
-        ConfigurationError: it is not declared.
-        AliasRecordedError: the ledger already keeps it under another of its names: two writers could serve one server.
+    With ``remote``, commands come from another machine: this process's environment does not select their destination,
+    and a missing plan does not reveal local paths.
     """
-    from consumers.writer.state.errors import AliasRecordedError
 
-    destination = settings.declared(named)
-    for alias in destination.other_names:
-        if await ledger.get_binding(alias) is not None:
-            raise AliasRecordedError(destination.binding, alias)
-    return destination.binding
+    def __init__(self, context: Context, *, remote: bool = False) -> None:
+        self._context = context
+        self._settings = context.settings
+        self._remote = remote
+        self._reporter = LogReporter() if remote else context.reporter
+        self._environ: Mapping[str, str] = {} if remote else os.environ
 
+    async def commit(
+        self,
+        run: str,
+        *,
+        expected_checksum: str | None,
+        reason: str = "",
+        actor: str | None = None,
+        policy: Policy | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        config_file: Path | None = None,
+        traceparent: str | None = None,
+    ) -> Receipt:
+        """Queue a saved plan for the writer of its destination.
 
-if TYPE_CHECKING:
-    from uuid import UUID
+        Args:
+            run: ``<sync-name>/<run-id>``, or just the run ID.
+            expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
+            reason: Why the plan is applied.
+            actor: Who applies it.
+            policy: How the writer handles unknown outcomes, crashes, overlaps and a stale plan.
+            url: The destination to write to. Defaults to ``INFRAHUB_ADDRESS``, then to the plan's destination.
+            branch: The branch to write to. Defaults to the plan's branch.
+            config_file: The sync's configuration file, if it has moved since planning.
+            traceparent: The W3C trace context to continue. Defaults to ``TRACEPARENT``.
 
-    from ledger.events.commit import PlanCommit, PolicyChanges
-    from ledger.settings.installation import Settings
-    from ledger.store.ledger import Ledger
-    from ledger.store.queries.records import BindingRow, MessageLocation, Receipt
+        Raises:
+            DestinationBindingMismatchError: The plan is for another destination, and the policy does not allow that.
+            ConfigurationError: The destination is not declared.
+            ApplyLedgerError: The plan is missing, altered or not the reviewed one, or it could not be delivered.
+        """
+        await asyncio.to_thread(self._validate, run, reason, actor, config_file)
+        policy = policy or Policy()
+        with spans.span("commit", kind="producer", parent=traceparent or self._environ.get("TRACEPARENT")) as span:
+            commit = await asyncio.to_thread(
+                build_commit,
+                self._find_plan(run),
+                actor=actor or get_current_user(),
+                reason=reason,
+                policy=policy,
+                clock=lambda: datetime.now(UTC),
+                expected_checksum=expected_checksum and "".join(expected_checksum.split()).lower(),
+                configuration=config_file,
+                select_binding=lambda planned: self.select_destination(planned, url, branch, policy),
+                traceparent=span.traceparent or traceparent,
+            )
+            span.set_attribute("apply_ledger.run_id", commit.run_id)
+            declared = self._settings.declared(commit.binding).binding
+            return await self._deliver(commit.model_copy(update={"binding": declared}))
 
-_LOOK_EVERY = 0.1
-_SAY_AFTER = 3.0
+    async def resume(
+        self,
+        run: str,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        policy: PolicyChanges | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        binding_id: int | None = None,
+        command_id: UUID | None = None,
+    ) -> Receipt:
+        """Queue a stopped, failed, interrupted or refused run to continue from its first unfinished operation.
 
+        Args:
+            run: ``<sync-name>/<run-id>``, or just the run ID.
+            reason: Why the run is resumed.
+            actor: Who resumes it.
+            policy: Changes to the policy of the commit.
+            url: The destination that the run was committed to. Defaults to ``INFRAHUB_ADDRESS``.
+            branch: The branch that the run was committed to.
+            binding_id: Identifies the destination instead of ``url`` and ``branch``.
+            command_id: An idempotency key. Using it for a different command raises ``IdempotencyConflictError``.
+        """
+        await asyncio.to_thread(self._validate, run, reason, actor)
+        run_id, actor = parse_run_id(run), actor or get_current_user()
+        row = await self._find_binding(run_id, url or self._get_address(), branch, binding_id)
+        await self._require_single_binding(row.binding)
+        ledger = await self._context.get_ledger()
+        commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
+        merged = (policy or PolicyChanges()).apply_to(Policy() if commit is None else commit.policy)
+        stored = await ledger.submit_resume(
+            row.id, run_id=run_id, by=actor, reason=reason, policy=merged, command_id=command_id
+        )
+        body = {"by": actor, "reason": reason, "policy": merged.model_dump(mode="json")}
+        await self._check_duplicate(row, stored, command_id, body)
+        return await self._build_receipt(row, run_id, stored)
 
-class CommitNotTakenError(ApplyLedgerError):
-    """The commit is on its topic, and no intake has taken it yet; it is not lost."""
+    async def stop(
+        self,
+        run: str,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        binding_id: int | None = None,
+        command_id: UUID | None = None,
+    ) -> Receipt:
+        """Ask the writer to stop a run after the operation in flight. Nothing is rolled back.
 
-    exit_code: ClassVar[ExitCode] = ExitCode.BUSY
+        The arguments are those of :meth:`resume`, except that ``url`` has no default.
+        """
+        await asyncio.to_thread(self._validate, run, reason, actor)
+        run_id, actor = parse_run_id(run), actor or get_current_user()
+        row = await self._find_binding(run_id, url, branch, binding_id)
+        ledger = await self._context.get_ledger()
+        stored = await ledger.submit_stop(row.id, run_id=run_id, by=actor, reason=reason, command_id=command_id)
+        await self._check_duplicate(row, stored, command_id, {"by": actor, "reason": reason})
+        return await self._build_receipt(row, run_id, stored)
 
+    def _validate(self, run: str, reason: str, actor: str | None, config_file: Path | None = None) -> None:
+        try:
+            path = config_file or read_plan_origin(self._find_plan(run)).configuration
+        except ApplyLedgerError:  # A run can be resumed or stopped from a host that does not have its files.
+            path = None
+        validate_command(self._settings, reason=reason, actor=actor, config_file=Path(path) if path else None)
 
-class PublishedCommitRefusedError(ApplyLedgerError):
-    """The intake recorded that this commit cannot become an order; nothing is written."""
+    def _find_plan(self, run: str) -> Path:
+        try:
+            return find_run_directory(self._settings.cache_dir, run)
+        except RunNotFoundError:
+            if not self._remote:
+                raise
+        raise build_not_found_error(
+            f"saved plan {run}", "name it as SOURCE/RUN, and check that it was saved in this server's cache_dir"
+        )
 
-    exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
+    def _get_address(self) -> str | None:
+        return next(filter(None, map(self._environ.get, ADDRESS_VARIABLES)), None)
 
-
-@dataclass(frozen=True, slots=True)
-class PlacedCommit:
-    """A commit and where it is: ``receipt`` from the inbox, or ``place`` on the topic."""
-
-    commit: PlanCommit
-    receipt: Receipt | None = None
-    place: MessageLocation | None = None
-
-    @property
-    def is_new(self) -> bool:
-        """Whether this commit was not in the inbox before."""
-        return self.receipt is None or self.receipt.first
-
-
-async def place_commit(settings: Settings, commit: PlanCommit) -> PlacedCommit:
-    """Publish a commit where Kafka is configured, else write it into the inbox.
-
-    A commit that the inbox holds already is answered by it, also where Kafka is configured: publishing again would only
-    get the same answer later. Where this host has no ledger, a commit is published without asking one.
-
-    Raises:
-        ConfigurationError: the destination is not declared, or what Kafka needs is missing.
-        ArtifactStoreUnavailableError, StoredArtifactConflictError: the run cannot be put where writers look for it.
-        PublishError: it was not published, or whether it was is unknown; doing it again is safe.
-        StoreError: the inbox refused it, or cannot be reached.
-    """
-    if not settings.kafka.is_configured or ledger_exists(settings):
-        async with open_ledger(settings) as ledger:
-            return await place_commit_in(settings, ledger, commit)
-    commit = commit.model_copy(update={"binding": settings.declared(commit.binding).binding})
-    await _into_store(settings, commit)
-    return PlacedCommit(commit, place=await _published(settings, commit))
-
-
-async def place_commit_in(settings: Settings, ledger: Ledger, commit: PlanCommit) -> PlacedCommit:
-    """The same with a ledger that is open; raises as :func:`place_commit`."""
-    commit = await _to_declared(settings, ledger, commit)
-    if not settings.kafka.is_configured:
-        await _into_store(settings, commit)
-        return PlacedCommit(commit, await ledger.submit_commit(await ledger.register_binding(commit.binding), commit))
-    receipt = await _answered_before(ledger, commit)
-    if receipt is not None:
-        return PlacedCommit(commit, receipt)
-    await _into_store(settings, commit)
-    return PlacedCommit(commit, place=await _published(settings, commit))
-
-
-async def _into_store(settings: Settings, commit: PlanCommit) -> None:
-    """Store a run where writers look for it, before it is committed."""
-    root = settings.artifact_root
-    if isinstance(root, Path):
-        return
-    from producers.runs.commit import store_run
-
-    if await asyncio.to_thread(store_run, root, settings.cache_dir, commit):
-        stderr.print(f"run {commit.run_id} is stored at {root}/{commit.artifact}")
-
-
-async def order_resume(
-    settings: Settings,
-    ledger: Ledger,
-    row: BindingRow,
-    run_id: str,
-    *,
-    by: str,
-    reason: str,
-    changes: PolicyChanges,
-    command_id: UUID | None = None,
-) -> tuple[Receipt, Policy]:
-    """Order a run to be resumed under the policy of its commit with these changes, if its destination is declared here.
-
-    Returns:
-        The receipt, and the policy.
-
-    Raises:
-        ConfigurationError: the destination is not declared.
-        StoreError: the inbox refused it, or cannot be reached.
-    """
-    await binding_to_write(settings, ledger, row.binding)
-    commit = await ledger.get_run_commit(row.id, run_id)  # none, and the order below is refused by name
-    policy = changes.apply_to(Policy() if commit is None else commit.policy)
-    receipt = await ledger.submit_resume(
-        row.id, run_id=run_id, by=by, reason=reason, policy=policy, command_id=command_id
-    )
-    return receipt, policy
-
-
-async def until_taken(settings: Settings, placed: PlacedCommit) -> None:
-    """Wait until the inbox holds a published commit; at once where it does.
-
-    Raises:
-        PublishedCommitRefusedError: an intake refused it; its findings are named.
-        CommitNotTakenError: no intake did anything with it in time.
-    """
-    if placed.place is None:
-        return
-    began, said = time.monotonic(), False
-    async with open_ledger(settings) as ledger:
-        while not await _is_taken(ledger, placed.commit):
-            reason = await ledger.get_message_refusal(placed.place)
-            if reason is not None:
-                raise _refused(placed.commit, placed.place, reason)
-            waited = time.monotonic() - began
-            if waited > settings.kafka.taken_within:
-                raise _not_taken(placed.commit, placed.place, waited)
-            if waited > _SAY_AFTER and not said:
-                said = True
-                stderr.print(
-                    Text.assemble(
-                        ("waiting: ", "yellow"),
-                        f"the commit is message {placed.place}; an intake (`apply-ledger work`) takes it from there",
-                    )
+    def select_destination(
+        self, planned: DestinationBinding | None, url: str | None, branch: str | None, policy: Policy
+    ) -> DestinationBinding | None:
+        """Return the destination that :meth:`commit` would use, or None for the one in the plan (C27, C28)."""
+        address, default_branch = url or self._get_address(), self._environ.get(BRANCH_VARIABLE)
+        url = parse_url_option(address) if address else None
+        if planned is None:
+            return DestinationBinding(url=url, branch=branch or default_branch or DEFAULT_BRANCH) if url else None
+        if not branch and default_branch and default_branch != planned.branch:
+            # The variable is only a default, which --branch or the sync's file may have overridden during planning.
+            conflict = f"The plan is for branch {planned.branch!r}, but {BRANCH_VARIABLE} is {default_branch!r}."
+            if policy.allow_destination_change:
+                raise UsageError(
+                    conflict,
+                    checked="the branch to write to",
+                    expected=planned.branch,
+                    found=default_branch,
+                    next_action="choose one with --branch",
                 )
-            await asyncio.sleep(_LOOK_EVERY)
+            self._reporter.warning(f"{conflict} The plan's branch takes precedence.")
+        original = self._settings.recorded_as(planned)
+        target = self._settings.recorded_as(DestinationBinding(url=url or planned.url, branch=branch or planned.branch))
+        if target == original:
+            if policy.allow_destination_change:
+                self._reporter.warning(f"No other destination is named, so the plan goes to {original}.")
+            return None
+        if not policy.allow_destination_change:
+            raise DestinationBindingMismatchError(
+                f"The plan was created for {original}, not for {target}.",
+                checked="the plan's destination",
+                expected=str(target),
+                found=str(original),
+                next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
+            )
+        self._reporter.warning(f"The plan was created for {original} and goes to {target} instead.")
+        return target
+
+    async def _get_binding(self, binding_id: int) -> records.BindingRow:
+        ledger = await self._context.get_ledger()
+        row = await ledger.get_binding_by_id(binding_id)
+        if row is None:
+            raise build_not_found_error(f"binding {binding_id}", "list the bindings: GET /api/v1/bindings")
+        return row
+
+    async def _find_binding(
+        self, run_id: str, url: str | None, branch: str | None, binding_id: int | None = None
+    ) -> records.BindingRow:
+        """Return the one binding of a committed run that matches the arguments."""
+        ledger = await self._context.get_ledger()
+        if binding_id is not None:
+            return await self._get_binding(binding_id)
+        rows = await find_run_bindings(ledger, run_id)
+        url, resolve = url and parse_url_option(url), self._settings.recorded_as
+        matches = [
+            row
+            for row in rows
+            if resolve(row.binding) == resolve(DestinationBinding(url=url or row.url, branch=branch or row.branch))
+        ]
+        if len(matches) == 1:
+            return matches[0]
+        committed = " and ".join(str(row.binding) for row in rows)
+        requested = f"{url or 'any url'} [{branch or 'any branch'}]"
+        raise UsageError(
+            f"Run {run_id} was committed to {committed}{'' if matches else f', not to {requested}'}.",
+            checked=f"the destination of run {run_id}",
+            expected=f"one match for {requested}",
+            found=str(len(matches)),
+            next_action="name the run's destination with --url and --branch",
+        )
+
+    async def _require_single_binding(self, binding: DestinationBinding) -> None:
+        """Check that a destination is declared and not also recorded under an alias, with a second writer (G2)."""
+        destination = self._settings.declared(binding)
+        ledger = await self._context.get_ledger()
+        for alias in destination.other_names:
+            if await ledger.get_binding(alias) is not None:
+                raise AliasRecordedError(destination.binding, alias)
+
+    async def _deliver(self, commit: PlanCommit) -> Receipt:
+        """Publish a commit if Kafka is configured and the inbox does not have it yet. Otherwise submit it directly."""
+        use_kafka = self._settings.kafka.is_configured
+        if use_kafka and not ledger_exists(self._settings):
+            return await self._publish(commit, None)
+        await self._require_single_binding(commit.binding)
+        ledger = await self._context.get_ledger()
+        row = await ledger.get_binding(commit.binding)
+        earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)
+        if not use_kafka:
+            await self._upload(commit)
+        elif earlier is None:
+            return await self._publish(commit, row)
+        row = row or await self._get_binding(await ledger.register_binding(commit.binding))
+        stored = await ledger.submit_commit(row.id, commit)
+        if earlier is not None and commit.policy not in (earlier.policy, Policy()):
+            self._reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
+        return await self._build_receipt(row, commit.run_id, stored)
+
+    async def _upload(self, commit: PlanCommit) -> None:
+        """Copy the plan to the artifact store, if one is configured."""
+        store = self._settings.artifact_root
+        if not isinstance(store, Path) and await asyncio.to_thread(store_run, store, self._settings.cache_dir, commit):
+            self._reporter.info(f"Run {commit.run_id} is stored at {store}/{commit.artifact}")
+
+    async def _publish(self, commit: PlanCommit, row: records.BindingRow | None) -> Receipt:
+        from producers.runs.publish import CommitPublisher  # The Kafka client is slow to import.
+
+        await self._upload(commit)
+        async with CommitPublisher(self._settings.kafka.publish_settings()) as publisher:
+            location = await publisher.publish(commit)
+        return Receipt(
+            run_id=commit.run_id,
+            commit_id=commit.commit_id,
+            plan_checksum=commit.plan_checksum,
+            binding=commit.binding,
+            binding_id=None if row is None else row.id,
+            command_id=None,
+            first=None,
+            position=None,
+            message=str(location),
+            served=None,
+        )
+
+    async def _check_duplicate(
+        self, row: records.BindingRow, stored: records.Receipt, command_id: UUID | None, body: Mapping[str, object]
+    ) -> None:
+        """Report a command that was submitted before, and reject a reused idempotency key."""
+        ledger = await self._context.get_ledger()
+        earlier = None if stored.first else await ledger.get_command(row.id, stored.command_id)
+        if earlier is None:
+            return
+        if stored.command_id == command_id and dict(earlier.body) != body:
+            raise IdempotencyConflictError(
+                "The idempotency key was already used for a different request.",
+                checked="the header Idempotency-Key",
+                expected="the same request as before",
+                found="a different request",
+                next_action="use a new key for each command",
+            )
+        self._reporter.info(
+            f"A {earlier.kind} of run {earlier.run_id} was already requested"
+            f" ({build_open_command(earlier).describe()}). This request was not recorded."
+        )
+
+    async def _build_receipt(self, row: records.BindingRow, run_id: str, stored: records.Receipt) -> Receipt:
+        ledger = await self._context.get_ledger()
+        commit = await ledger.get_run_commit(row.id, run_id)
+        return Receipt(
+            run_id=run_id,
+            commit_id=None if commit is None else commit.commit_id,
+            plan_checksum=None if commit is None else commit.plan_checksum,
+            binding=row.binding,
+            binding_id=row.id,
+            command_id=str(stored.command_id),
+            first=stored.first,
+            position=stored.position,
+            message=None,
+            served=await is_served(ledger, row),
+        )
 
 
-async def _to_declared(settings: Settings, ledger: Ledger, commit: PlanCommit) -> PlanCommit:
-    return commit.model_copy(update={"binding": await binding_to_write(settings, ledger, commit.binding)})
-
-
-async def _answered_before(ledger: Ledger, commit: PlanCommit) -> Receipt | None:
-    row = await ledger.get_binding(commit.binding)
-    if row is None or await ledger.get_run_commit(row.id, commit.run_id) is None:
-        return None
-    return await ledger.submit_commit(row.id, commit)
-
-
-async def _published(settings: Settings, commit: PlanCommit) -> MessageLocation:
-    from producers.runs.publish import CommitPublisher
-
-    async with CommitPublisher(settings.kafka.publish_settings()) as publisher:
-        return await publisher.publish(commit)
-
-
-async def _is_taken(ledger: Ledger, commit: PlanCommit) -> bool:
-    row = await ledger.get_binding(commit.binding)
-    return row is not None and await ledger.get_run_commit(row.id, commit.run_id) is not None
-
-
-def _refused(commit: PlanCommit, place: MessageLocation, reason: str) -> PublishedCommitRefusedError:
-    return PublishedCommitRefusedError(
-        checked=f"the commit of run {commit.run_id}, message {place}",
-        expected="that the intake takes it",
-        found=reason,
-        next_action="fix the stated cause, then commit again; nothing was written",
-    )
-
-
-def _not_taken(commit: PlanCommit, place: MessageLocation, seconds: float) -> CommitNotTakenError:
-    return CommitNotTakenError(
-        checked=f"the commit of run {commit.run_id}, message {place}",
-        expected="that an intake takes it into the inbox",
-        found=f"no intake has taken it within {seconds:.0f} s",
-        next_action="start `apply-ledger work` with these brokers; the commit waits on its topic, and committing it"
-        " again is one order",
-    )
+def get_current_user() -> str:
+    """Return the login name of this process, or "unknown"."""
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):
+        return "unknown"

@@ -1,106 +1,151 @@
-"""Orders that have to say why: where an installation wants a change number with each."""
+"""Checks of the reason and the actor of a command. Both are stored in the ledger and can never be removed."""
 
 from __future__ import annotations
 
+import configparser
+import json
 import os
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote, unquote_plus
 
 from pydantic import SecretStr
 
+from consumers.infrahub.client.redaction import Redactor
+from ledger.app.context import get_embedded_server
 from ledger.app.tokens import SHAPE
-from ledger.core.errors import ConfigurationError, SecretInTextError, UsageError
+from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.settings.installation import Settings
+from producers.config.loader import load_configuration
+from producers.config.settings import expand_variables
+
+_MIN_SUBSTRING_LENGTH = 8
+"""Shorter secrets match only as whole words, because they can occur inside ordinary ones."""
+_MIN_WORD_LENGTH = 4
+
+_SECRET_NAME = re.compile(r"(PASSWORD|PASSWD|SECRET|TOKEN|(API|ACCESS|SECRET)_?KEY)$", re.IGNORECASE)
+_URL_PASSWORD = re.compile(r"(?:^|://)[^\s/:@]*:(?!//)(\S+)@|[?&](?:ssl)?password=([^&\s]+)")
+_PGPASS_PASSWORD = re.compile(r"^(?:(?:\\.|[^:\\\n])*:){4}(.+)$", re.MULTILINE)
 
 
 class ReasonRequiredError(UsageError):
-    """An order has no reason, and this installation takes none without (``require_reason``)."""
+    """This installation requires a reason for every command."""
 
 
-def require_reason(settings: Settings, reason: str) -> None:
-    """Refuse an order without a reason where the settings want one.
+def validate_command(
+    settings: Settings, *, reason: str, actor: str | None = None, config_file: Path | None = None
+) -> None:
+    """Check the free text of a commit, resume or stop command.
+
+    Args:
+        settings: The installation's settings.
+        reason: The reason to record.
+        actor: The actor to record, if the caller named one.
+        config_file: The sync's configuration, whose credentials are secrets too.
 
     Raises:
-        ReasonRequiredError: it has none.
+        ReasonRequiredError: The reason is empty and ``require_reason`` is set.
+        SecretInTextError: A text contains a credential that this process has access to (G12).
+        UsageError: A text cannot be stored.
     """
     if settings.require_reason and not reason.strip():
         raise ReasonRequiredError(
-            checked="the reason of the order",
-            expected="one, such as the number of a change: the settings have require_reason",
+            "A reason is required, because require_reason is set.",
+            checked="the reason",
+            expected="text, such as a change number",
             found="none",
-            next_action="give it with --reason, or in the field Reason",
+            next_action="give one with --reason, or in the reason field",
         )
-
-
-_LEAST = 8
-"""Characters of a secret from which on it is looked for: a shorter one may be part of any word."""
-
-
-_OF_OBJECT_STORES = ("AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-
-
-def refuse_secrets(settings: Settings, *, config_file: Path | None = None, **words: str | None) -> None:
-    """Refuse words with a credential in them, in whatever spelling.
-
-    Args:
-        settings: of this installation.
-        config_file: of a sync, whose own token is a secret too.
-        words: what was given, by the name of its option.
-
-    Raises:
-        SecretInTextError: names the option, never the value.
-    """
-    from consumers.infrahub.client.redaction import Redactor
-
-    redactor = Redactor(secret for secret in _known(settings, config_file) if len(secret) >= _LEAST)
-    for option, text in words.items():
-        if text and (redactor.contains_secret(text) or SHAPE.search(text)):
+    secrets = {secret.strip() for secret in _find_secrets(settings, config_file)} if reason or actor else set()
+    for name, text in (("reason", reason), ("actor", actor or "")):
+        if re.search("[\0\ud800-\udfff]", text):
+            raise UsageError(
+                f"The {name} is not valid UTF-8 text.",
+                checked=f"--{name}",
+                expected="text in UTF-8",
+                found="NUL, or bytes that are not UTF-8",
+                next_action="check the locale of this terminal",
+            )
+        if _contains_secret(text, secrets):
             raise SecretInTextError(
-                checked=f"--{option}",
-                expected="text without a credential: it is kept in the ledger for ever",
-                found="a token of a destination or of the API, or a password of the database or the brokers",
-                next_action="write it without the credential; if others have seen that text, change the credential",
+                f"The {name} contains a password or token, which would stay in the ledger forever.",
+                checked=f"--{name}",
+                expected="text without a credential",
+                found="a credential",
+                next_action="remove the credential, and replace it if others have seen the text",
             )
 
 
-def _known(settings: Settings, config_file: Path | None) -> Iterator[str]:
-    yield os.environ.get("INFRAHUB_API_TOKEN", "").strip()
+def _contains_secret(text: str, secrets: set[str]) -> bool:
+    long_secrets = {secret for secret in secrets if len(secret) >= _MIN_SUBSTRING_LENGTH}
+    if SHAPE.search(text) or Redactor(long_secrets).contains_secret(text):
+        return True
+    words = (secret for secret in secrets - long_secrets if len(secret) >= _MIN_WORD_LENGTH)
+    return any(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", text) for word in words)
+
+
+def _find_secrets(settings: Settings, config_file: Path | None) -> Iterator[str]:
+    """Yield every credential available to this process. Unreadable ones are reported where they are needed."""
+    yield from _extract_secrets(os.environ)
+    yield from _extract_secrets({"dsn": settings.dsn, "admin_dsn": settings.admin_dsn})
+    yield from _read_credential_files()
+    for name in ("OTEL_EXPORTER_OTLP_HEADERS", "OTEL_EXPORTER_OTLP_TRACES_HEADERS"):
+        headers = unquote(os.environ.get(name, ""))
+        yield from re.findall(r"(?i)(?:auth|key|token|team)[^=,]*=(?:\w+ )?([^,]+)", headers)
     for destination in settings.destination:
-        try:
+        with suppress(ApplyLedgerError):
             yield destination.token(os.environ).get_secret_value()
-        except ConfigurationError:
-            continue  # its absence is reported where the token is needed
-    try:
-        password = settings.kafka.known_password()
-    except ConfigurationError:
-        password = None  # reported where the brokers are needed
-    if password is not None:
-        yield password.get_secret_value()
-    for dsn in (settings.dsn, settings.admin_dsn):
-        yield from _password(dsn)
-    yield from filter(None, (os.environ.get(name) for name in _OF_OBJECT_STORES))
+    with suppress(ApplyLedgerError):
+        yield from _extract_secrets({"password": settings.kafka.known_password()})
+    if settings.dsn is None:
+        with suppress(ApplyLedgerError, OSError, ValueError):
+            yield from json.loads(get_embedded_server(settings).status().credentials.read_bytes()).values()
     if config_file is not None:
-        yield from _token_of_sync(config_file)
+        with suppress(ApplyLedgerError):
+            config = load_configuration(config_file).config
+            for name, value in (*config.source.settings.items(), *config.destination.settings.items()):
+                with suppress(ApplyLedgerError):
+                    yield from _extract_secrets(expand_variables({name: value}, os.environ))
 
 
-def _password(dsn: SecretStr | None) -> Iterator[str]:
+def _extract_secrets(values: Mapping[str, object]) -> Iterator[str]:
+    """Yield the values that are named like credentials, and the passwords in URLs."""
+    for name, value in values.items():
+        text = value.get_secret_value() if isinstance(value, SecretStr) else value
+        if not isinstance(text, str):
+            continue
+        if _SECRET_NAME.search(name) and text.lower() not in ("true", "false"):
+            yield text
+        for in_user_info, in_query in _URL_PASSWORD.findall(text):
+            yield from (in_user_info, unquote(in_user_info), in_query, unquote_plus(in_query))
+        for path in re.findall(r"[?&]passfile=([^&]+)", text):
+            yield from _read_pgpass(unquote(path))
+
+
+def _read_credential_files() -> Iterator[str]:
+    """Yield the secrets in the files that the PostgreSQL and S3 clients read."""
+    yield from _read_pgpass(os.environ.get("PGPASSFILE") or "~/.pgpass")
+    yield _read_optional_file(os.environ.get("AWS_WEB_IDENTITY_TOKEN_FILE") or os.devnull)
+    for variable, default in (
+        ("PGSERVICEFILE", "~/.pg_service.conf"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
+        ("AWS_CONFIG_FILE", "~/.aws/config"),
+    ):
+        parser = configparser.RawConfigParser(strict=False)
+        with suppress(configparser.Error):
+            parser.read_string(_read_optional_file(os.environ.get(variable) or default))
+        for section in parser.values():
+            yield from _extract_secrets(section)
+
+
+def _read_pgpass(path: str) -> list[str]:
+    return [re.sub(r"\\(.)", r"\1", password) for password in _PGPASS_PASSWORD.findall(_read_optional_file(path))]
+
+
+def _read_optional_file(path: str) -> str:
     try:
-        password = None if dsn is None else urlsplit(dsn.get_secret_value()).password
-    except ValueError:
-        return  # no address; reported where the database is opened
-    if password:
-        yield unquote(password)
-
-
-def _token_of_sync(config_file: Path) -> Iterator[str]:
-    from producers.config.binding import TOKEN_VARIABLE, resolve_token
-    from producers.config.loader import load_configuration
-
-    environ = {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
-    try:
-        token = resolve_token(load_configuration(config_file).config, environ=environ)
-    except ConfigurationError:
-        return  # what is wrong with the file is reported where it is used
-    if token is not None:
-        yield token.get_secret_value()
+        return Path(os.path.expanduser(path)).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""

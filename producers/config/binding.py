@@ -40,13 +40,6 @@ def resolve_binding(
     )
 
 
-def resolve_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
-    """Return the destination's token from the environment or else the file, or None."""
-    if environ.get(TOKEN_VARIABLE):
-        return SecretStr(environ[TOKEN_VARIABLE])
-    return resolve_file_token(config, environ=environ)
-
-
 def resolve_file_token(config: SyncConfiguration, *, environ: Mapping[str, str]) -> SecretStr | None:
     """Return the token in the file, or None. ``INFRAHUB_API_TOKEN`` is no fallback: it may be for another server."""
     settings = expand_variables(

@@ -33,7 +33,7 @@ def build_commit(
     clock: Callable[[], datetime],
     expected_checksum: str | None = None,
     configuration: Path | None = None,
-    binding: DestinationBinding | None = None,
+    select_binding: Callable[[DestinationBinding | None], DestinationBinding | None] | None = None,
     traceparent: str | None = None,
 ) -> PlanCommit:
     """Return the commit for the plan in a run directory.
@@ -49,7 +49,7 @@ def build_commit(
         clock: Returns the current time as an aware datetime.
         expected_checksum: The checksum that was reviewed. None accepts any.
         configuration: The configuration file. Defaults to the path in ``run.json``.
-        binding: The destination to apply to. Defaults to the one in the manifest.
+        select_binding: Receives the manifest's destination and returns another one to apply to, or None.
         traceparent: The W3C trace context to continue.
 
     Raises:
@@ -76,6 +76,7 @@ def build_commit(
     record = _load_run_record(run_dir, configuration)
     config_version = _verify_config_version(record, manifest, configuration)
     with _report_invalid_fields(manifest):
+        binding = select_binding(manifest.destination_binding) if select_binding else None
         return PlanCommit(
             commit_id=commit_id(manifest.run_id, manifest.plan_checksum),
             run_id=manifest.run_id,
@@ -145,7 +146,7 @@ def _get_planned_binding(manifest: PlanManifest) -> DestinationBinding:
             checked=f"the destination of run {manifest.run_id}",
             expected="a destination_binding in the manifest",
             found="none: the plan was made before it was recorded",
-            next_action="name the destination when committing, or make a fresh plan",
+            next_action="name the destination with --url, or make a fresh plan",
         )
     return manifest.destination_binding
 

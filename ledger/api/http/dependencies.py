@@ -18,11 +18,11 @@ from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import NOBODY_ASKED, require_right
 from ledger.api.http.streaming import HeadWatch, StillWorks
-from ledger.app.commands import Orders
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.follower import ProjectionFollower
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Caller
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.settings.api import ApiLimits
@@ -35,7 +35,7 @@ class ApiService:
     reader: LedgerReader
     follower: ProjectionFollower
     watch: HeadWatch
-    orders: Orders | None
+    orders: Submitter | None
     limits: ApiLimits
     slots: StreamSlots
     metrics: ApiMetrics
@@ -47,7 +47,7 @@ class ApiService:
         """What reads single objects."""
         return ObjectReader(self.reader)
 
-    def require_orders(self) -> Orders:
+    def require_orders(self) -> Submitter:
         """What takes orders.
 
         Raises:

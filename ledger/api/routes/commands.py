@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import Asking, BindingId, RunIdPath, Service
 from ledger.api.http.permissions import BASE
-from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder, order_id_of
+from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.app.queries.models import Receipt
 
 router = APIRouter(prefix=BASE, tags=["orders"])
@@ -29,10 +29,10 @@ _TRACEPARENT = re.compile(r"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a
 
 
 @router.post("/commits", status_code=202, response_model=Receipt, summary="Order a reviewed plan to be applied")
-async def commit(service: Service, caller: Asking, order: CommitOrder, traceparent: Traceparent = None) -> Response:
+async def commit(service: Service, caller: Asking, order: CommitRequest, traceparent: Traceparent = None) -> Response:
     """The same as `apply-ledger commit`. A run is committed once, so the run itself is the key of a repeat."""
     known = traceparent if traceparent and _TRACEPARENT.fullmatch(traceparent) else None
-    return _taken(await service.require_orders().commit(order, actor=caller.actor, traceparent=known))
+    return _taken(await service.require_orders().commit(**dict(order), actor=caller.actor, traceparent=known))
 
 
 @router.post(
@@ -43,12 +43,16 @@ async def resume(
     caller: Asking,
     binding_id: BindingId,
     run_id: RunIdPath,
-    order: ResumeOrder,
+    order: ResumeRequest,
     idempotency_key: IdempotencyKey = None,
 ) -> Response:
     """The same as `apply-ledger resume --no-wait`: from the first operation without a success."""
-    run, command_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
-    return _taken(await service.require_orders().resume(run, order, actor=caller.actor, command_id=command_id))
+    command_id = derive_command_id(caller.token_id, idempotency_key)
+    return _taken(
+        await service.require_orders().resume(
+            run_id, **dict(order), binding_id=binding_id, actor=caller.actor, command_id=command_id
+        )
+    )
 
 
 @router.post("/bindings/{binding_id}/runs/{run_id}/stop", status_code=202, response_model=Receipt, summary="Stop a run")
@@ -57,12 +61,16 @@ async def stop(
     caller: Asking,
     binding_id: BindingId,
     run_id: RunIdPath,
-    order: StopOrder,
+    order: StopRequest,
     idempotency_key: IdempotencyKey = None,
 ) -> Response:
     """The same as `apply-ledger stop`: after the operation in flight. What was written stays."""
-    run, command_id = RunName(binding_id=binding_id, run_id=run_id), order_id_of(caller.token_id, idempotency_key)
-    return _taken(await service.require_orders().stop(run, order, actor=caller.actor, command_id=command_id))
+    command_id = derive_command_id(caller.token_id, idempotency_key)
+    return _taken(
+        await service.require_orders().stop(
+            run_id, **dict(order), binding_id=binding_id, actor=caller.actor, command_id=command_id
+        )
+    )
 
 
 def _taken(receipt: Receipt) -> Response:

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from ledger.core.binding import DestinationBinding
 from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 
@@ -155,8 +156,12 @@ class Receipt(View):
     """An order that is durable, or on its way to be."""
 
     run_id: str
+    commit_id: str | None
+    plan_checksum: str | None
+    binding: DestinationBinding
     binding_id: int | None
     command_id: str | None = Field(description="null where it was published to Kafka and no intake has taken it yet.")
     first: bool | None = Field(description="false where it had come before; nothing changed then.")
     position: int | None
     message: str | None = Field(description="topic/partition/offset, where it was published.")
+    served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")

@@ -73,7 +73,8 @@ async def _serve(
     settings: Settings, host: str, port: int, local: bool, read_only: bool, tls: tuple[Path, Path] | None
 ) -> int:
     from ledger.api.serving import Connections, listen, open_api, serve_until
-    from ledger.app.api_orders import CommandOrders
+    from ledger.app.context import Context
+    from ledger.app.submit import Submitter
     from ledger.audit.checkpoints.keys import KeyFolder
     from ledger.cli.terminal.invocation import create_stop_event
     from ledger.dashboard.application import Dashboard
@@ -83,7 +84,7 @@ async def _serve(
     try:
         dsns = await get_dsns(settings)
         async with await _opened(dsns) as ledger:
-            orders = None if read_only else CommandOrders(settings, ledger)
+            orders = None if read_only else Submitter(Context(settings, ledger=ledger), remote=True)
             connections = Connections(reader=dsns.reader, writer=dsns.writer, projector=dsns.projector)
             opened = open_api(
                 connections,

@@ -1,4 +1,4 @@
-"""The ``--dry-run`` mode of the ``apply`` command."""
+"""The options of ``apply --dry-run``."""
 
 from __future__ import annotations
 
@@ -7,13 +7,10 @@ from typing import Annotated
 
 import typer
 
-from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.output import OutputFormat
-from ledger.cli.terminal.simulation import write_dry_run
 from ledger.cli.terminal.usage import allow_only, require_with
-from ledger.core.exit_codes import ExitCode
 
 _PANEL = "Dry run"
+_DESTINATION_OPTIONS = ("--url", "--branch", "--allow-destination-change")
 _DRY_RUN_OPTIONS = ("--schema", "--detail", "--kind")
 
 DryRunOption = Annotated[
@@ -38,28 +35,6 @@ KindOption = Annotated[
 
 def check_dry_run_options(context: typer.Context) -> None:
     """Raise ``UsageError`` if the options of a dry run and of a real apply are mixed."""
-    allow_only(context, "--dry-run", "--expected-checksum", "--config-file", *_DRY_RUN_OPTIONS)
+    allow_only(context, "--dry-run", "--expected-checksum", "--config-file", *_DESTINATION_OPTIONS, *_DRY_RUN_OPTIONS)
     for option in _DRY_RUN_OPTIONS:
         require_with(context, option, "--dry-run")
-
-
-def run_dry_run(
-    context: typer.Context,
-    run: str,
-    checksum: str | None,
-    config_file: Path | None,
-    output: OutputFormat,
-    *,
-    schema: Path | None,
-    kind: str | None,
-    detail: bool,
-) -> int:
-    """Run a dry run, print its result and return the exit code."""
-    result = call_app(
-        context,
-        lambda app: app.simulation.dry_run(
-            run, expected_checksum=checksum, config_file=config_file, schema_file=schema, kind=kind
-        ),
-    )
-    write_dry_run(result, output, detail=detail)
-    return ExitCode.DONE if result.passed else ExitCode.STOPPED_UNWRITTEN

@@ -19,7 +19,7 @@ from starlette.responses import RedirectResponse, Response
 from ledger.api.http.dependencies import BindingId, RunIdPath
 from ledger.api.http.errors import InvalidRequestError, UnauthenticatedError
 from ledger.api.http.problems import headers_of, problem_of, status_of
-from ledger.app.commands import CommitOrder, ResumeOrder, RunName, StopOrder, order_id_of
+from ledger.app.commands import CommitRequest, ResumeRequest, StopRequest, derive_command_id
 from ledger.app.queries.errors import IdempotencyConflictError
 from ledger.app.queries.run_models import RunDetail
 from ledger.app.tokens import Caller
@@ -68,6 +68,8 @@ class CommitForm(PolicyForm):
 
     run: Annotated[str, Field(max_length=300)] = ""
     expected_checksum: Annotated[str, Field(max_length=300)] = ""
+    url: Annotated[str, Field(max_length=300)] = ""
+    branch: Annotated[str, Field(max_length=300)] = ""
     reason: Annotated[str, Field(max_length=_MOST)] = ""
     form_key: str = ""
 
@@ -101,13 +103,17 @@ async def commit(request: Request, maker: Maker, form: Annotated[CommitForm, For
         # People copy digests in capitals and with blanks in them.
         checksum = "".join(form.expected_checksum.split()).lower()
         order = _order(
-            CommitOrder,
+            CommitRequest,
             run=form.run.strip(),
             expected_checksum=checksum,
+            url=form.url.strip() or None,
+            branch=form.branch.strip() or None,
             reason=form.reason,
             policy=form.document(),
         )
-        receipt = await maker.service.require_orders().commit(order, actor=_caller(request).actor, traceparent=None)
+        receipt = await maker.service.require_orders().commit(
+            **dict(order), actor=_caller(request).actor, traceparent=None
+        )
     except ApplyLedgerError as exc:
         return _commit_form(maker, request, form.model_dump(), exc)
     if receipt.binding_id is None or receipt.command_id is None:
@@ -137,10 +143,11 @@ async def resume(
     caller = _caller(request)
     try:
         await maker.service.require_orders().resume(
-            RunName(binding_id=binding_id, run_id=run_id),
-            _order(ResumeOrder, reason=form.reason, policy=form.document()),
+            run_id,
+            **dict(_order(ResumeRequest, reason=form.reason, policy=form.document())),
+            binding_id=binding_id,
             actor=caller.actor,
-            command_id=order_id_of(caller.token_id, form.order_key),
+            command_id=derive_command_id(caller.token_id, form.order_key),
         )
     except ApplyLedgerError as exc:
         return await _run_form(maker, request, "resume", binding_id, run_id, _again(form, exc), exc)
@@ -161,10 +168,11 @@ async def stop(
     caller = _caller(request)
     try:
         await maker.service.require_orders().stop(
-            RunName(binding_id=binding_id, run_id=run_id),
-            _order(StopOrder, reason=form.reason),
+            run_id,
+            **dict(_order(StopRequest, reason=form.reason)),
+            binding_id=binding_id,
             actor=caller.actor,
-            command_id=order_id_of(caller.token_id, form.order_key),
+            command_id=derive_command_id(caller.token_id, form.order_key),
         )
     except ApplyLedgerError as exc:
         return await _run_form(maker, request, "stop", binding_id, run_id, _again(form, exc), exc)

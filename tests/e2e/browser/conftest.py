@@ -10,7 +10,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, BrowserContext
 
-from ledger.app.api_orders import CommandOrders
+from ledger.app.context import Context
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
@@ -82,6 +83,6 @@ async def site_over(dsns: dict[str, str], browser: Browser) -> AsyncIterator[Sit
     """The pages over a test database, by a server that takes orders for its destination."""
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        orders = CommandOrders(Settings(destination=(destination,)), ledger)
+        orders = Submitter(Context(Settings(destination=(destination,)), ledger=ledger), remote=True)
         async with served(dsns, orders=orders) as api, listening(api) as origin:
             yield Site(origin, api, browser)

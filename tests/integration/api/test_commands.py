@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from ledger.app.api_orders import CommandOrders
+from ledger.app.context import Context
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.commit import Policy
 from ledger.settings.installation import DestinationSettings, Settings
@@ -35,7 +36,7 @@ async def ordering(
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=CommandOrders(installation, ledger)) as opened,
+        served(postgres18_ledger_dsns, orders=Submitter(Context(installation, ledger=ledger), remote=True)) as opened,
     ):
         yield opened
 
@@ -97,7 +98,7 @@ async def test_where_a_reason_is_wanted_no_order_is_taken_without_one(
     strict = Settings(destination=(destination,), cache_dir=tmp_path / "runs", require_reason=True)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=CommandOrders(strict, ledger)) as api,
+        served(postgres18_ledger_dsns, orders=Submitter(Context(strict, ledger=ledger), remote=True)) as api,
     ):
         commit = {"run": "netbox/run-5", "expected_checksum": "ab" * 32}
         for path, body in ((RESUME, {}), (STOP, {"reason": " "}), (f"{BASE}/commits", commit)):
@@ -157,7 +158,7 @@ async def test_a_destination_that_is_not_declared_takes_no_orders(
     await several_runs(recording)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=CommandOrders(Settings(), ledger)) as opened,
+        served(postgres18_ledger_dsns, orders=Submitter(Context(Settings(), ledger=ledger), remote=True)) as opened,
     ):
         assert (await _post(opened, RESUME, {}, status=409))["code"] == "ConfigurationError"
 

@@ -24,7 +24,8 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
-from ledger.app.api_orders import CommandOrders
+from ledger.app.context import Context
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
@@ -90,7 +91,7 @@ def served_apart(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Iter
         installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
         stop = asyncio.Event()
         async with await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-            orders = CommandOrders(installation, ledger)
+            orders = Submitter(Context(installation, ledger=ledger), remote=True)
             async with served(postgres18_ledger_dsns, orders=orders) as opened, listening(opened) as url:
                 ready.set_result((url, opened.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))
                 await stop.wait()

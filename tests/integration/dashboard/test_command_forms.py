@@ -10,9 +10,9 @@ from typing import Any, NoReturn
 
 import pytest
 
-from ledger.app.api_orders import CommandOrders
-from ledger.app.commands import CommitOrder
+from ledger.app.context import Context
 from ledger.app.queries.reader import LedgerReader
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings
@@ -47,7 +47,7 @@ async def site(
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=CommandOrders(installation, ledger)) as opened,
+        served(postgres18_ledger_dsns, orders=Submitter(Context(installation, ledger=ledger), remote=True)) as opened,
     ):
         yield opened
 
@@ -63,14 +63,14 @@ async def test_g07_a_plan_is_committed_from_a_page_once_however_often_its_form_i
     operator: Visitor, recording: Recorder, site: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plan = make_plan("run-4", creates=2)
-    seen: list[CommitOrder] = []
+    seen: list[tuple[str, str]] = []
 
-    def built(self: CommandOrders, order: CommitOrder, actor: str, traceparent: str | None) -> PlanCommit:
-        """As if the plan lay below the root of runs; what is entered is compared here."""
-        seen.append(order)
-        return make_commit(plan).model_copy(update={"actor": actor, "reason": order.reason, "policy": order.policy})
+    def build_commit(run_dir: Path, *, expected_checksum: str, **fields: Any) -> PlanCommit:
+        seen.append((str(run_dir), expected_checksum))
+        return make_commit(plan).model_copy(update={name: fields[name] for name in ("actor", "reason", "policy")})
 
-    monkeypatch.setattr(CommandOrders, "_built", built)
+    monkeypatch.setattr("ledger.app.submit.find_run_directory", lambda _root, run: Path(run))
+    monkeypatch.setattr("ledger.app.submit.build_commit", build_commit)
     checksum = plan.checksum
     entered = {
         "run": " netbox/run-4 ",
@@ -84,7 +84,7 @@ async def test_g07_a_plan_is_committed_from_a_page_once_however_often_its_form_i
             303,
             "/bindings/1/runs/run-4?ordered=commit",
         ), answer.text
-    assert {(order.run, order.expected_checksum) for order in seen} == {("netbox/run-4", checksum)}
+    assert set(seen) == {("netbox/run-4", checksum)}
     page = await operator.get(answer.headers["location"])
     assert "The plan is committed" in page.text
     [order] = [order for order in await recording.ledger.list_open_commands(1) if order.run_id == "run-4"]
@@ -201,7 +201,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
     for page, kind in ((RESUME, "resume"), (STOP, "stop")):
         form = await operator.form(page)
         with monkeypatch.context() as trouble:
-            trouble.setattr(CommandOrders, kind, _answer_lost(getattr(CommandOrders, kind)))
+            trouble.setattr(Submitter, kind, _answer_lost(getattr(Submitter, kind)))
             trouble.setattr(LedgerReader, "run", _nothing_is_read)
             answer = await operator.send(page, form | {"reason": "looked at it"})
         assert (answer.status_code, "LedgerUnavailableError" in answer.text) == (503, True)
@@ -225,7 +225,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
             assert answer.status_code == 503
             assert (f'href="{STOP}"' in answer.text) == offered
             assert ("send the same form again" in answer.text) != offered
-    monkeypatch.setattr(CommandOrders, "commit", _nothing_is_read)
+    monkeypatch.setattr(Submitter, "commit", _nothing_is_read)
     entered = {"run": "netbox/run-5", "expected_checksum": "a" * 64}
     lost = await operator.send("/commit", await operator.form("/commit") | entered)
     assert (lost.status_code, "It is not known whether this was ordered" in lost.text) == (503, True)

@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from ledger.app.api_orders import CommandOrders
+from ledger.app.context import Context
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role
 from ledger.events.catalog import Body, NewEvent, OperationApplied, OperationFailed, RunEnded, new_event
 from ledger.settings.installation import DestinationSettings, Settings
@@ -39,7 +40,10 @@ async def site(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> A
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=CommandOrders(Settings(destination=(destination,)), ledger)) as opened,
+        served(
+            postgres18_ledger_dsns,
+            orders=Submitter(Context(Settings(destination=(destination,)), ledger=ledger), remote=True),
+        ) as opened,
     ):
         yield opened
 

@@ -15,7 +15,7 @@ from ledger.api.application import PagesMaker
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.middleware import Gate
 from ledger.api.serving import Connections, listen, open_api, serve_until
-from ledger.app.commands import Orders
+from ledger.app.submit import Submitter
 from ledger.app.tokens import Role, new_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
@@ -64,7 +64,7 @@ async def served(
     dsns: Mapping[str, str],
     *,
     limits: ApiLimits | None = None,
-    orders: Orders | None = None,
+    orders: Submitter | None = None,
     tokens: Mapping[Role, str] | None = None,
     local: bool = False,
     pages: PagesMaker | None = Dashboard,

@@ -13,6 +13,7 @@ from consumers.infrahub.client.errors import DestinationReadError
 from consumers.writer.state import errors as writer_errors
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
 from ledger.app import apply as applying
+from ledger.cli.terminal.progress import TerminalReporter
 from ledger.cli.terminal.runs import OVERRIDE_OPTIONS, show_result, suggest_commands
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
@@ -78,11 +79,11 @@ def _of(kind: type[ApplyLedgerError]) -> ApplyLedgerError:
 
 
 async def _wait(monkeypatch: pytest.MonkeyPatch, writer: _Writer, orders: list[_Order]) -> None:
-    monkeypatch.setattr(applying, "WATCH_EVERY", 0.0)
-    ends = applying._Ends(asyncio.Event(), asyncio.Event())
+    monkeypatch.setattr(applying, "POLL_INTERVAL", 0.0)
     ledger: Any = _Ledger(orders)
     client: Any = writer
-    await applying._write_or_watch(client, ledger, BINDING, "run-1", "ada", ends, lambda *_: None)
+    waiter = applying.RunWaiter(ledger, TerminalReporter(), 1, "run-1", lambda *_: None)
+    await waiter.wait(client, actor="ada", stop=asyncio.Event(), detach=asyncio.Event())
 
 
 @pytest.mark.rules("G2")
@@ -112,7 +113,7 @@ async def test_a_run_that_nothing_is_ordered_for_is_over(monkeypatch: pytest.Mon
 
 async def test_watching_reads_each_event_once_and_counts_each_operation_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A second attempt at an operation is no second operation."""
-    monkeypatch.setattr(applying, "WATCH_EVERY", 0.0)
+    monkeypatch.setattr(applying, "POLL_INTERVAL", 0.0)
     ledger = _Ledger([_Order("run-1")], [_Event(1, None), _Event(2, "a")])
     later = {1: [_Event(3, "a"), _Event(4, "b")], 2: []}
     counts: list[int] = []
@@ -124,12 +125,12 @@ async def test_watching_reads_each_event_once_and_counts_each_operation_once(mon
         phases.add(phase)
         ledger.log += later.get(len(counts), [])
 
-    ends = applying._Ends(asyncio.Event(), asyncio.Event())
     client: Any = writer
     source: Any = ledger
-    await applying._write_or_watch(client, source, BINDING, "run-1", "ada", ends, report)
+    waiter = applying.RunWaiter(source, TerminalReporter(), 1, "run-1", report)
+    await waiter.wait(client, actor="ada", stop=asyncio.Event(), detach=asyncio.Event())
     assert counts == [1, 2, 2]
-    assert phases == {"followed"}  # what another process does is no part of the rate of this one
+    assert phases == {"following"}  # what another process does is no part of the rate of this one
     assert ledger.read == [1, 2, 3, 4]
 
 
@@ -148,9 +149,9 @@ async def test_who_holds_the_lease_is_told_once_and_not_with_every_look(
         for seconds in (3.0, 2.5, 2.0)
     ]
     await _wait(monkeypatch, _Writer(held), [_Order("run-1")])
-    (told,) = [line for line in capsys.readouterr().err.splitlines() if line.startswith("waiting")]
+    (told,) = [line for line in capsys.readouterr().err.splitlines() if line.startswith("Waiting")]
     assert "there, since 2026-11-29T18:00:00" in told
-    assert "its lease runs out in 3 s" in told
+    assert "takes over in 3 s" in told
 
 
 @pytest.mark.rules("G11")
@@ -205,7 +206,7 @@ def test_a_run_that_waits_is_carried_out_by_who_is_there_or_else_by_a_command() 
 
 def test_a_wait_is_told_once_and_again_only_when_it_ends_later() -> None:
     now = 100.0
-    waits = applying.NewWaits(lambda: now)
+    waits = applying.WaitNoticeFilter(lambda: now)
     told = []
     for passed, seconds in ((0, 30.0), (1, 29.0), (1, 28.0), (20, 30.0), (1, 29.0), (40, 0.0), (1, 2.0)):
         now += passed

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UsageError
-from producers.config.binding import resolve_binding, resolve_token
+from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.model import SyncConfiguration
 from producers.config.settings import protect_settings
 
@@ -75,15 +75,15 @@ def test_g11_unusable_settings_are_refused(settings: dict[str, Any]) -> None:
 def test_variables_in_settings_come_from_the_environment() -> None:
     config = _config(url="http://${HOST}.example", token="${TOKEN}")
     assert resolve_binding(config, environ={"HOST": "here"}).url == "http://here.example"
-    token = resolve_token(config, environ={"TOKEN": "t"})
+    token = resolve_file_token(config, environ={"TOKEN": "t"})
     assert token is not None
     assert token.get_secret_value() == "t"
     with pytest.raises(ConfigurationError, match="HOST"):
         resolve_binding(config, environ={})
 
 
-def test_token_of_the_environment_comes_before_the_file() -> None:
-    token = resolve_token(_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
+def test_file_token_ignores_default_variable() -> None:
+    token = resolve_file_token(_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
     assert token is not None
-    assert token.get_secret_value() == "environment"
-    assert resolve_token(_config(), environ={}) is None
+    assert token.get_secret_value() == "file"
+    assert resolve_file_token(_config(), environ={}) is None

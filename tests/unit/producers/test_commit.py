@@ -70,11 +70,15 @@ async def test_g01_a_plan_that_is_not_the_reviewed_one_is_refused(tmp_path: Path
 async def test_another_destination_can_be_named_for_the_gate_to_compare(tmp_path: Path) -> None:
     run = await _planned(tmp_path)
     elsewhere = DestinationBinding(url="http://elsewhere.example", branch="main")
-    commit = build_commit(run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, binding=elsewhere)
+    commit = build_commit(
+        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: elsewhere
+    )
     assert commit.binding == elsewhere
     assert commit.ledger_position is None, "it is a position in the log of the planned destination"
     spelled = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
-    same = build_commit(run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, binding=spelled)
+    same = build_commit(
+        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: spelled
+    )
     assert same.ledger_position == 41
 
 

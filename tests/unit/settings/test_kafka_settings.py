@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.app.validation import refuse_secrets
+from ledger.app.validation import validate_command
 from ledger.core.errors import ConfigurationError, SecretInTextError
 from ledger.settings.installation import Settings, load_settings
 
@@ -54,7 +54,7 @@ def test_g12_a_password_reaches_the_client_and_nobody_else(
     for shown in (repr(settings), str(settings.kafka), published.model_dump_json(), repr(published.security)):
         assert PASSWORD not in shown
     with pytest.raises(SecretInTextError):
-        refuse_secrets(settings, reason=f"because of {PASSWORD}!")
+        validate_command(settings, reason=f"because of {PASSWORD}!")
 
 
 @pytest.mark.rules("G11", "G12")
