@@ -190,7 +190,7 @@ def build_infrahub_settings(
     ``fallback`` is the token from a sync's configuration file. It is used for planning only, never by the writer.
     """
     try:
-        token = destination.token(os.environ)
+        token = destination.read_token(os.environ)
     except ConfigurationError:
         if fallback is None:
             raise

@@ -68,7 +68,9 @@ class Doctor:
         self, loaded: LoadedConfiguration | None, branch: str | None
     ) -> Sequence[DestinationSettings]:
         if loaded is not None:
-            return [self._settings.declared(resolve_binding(loaded.config, environ=os.environ, branch_flag=branch))]
+            return [
+                self._settings.get_destination(resolve_binding(loaded.config, environ=os.environ, branch_flag=branch))
+            ]
         if branch is not None:
             raise UsageError(
                 "--branch applies to a sync, but none is named.",

@@ -152,7 +152,7 @@ class Plans:
             self._reporter.warning(warning)
         for kind in allow_rowcount_drop_of:
             require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
-        destination = self._settings.declared(self._resolve_binding(loaded, branch))
+        destination = self._settings.get_destination(self._resolve_binding(loaded, branch))
         token = resolve_file_token(loaded.config, environ=os.environ)
         infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
         async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
@@ -232,7 +232,7 @@ class Plans:
         elif binding is not None:
             try:
                 ledger = await self._context.get_ledger()
-                return await _compare_with_ledger(ledger, self._settings.recorded_as(binding), plan)
+                return await _compare_with_ledger(ledger, self._settings.resolve_alias(binding), plan)
             except LedgerUnavailableError as exc:
                 self._warn_unreachable(exc, "The plan was not checked for overlaps or staleness.")
         return ReviewContext()

@@ -110,8 +110,8 @@ class ServiceRunner:
             ],
             balancer=balancer,
             listener=listener if writers else None,
-            intake=kafka.intake_settings() if intake and kafka.is_configured else None,
-            relay=kafka.relay_settings() if relay and kafka.is_configured else None,
+            intake=kafka.build_intake_settings() if intake and kafka.is_configured else None,
+            relay=kafka.build_relay_settings() if relay and kafka.is_configured else None,
             metrics=metrics,
             checkpoints=self._build_checkpoint_policy() if writers else None,
         )

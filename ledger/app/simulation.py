@@ -168,7 +168,9 @@ class Simulation:
             if not observed:
                 return Baseline(document, schema, source, [], "an empty destination (the plan has no snapshot)")
         else:
-            async with open_reader(build_infrahub_settings(self._settings, self._settings.declared(binding))) as reader:
+            async with open_reader(
+                build_infrahub_settings(self._settings, self._settings.get_destination(binding))
+            ) as reader:
                 document = dict(await reader.schema_document())
                 schema, source = parse_schema(document), "the destination"
                 if not observed:
@@ -212,7 +214,7 @@ def resolve_restore_target(settings: Settings, target: DestinationBinding) -> De
     """
     for declared in sorted(settings.destination, key=lambda destination: destination.branch != target.branch):
         candidate = declared.model_copy(update={"branch": target.branch})
-        if candidate.names(target):
+        if candidate.matches(target):
             return candidate
     url = target.normalised().url
     raise ConfigurationError(

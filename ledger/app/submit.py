@@ -101,7 +101,7 @@ class Submitter:
                 traceparent=span.traceparent or traceparent,
             )
             span.set_attribute("apply_ledger.run_id", commit.run_id)
-            declared = self._settings.declared(commit.binding).binding
+            declared = self._settings.get_destination(commit.binding).binding
             return await self._deliver(commit.model_copy(update={"binding": declared}))
 
     async def resume(
@@ -205,8 +205,10 @@ class Submitter:
                     next_action="choose one with --branch",
                 )
             self._reporter.warning(f"{conflict} The plan's branch takes precedence.")
-        original = self._settings.recorded_as(planned)
-        target = self._settings.recorded_as(DestinationBinding(url=url or planned.url, branch=branch or planned.branch))
+        original = self._settings.resolve_alias(planned)
+        target = self._settings.resolve_alias(
+            DestinationBinding(url=url or planned.url, branch=branch or planned.branch)
+        )
         if target == original:
             if policy.allow_destination_change:
                 self._reporter.warning(f"No other destination is named, so the plan goes to {original}.")
@@ -237,7 +239,7 @@ class Submitter:
         if binding_id is not None:
             return await self._get_binding(binding_id)
         rows = await find_run_bindings(ledger, run_id)
-        url, resolve = url and parse_url_option(url), self._settings.recorded_as
+        url, resolve = url and parse_url_option(url), self._settings.resolve_alias
         matches = [
             row
             for row in rows
@@ -257,9 +259,9 @@ class Submitter:
 
     async def _require_single_binding(self, binding: DestinationBinding) -> None:
         """Check that a destination is declared and not also recorded under an alias, with a second writer (G2)."""
-        destination = self._settings.declared(binding)
+        destination = self._settings.get_destination(binding)
         ledger = await self._context.get_ledger()
-        for alias in destination.other_names:
+        for alias in destination.alias_bindings:
             if await ledger.get_binding(alias) is not None:
                 raise AliasRecordedError(destination.binding, alias)
 
@@ -292,7 +294,7 @@ class Submitter:
         from producers.runs.publish import CommitPublisher  # The Kafka client is slow to import.
 
         await self._upload(commit)
-        async with CommitPublisher(self._settings.kafka.publish_settings()) as publisher:
+        async with CommitPublisher(self._settings.kafka.build_publish_settings()) as publisher:
             location = await publisher.publish(commit)
         return Receipt(
             run_id=commit.run_id,

@@ -96,9 +96,9 @@ def _find_secrets(settings: Settings, config_file: Path | None) -> Iterator[str]
         yield from re.findall(r"(?i)(?:auth|key|token|team)[^=,]*=(?:\w+ )?([^,]+)", headers)
     for destination in settings.destination:
         with suppress(ApplyLedgerError):
-            yield destination.token(os.environ).get_secret_value()
+            yield destination.read_token(os.environ).get_secret_value()
     with suppress(ApplyLedgerError):
-        yield from _extract_secrets({"password": settings.kafka.known_password()})
+        yield from _extract_secrets({"password": settings.kafka.read_password()})
     if settings.dsn is None:
         with suppress(ApplyLedgerError, OSError, ValueError):
             yield from json.loads(get_embedded_server(settings).status().credentials.read_bytes()).values()

@@ -1,17 +1,18 @@
-"""The service's own settings, from option, environment, ``apply-ledger.toml``, user file, or default.
+"""Settings of an installation, read from the environment and ``apply-ledger.toml``.
 
-A sync's configuration file says what to read and where it is to go; these settings say what this installation may
-write to (declared destinations), where the ledger is, and how long a writer may take for what.
+A sync's configuration describes what to read. These settings declare which destinations may be written, where the
+ledger is, and the timeouts.
 """
 
 from __future__ import annotations
 
 import os
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal, Self
 
+from platformdirs.unix import Unix
 from pydantic import (
     AliasChoices,
     BaseModel,
@@ -38,47 +39,12 @@ from ledger.core.text import with_close_match
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
-from ledger.settings.secret_files import secret_file
-
-ANOTHER_NAME = {"CACHE_DIR": "INFRAHUB_SYNC_CACHE_DIR"}
-"""Keys whose variable has the name that infrahub-sync gave it."""
-
-
-def require_known_variables(
-    environ: Mapping[str, str], *, prefix: str, keys: Iterable[str], nested: Mapping[str, Iterable[str]]
-) -> None:
-    """Refuse unknown variables with our prefix, as unknown keys of the file are refused.
-
-    Args:
-        environ: the environment; a variable without a value counts as not set.
-        prefix: what our variables begin with.
-        keys: the known names behind it, in upper case.
-        nested: known tables to the names of their keys, in upper case (``WRITER__LEASE_TTL``).
-
-    Raises:
-        ConfigurationError: one or several are unknown; each is named, with a close one where there is one.
-    """
-    known = {*keys, *nested, *(f"{table}__{key}" for table, names in nested.items() for key in names)}
-    told = []
-    for variable in sorted(name for name, value in environ.items() if value and name.upper().startswith(prefix)):
-        name = variable.upper().removeprefix(prefix)
-        if name in ANOTHER_NAME:
-            told.append(f"{variable} (did you mean {ANOTHER_NAME[name]}?)")
-        elif name not in known:
-            told.append(with_close_match(variable, (f"{prefix}{key}" for key in sorted(known))))
-    if told:
-        raise ConfigurationError(
-            checked=f"the variables that begin with {prefix}",
-            expected="names of settings",
-            found=", ".join(told),
-            next_action="correct or unset them; docs/reference/settings.md lists all",
-        )
-
+from ledger.settings.secret_files import read_secret_file
 
 PREFIX = "APPLY_LEDGER_"
 FILE_NAME = "apply-ledger.toml"
 LogLevel = Literal["error", "warning", "info"]
-"""The lowest level of the events that are logged."""
+"""The lowest level that is logged."""
 
 
 class DestinationSettings(BaseModel):
@@ -95,7 +61,7 @@ class DestinationSettings(BaseModel):
     aliases: tuple[str, ...] = ()
 
     @model_validator(mode="after")
-    def _one_token_source(self) -> Self:
+    def _validate_token_source(self) -> Self:
         if self.token_env and self.token_file:
             raise ValueError("give token_env or token_file, not both")
         return self
@@ -106,34 +72,33 @@ class DestinationSettings(BaseModel):
         return DestinationBinding(url=self.url, branch=self.branch).normalised()
 
     @property
-    def other_names(self) -> tuple[DestinationBinding, ...]:
-        """The normalised bindings under which a plan may name this destination as well."""
+    def alias_bindings(self) -> tuple[DestinationBinding, ...]:
+        """The normalised bindings of the aliases."""
         return tuple(DestinationBinding(url=url, branch=self.branch).normalised() for url in self.aliases)
 
-    def names(self, binding: DestinationBinding) -> bool:
-        """Whether ``binding`` is this destination under its url or one of its aliases."""
-        return binding.normalised() in (self.binding, *self.other_names)
+    def matches(self, binding: DestinationBinding) -> bool:
+        """Return whether ``binding`` is this destination, by its URL or an alias."""
+        return binding.normalised() in (self.binding, *self.alias_bindings)
 
-    def token(self, environ: Mapping[str, str]) -> SecretStr:
-        """The API token, from the named file or variable.
-
-        Raises:
-            ConfigurationError: neither has one; the message names the place, never a value.
-        """
+    def read_token(self, environ: Mapping[str, str]) -> SecretStr:
+        """Return the API token from its file or variable, or raise ``ConfigurationError`` if there is none."""
         if self.token_file is not None:
-            token = secret_file("token_file", self.token_file)
+            token = read_secret_file("token_file", self.token_file)
             if not token:
-                raise _no_token(f"{self.token_file} is empty", "write a token of that Infrahub into it")
+                raise _build_token_error(f"{self.token_file} is empty", "write a token of that Infrahub into it")
             return SecretStr(token)
         name = self.token_env or "INFRAHUB_API_TOKEN"
         value = environ.get(name, "").strip()
         if not value:
-            raise _no_token(f"the variable {name} is unset or empty", f"export {name} with a token of that Infrahub")
+            raise _build_token_error(
+                f"the variable {name} is unset or empty", f"export {name} with a token of that Infrahub"
+            )
         return SecretStr(value)
 
 
-def _no_token(found: str, next_action: str) -> ConfigurationError:
+def _build_token_error(found: str, next_action: str) -> ConfigurationError:
     return ConfigurationError(
+        f"There is no API token for the destination: {found}.",
         checked="the destination's API token",
         expected="a token in a file or an environment variable",
         found=found,
@@ -142,10 +107,10 @@ def _no_token(found: str, next_action: str) -> ConfigurationError:
 
 
 class Settings(BaseSettings):
-    """Everything the command line needs to know about this installation.
+    """The settings of an installation. Use :func:`load_settings` to include the settings file.
 
-    ``APPLY_LEDGER_<KEY>`` sets a key (``APPLY_LEDGER_WRITER__LEASE_TTL`` a nested one); for the two secrets
-    ``APPLY_LEDGER_<KEY>_FILE`` names a file that holds the value.
+    ``APPLY_LEDGER_<KEY>`` sets a key, and ``APPLY_LEDGER_WRITER__LEASE_TTL`` a nested one. The two connection strings
+    can also be read from the file that ``APPLY_LEDGER_<KEY>_FILE`` names.
     """
 
     model_config = SettingsConfigDict(
@@ -159,7 +124,7 @@ class Settings(BaseSettings):
         default=Path(".infrahub-sync-cache"), validation_alias=AliasChoices("INFRAHUB_SYNC_CACHE_DIR", "cache_dir")
     )
     artifact_store: str | None = None
-    checkpoint_keys: Path = Field(default_factory=lambda: _configuration_folder(os.environ) / "keys")
+    checkpoint_keys: Path = Field(default_factory=lambda: _get_config_folder() / "keys")
     checkpoint_dir: Path = Path("checkpoints")
     checkpoint_events: int | None = Field(default=None, ge=1)
     checkpoint_seconds: float | None = Field(default=None, gt=0, allow_inf_nan=False)
@@ -172,15 +137,15 @@ class Settings(BaseSettings):
 
     @field_validator("cache_dir")
     @classmethod
-    def _root_of_artifacts(cls, path: Path) -> Path:
-        """Variables and ``~`` are expanded, and a path that leads upwards is refused (C9)."""
+    def _expand_cache_dir(cls, path: Path) -> Path:
+        """Expand variables and ``~``, and reject a path that contains ``..`` (C9)."""
         from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
 
         return get_cache_root({CACHE_VARIABLE: str(path)})
 
     @field_validator("artifact_store")
     @classmethod
-    def _store_of_artifacts(cls, address: str | None) -> str | None:
+    def _validate_artifact_store(cls, address: str | None) -> str | None:
         if address is not None:
             try:
                 ObjectStore.from_url(address)
@@ -190,17 +155,17 @@ class Settings(BaseSettings):
 
     @property
     def artifact_root(self) -> Path | ObjectStore:
-        """Where a writer looks for what a commit names."""
+        """The folder or bucket in which writers find committed plans."""
         return self.cache_dir if self.artifact_store is None else ObjectStore.from_url(self.artifact_store)
 
     @model_validator(mode="after")
-    def _one_declaration_of_each(self) -> Self:
-        """Two declarations of one server and branch would be two bindings, and two bindings have two writers (G2)."""
+    def _reject_duplicate_destinations(self) -> Self:
+        """Reject a destination that is declared twice, because it would get two writers (G2)."""
         seen: set[DestinationBinding] = set()
         for destination in self.destination:
-            names = {destination.binding, *destination.other_names}
-            if twice := names & seen:
-                raise ValueError(f"{min(map(str, twice))} is declared twice, as url or alias; declare it once")
+            names = {destination.binding, *destination.alias_bindings}
+            if duplicates := names & seen:
+                raise ValueError(f"{min(map(str, duplicates))} is declared twice, as url or alias; declare it once")
             seen |= names
         return self
 
@@ -216,25 +181,19 @@ class Settings(BaseSettings):
             )
         return self.destination
 
-    def recorded_as(self, binding: DestinationBinding) -> DestinationBinding:
-        """The one binding under which the ledger keeps a destination, whichever of its declared names is given.
+    def resolve_alias(self, binding: DestinationBinding) -> DestinationBinding:
+        """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
+        bindings = (destination.binding for destination in self.destination if destination.matches(binding))
+        return next(bindings, binding.normalised())
 
-        A binding that is not declared here is returned unchanged.
-        """
-        found = (destination.binding for destination in self.destination if destination.names(binding))
-        return next(found, binding.normalised())
-
-    def declared(self, binding: DestinationBinding) -> DestinationSettings:
-        """The declared destination that ``binding`` names.
-
-        Raises:
-            ConfigurationError: it is not declared; nothing is ever written to an undeclared address.
-        """
+    def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
+        """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
         for destination in self.destination:
-            if destination.names(binding):
+            if destination.matches(binding):
                 return destination
         known = ", ".join(str(destination.binding) for destination in self.destination) or "none"
         raise ConfigurationError(
+            f"The destination {binding.normalised()} is not declared.",
             checked=f"the destination {binding.normalised()}",
             expected=f"a declared destination ({known})",
             found="not declared",
@@ -249,19 +208,19 @@ _TABLES: Mapping[str, type[BaseModel]] = {
     "api": ApiLimits,
     "destination": DestinationSettings,
 }
-"""The tables of the file. Destinations are the one that no variable sets."""
+"""The tables of the settings file. The keys of ``destination`` have no environment variables."""
 
 
 def load_settings(*, config: Path | None = None) -> Settings:
-    """Read the file and lay the environment over it.
+    """Load the settings file and apply the environment's overrides.
 
     Args:
-        config: the file named by ``--config``; else ``APPLY_LEDGER_CONFIG``, ``./apply-ledger.toml``, the user's file.
+        config: The file. Defaults to ``APPLY_LEDGER_CONFIG``, then ``./apply-ledger.toml``, then the user's file.
 
     Raises:
-        ConfigurationError: unreadable or malformed file, unknown key or variable, value out of range.
+        ConfigurationError: The file is unreadable or malformed, or a setting is unknown or invalid.
     """
-    _require_known_variables()
+    _reject_unknown_variables()
     path = _find_file(config, os.environ)
 
     class FromFile(Settings):
@@ -276,46 +235,54 @@ def load_settings(*, config: Path | None = None) -> Settings:
         ) -> tuple[PydanticBaseSettingsSource, ...]:
             return (
                 env_settings,
-                _SecretFiles(settings_cls),
+                _SecretFileSource(settings_cls),
                 TomlConfigSettingsSource(settings_cls, path),
-                _Implied(settings_cls),
+                _DefaultDestinationSource(settings_cls),
             )
 
     try:
         return FromFile()
     except ValidationError as exc:
-        # only location and message: pydantic's own text would show the offending input, a secret perhaps
-        faults = "; ".join(_fault(error["type"], error["loc"], error["msg"]) for error in exc.errors())
-        raise _malformed(path, faults) from None
+        # Pydantic's own text includes the input, which may be a secret.
+        problems = "; ".join(_describe_problem(error["type"], error["loc"], error["msg"]) for error in exc.errors())
+        raise _build_settings_error(path, problems) from None
     except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError, SettingsError) as exc:
-        raise _malformed(path, f"{type(exc).__name__}: {exc}") from exc
+        raise _build_settings_error(path, f"{type(exc).__name__}: {exc}") from exc
 
 
-def _fault(fault: str, location: tuple[int | str, ...], message: str) -> str:
-    """One fault of the file in a few words; an unknown key with the known one that may have been meant."""
-    if fault != "extra_forbidden":
+def _describe_problem(error_type: str, location: tuple[int | str, ...], message: str) -> str:
+    """Describe one validation error, with a close match for an unknown key."""
+    if error_type != "extra_forbidden":
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
     known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
     return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
 
 
-def _require_known_variables() -> None:
-    keys = {name.upper() for name in Settings.model_fields} - set(ANOTHER_NAME)
-    require_known_variables(
-        os.environ,
-        prefix=PREFIX,
-        keys={*keys, "CONFIG", *(f"{key.upper()}_FILE" for key in _IN_FILES)},
-        nested={
-            table.upper(): [name.upper() for name in model.model_fields]
-            for table, model in _TABLES.items()
-            if table != "destination"
-        },
-    )
+def _reject_unknown_variables() -> None:
+    """Reject unknown variables with our prefix, so that a misspelt setting is not ignored."""
+    keys = [*Settings.model_fields, "config", *(f"{key}_file" for key in _SECRET_KEYS)]
+    keys += [f"{table}__{key}" for table in _TABLES.keys() - {"destination"} for key in _TABLES[table].model_fields]
+    known = sorted(f"{PREFIX}{key.upper()}" for key in keys if key != "cache_dir")
+    unknown = []
+    for name in sorted(name for name, value in os.environ.items() if value and name.upper().startswith(PREFIX)):
+        if name.upper() == f"{PREFIX}CACHE_DIR":
+            unknown.append(f"{name} (did you mean INFRAHUB_SYNC_CACHE_DIR?)")
+        elif name.upper() not in known:
+            unknown.append(with_close_match(name, known))
+    if unknown:
+        raise ConfigurationError(
+            f"The environment contains unknown settings: {', '.join(unknown)}.",
+            checked=f"the variables that begin with {PREFIX}",
+            expected="names of settings",
+            found=", ".join(unknown),
+            next_action="correct or unset them; docs/reference/settings.md lists all settings",
+        )
 
 
-def _malformed(path: Path | None, found: str) -> ConfigurationError:
+def _build_settings_error(path: Path | None, found: str) -> ConfigurationError:
     return ConfigurationError(
+        f"The settings in {path or 'the environment'} cannot be loaded: {found}.",
         checked=f"the settings ({path or 'environment'})",
         expected="readable TOML in UTF-8 with known keys and values in range",
         found=found,
@@ -324,39 +291,38 @@ def _malformed(path: Path | None, found: str) -> ConfigurationError:
 
 
 def _find_file(config: Path | None, environ: Mapping[str, str]) -> Path | None:
-    """A file that was named must exist; the two usual places may be empty."""
-    named = config or (Path(environ[f"{PREFIX}CONFIG"]) if environ.get(f"{PREFIX}CONFIG") else None)
-    if named is not None:
-        if not named.is_file():
-            raise _malformed(named, "no such file")
-        return named
-    candidates = (Path(FILE_NAME), _configuration_folder(environ) / FILE_NAME)
+    """Return the settings file, if any. A file that is named explicitly must exist."""
+    explicit = config or (Path(environ[f"{PREFIX}CONFIG"]) if environ.get(f"{PREFIX}CONFIG") else None)
+    if explicit is not None:
+        if not explicit.is_file():
+            raise _build_settings_error(explicit, "no such file")
+        return explicit
+    candidates = (Path(FILE_NAME), _get_config_folder() / FILE_NAME)
     return next((path for path in candidates if path.is_file()), None)
 
 
-def _configuration_folder(environ: Mapping[str, str]) -> Path:
-    home = Path(environ.get("XDG_CONFIG_HOME") or Path(environ.get("HOME", "~")).expanduser() / ".config")
-    return home / "apply-ledger"
+def _get_config_folder() -> Path:
+    return Unix("apply-ledger").user_config_path  # Also on macOS, so that existing signing keys are found.
 
 
-_IN_FILES = ("dsn", "admin_dsn")
+_SECRET_KEYS = ("dsn", "admin_dsn")
 
 
-class _SecretFiles(PydanticBaseSettingsSource):
-    """``APPLY_LEDGER_DSN_FILE`` and ``APPLY_LEDGER_ADMIN_DSN_FILE``: the value is in a file."""
+class _SecretFileSource(PydanticBaseSettingsSource):
+    """Reads ``APPLY_LEDGER_DSN_FILE`` and ``APPLY_LEDGER_ADMIN_DSN_FILE``."""
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
         name = f"{PREFIX}{field_name.upper()}_FILE"
         path = os.environ.get(name)
-        return (secret_file(name, Path(path)) if path else None), field_name, False
+        return (read_secret_file(name, Path(path)) if path else None), field_name, False
 
     def __call__(self) -> dict[str, Any]:
-        found = {key: self.get_field_value(Settings.model_fields[key], key)[0] for key in _IN_FILES}
-        return {key: value for key, value in found.items() if value is not None}
+        values = {key: self.get_field_value(Settings.model_fields[key], key)[0] for key in _SECRET_KEYS}
+        return {key: value for key, value in values.items() if value is not None}
 
 
-class _Implied(PydanticBaseSettingsSource):
-    """``INFRAHUB_ADDRESS`` declares a destination by itself where no file declares any (lowest precedence)."""
+class _DefaultDestinationSource(PydanticBaseSettingsSource):
+    """Declares the destination in ``INFRAHUB_ADDRESS`` if the file declares none."""
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
         return None, field_name, False

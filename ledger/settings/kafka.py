@@ -1,4 +1,4 @@
-"""The settings under ``kafka``: whether a broker is used, and how to connect to it."""
+"""The ``[kafka]`` table of the settings."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, m
 
 from ledger.core.errors import ConfigurationError
 from ledger.kafka.broker import TOPIC_NAME, BrokerSecurity, SaslMechanism, SecurityProtocol
+from ledger.settings.secret_files import read_secret_file
 
 if TYPE_CHECKING:
     from consumers.intake.settings import IntakeSettings
@@ -18,27 +19,24 @@ if TYPE_CHECKING:
 
 
 class KafkaSettings(BaseModel):
-    """Without ``brokers`` nothing travels through Kafka. Times are seconds.
+    """How to connect to Kafka. Kafka is used only if ``brokers`` is set. Durations are in seconds.
 
     Attributes:
-        brokers: ``host:port`` pairs, separated by commas.
-        security_protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
-        sasl_mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN.
-        username: of the SASL account.
-        password: of the SASL account; ``password_file`` names a file that holds it.
-        password_file: see there.
-        ca_file: authorities that brokers' certificates are checked against; by default the system's.
-        cert_file: our own certificate, where brokers ask for one.
-        key_file: its key, where that is in a file of its own.
-        commits_topic: where plan commits are published and taken from.
-        events_topic: where the relay puts every event of the ledger.
-        client_id: how the brokers' logs name us; each part of the program adds its own name.
-        group: of the intakes that share the topic of commits.
-        request_timeout: of one request to a broker.
-        publish_within: how long the publication of one commit may take altogether.
-        taken_within: how long ``apply`` waits for an intake to take its commit.
-        session_timeout: how long a silent intake keeps its partitions.
-        stuck_after: an intake without a finished poll for so long ends its process.
+        brokers: Comma-separated ``host:port`` pairs.
+        username: The SASL account.
+        password_file: A file that contains the SASL password, as an alternative to ``password``.
+        ca_file: The authorities that sign the brokers' certificates. Defaults to the system's.
+        cert_file: The client certificate.
+        key_file: The client's private key, if it is not in ``cert_file``.
+        commits_topic: The topic for plan commits.
+        events_topic: The topic to which the relay publishes ledger events.
+        client_id: The prefix of each component's client ID.
+        group: The consumer group of the intakes.
+        request_timeout: The timeout of one request to a broker.
+        publish_within: The timeout for publishing a commit, including retries.
+        taken_within: How long ``apply`` waits for an intake to consume its commit.
+        session_timeout: How long an unresponsive intake keeps its partitions.
+        stuck_after: How long an intake may go without completing a poll before its process exits.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -63,7 +61,7 @@ class KafkaSettings(BaseModel):
     stuck_after: float = Field(default=60.0, gt=0)
 
     @model_validator(mode="after")
-    def _one_password(self) -> Self:
+    def _validate_password_source(self) -> Self:
         if self.password and self.password_file:
             raise ValueError("give password or password_file, not both")
         return self
@@ -74,33 +72,25 @@ class KafkaSettings(BaseModel):
         return self.brokers is not None
 
     def require_brokers(self) -> str:
-        """The brokers' addresses.
-
-        Raises:
-            ConfigurationError: none are configured.
-        """
+        """Return the brokers' addresses, or raise ``ConfigurationError`` if there are none."""
         if self.brokers is None:
             raise ConfigurationError(
-                checked="the brokers of Kafka",
+                "No Kafka brokers are configured.",
+                checked="kafka.brokers",
                 expected="at least one address",
                 found="none",
                 next_action="set APPLY_LEDGER_KAFKA__BROKERS to host:port, or `brokers` in the table [kafka]",
             )
         return self.brokers
 
-    def known_password(self) -> SecretStr | None:
-        """The password, from its file where one is named.
-
-        Raises:
-            ConfigurationError: the file cannot be read or is empty.
-        """
+    def read_password(self) -> SecretStr | None:
+        """Return the SASL password. Raise ``ConfigurationError`` if its file is unreadable or empty."""
         if self.password_file is None:
             return self.password
-        from ledger.settings.secret_files import secret_file
-
-        password = secret_file("kafka.password_file", self.password_file)
+        password = read_secret_file("kafka.password_file", self.password_file)
         if not password:
             raise ConfigurationError(
+                f"The Kafka password file {self.password_file} is empty.",
                 checked="the file that kafka.password_file names",
                 expected="the password of the SASL account",
                 found=f"{self.password_file} is empty",
@@ -108,50 +98,47 @@ class KafkaSettings(BaseModel):
             )
         return SecretStr(password)
 
-    def security(self) -> BrokerSecurity:
-        """Who we are to the brokers.
-
-        Raises:
-            ConfigurationError: what is given does not belong together, or the password's file cannot be read.
-        """
+    def build_security(self) -> BrokerSecurity:
+        """Return the protocol and credentials. Raise ``ConfigurationError`` if they do not match."""
         try:
             return BrokerSecurity(
                 protocol=self.security_protocol,
                 sasl_mechanism=self.sasl_mechanism,
                 username=self.username,
-                password=self.known_password(),
+                password=self.read_password(),
                 ca_file=self.ca_file,
                 cert_file=self.cert_file,
                 key_file=self.key_file,
             )
         except ValidationError as exc:
             raise ConfigurationError(
-                checked="the settings under kafka",
-                expected="a protocol with what it takes and nothing else",
+                f"The Kafka credentials do not match the security protocol {self.security_protocol}.",
+                checked="the [kafka] settings",
+                expected="exactly the settings that the protocol uses",
                 found="; ".join(error["msg"] for error in exc.errors(include_input=False)),
-                next_action="docs/reference/settings.md lists what belongs together",
-            ) from None  # the cause would show the password
+                next_action="see docs/reference/settings.md for the settings of each protocol",
+            ) from None  # The cause would show the password.
 
-    def publish_settings(self) -> PublishSettings:
-        """For publishing commits."""
+    def build_publish_settings(self) -> PublishSettings:
+        """Return the settings for publishing commits."""
         from producers.runs.publish import PublishSettings
 
         return PublishSettings(
             brokers=self.require_brokers(),
-            security=self.security(),
+            security=self.build_security(),
             topic=self.commits_topic,
             client_id=f"{self.client_id}-commit",
             request_timeout=self.request_timeout,
             publish_within=self.publish_within,
         )
 
-    def intake_settings(self) -> IntakeSettings:
-        """For taking commits."""
+    def build_intake_settings(self) -> IntakeSettings:
+        """Return the settings for consuming commits."""
         from consumers.intake.settings import IntakeSettings
 
         return IntakeSettings(
             brokers=self.require_brokers(),
-            security=self.security(),
+            security=self.build_security(),
             topic=self.commits_topic,
             group=self.group,
             client_id=f"{self.client_id}-intake",
@@ -161,13 +148,13 @@ class KafkaSettings(BaseModel):
             stuck_after=self.stuck_after,
         )
 
-    def relay_settings(self) -> RelaySettings:
-        """For relaying events, and for reading them."""
+    def build_relay_settings(self) -> RelaySettings:
+        """Return the settings for publishing and reading ledger events."""
         from consumers.relay.settings import RelaySettings
 
         return RelaySettings(
             brokers=self.require_brokers(),
-            security=self.security(),
+            security=self.build_security(),
             topic=self.events_topic,
             client_id=f"{self.client_id}-relay",
             request_timeout=self.request_timeout,
@@ -180,7 +167,7 @@ class KafkaSettings(BaseModel):
         return TopicSettings.model_validate(
             {
                 "brokers": self.require_brokers(),
-                "security": self.security(),
+                "security": self.build_security(),
                 "client_id": f"{self.client_id}-admin",
                 "commits_topic": self.commits_topic,
                 "events_topic": self.events_topic,

@@ -7,20 +7,13 @@ from pathlib import Path
 from ledger.core.errors import ConfigurationError
 
 
-def secret_file(name: str, path: Path) -> str:
-    """What a file holds, without blanks around it.
-
-    Args:
-        name: of the setting or variable that names it.
-        path: of the file.
-
-    Raises:
-        ConfigurationError: it cannot be read.
-    """
+def read_secret_file(name: str, path: Path) -> str:
+    """Return the stripped content of the file that the setting ``name`` points to, or raise ``ConfigurationError``."""
     try:
         return path.read_text(encoding="utf-8").strip()
     except (OSError, UnicodeDecodeError) as exc:
         raise ConfigurationError(
+            f"The file {path}, set in {name}, cannot be read.",
             checked=f"the file that {name} names",
             expected="a readable text file",
             found=f"{path}: {type(exc).__name__}",

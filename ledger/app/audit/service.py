@@ -136,7 +136,7 @@ class Audit:
         url = None if url is None else parse_url_option(url)
         audit = TopicAudit()
         with self._track("verifying", "messages") as progress:
-            await read_topic(self._context.settings.kafka.relay_settings(), audit.feed, progress=progress)
+            await read_topic(self._context.settings.kafka.build_relay_settings(), audit.feed, progress=progress)
         for chain_url, chain_branch in list(audit.bindings):
             if url not in (None, chain_url) or branch not in (None, chain_branch):
                 del audit.bindings[chain_url, chain_branch]

@@ -24,14 +24,14 @@ def _settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, **variables: str)
 def test_nothing_goes_through_kafka_unless_brokers_are_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     assert not _settings(monkeypatch, tmp_path).kafka.is_configured
     with pytest.raises(ConfigurationError, match="APPLY_LEDGER_KAFKA__BROKERS"):
-        _settings(monkeypatch, tmp_path).kafka.publish_settings()
+        _settings(monkeypatch, tmp_path).kafka.build_publish_settings()
 
 
 def test_both_ends_speak_of_the_same_topic_to_the_same_brokers(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     kafka = _settings(
         monkeypatch, tmp_path, BROKERS="a.example:9092, b.example:9093", COMMITS_TOPIC="mine", CLIENT_ID="lab"
     ).kafka
-    published, taken = kafka.publish_settings(), kafka.intake_settings()
+    published, taken = kafka.build_publish_settings(), kafka.build_intake_settings()
     assert published.brokers == taken.brokers == "a.example:9092, b.example:9093"
     assert published.topic == taken.topic == "mine"
     assert (published.client_id, taken.client_id) == ("lab-commit", "lab-intake")
@@ -49,7 +49,7 @@ def test_g12_a_password_reaches_the_client_and_nobody_else(
     settings = _settings(
         monkeypatch, tmp_path, BROKERS="a:1", SECURITY_PROTOCOL="SASL_PLAINTEXT", USERNAME="ledger", **given
     )
-    published = settings.kafka.publish_settings()
+    published = settings.kafka.build_publish_settings()
     assert published.security.build_client_options()["sasl_plain_password"] == PASSWORD
     for shown in (repr(settings), str(settings.kafka), published.model_dump_json(), repr(published.security)):
         assert PASSWORD not in shown
@@ -73,7 +73,7 @@ def test_g11_what_does_not_belong_together_is_refused_by_name(
 ) -> None:
     settings = _settings(monkeypatch, tmp_path, BROKERS="a:1", **variables)
     with pytest.raises(ConfigurationError, match=told) as refused:
-        settings.kafka.publish_settings().security.build_client_options()
+        settings.kafka.build_publish_settings().security.build_client_options()
     assert PASSWORD not in str(refused.value)
 
 

@@ -25,14 +25,14 @@ def test_g02_a_destination_is_recorded_under_its_url_whatever_its_name(tmp_path:
     settings = _settings(
         tmp_path, 'url = "http://one.example:8000/"\naliases = ["http://proxy.example", "http://10.0.0.5:8000"]'
     )
-    assert settings.recorded_as(DestinationBinding(url=spelling, branch="main")) == ONE
-    assert settings.declared(DestinationBinding(url=spelling, branch="main")).binding == ONE
+    assert settings.resolve_alias(DestinationBinding(url=spelling, branch="main")) == ONE
+    assert settings.get_destination(DestinationBinding(url=spelling, branch="main")).binding == ONE
 
 
 def test_what_is_not_declared_stands_for_itself(tmp_path: Path) -> None:
     settings = _settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
     other = DestinationBinding(url="http://proxy.example/", branch="other")
-    assert settings.recorded_as(other) == other.normalised()
+    assert settings.resolve_alias(other) == other.normalised()
 
 
 @pytest.mark.rules("G2")
@@ -63,7 +63,7 @@ def test_a_token_file_without_a_token_is_refused_by_name(tmp_path: Path, content
         path.write_bytes(content)
     (destination,) = _settings(tmp_path, f'url = "http://one.example:8000"\ntoken_file = "{path}"').destination
     with pytest.raises(ConfigurationError, match=told):
-        destination.token({})
+        destination.read_token({})
 
 
 def test_a_branch_has_a_name(tmp_path: Path) -> None:
