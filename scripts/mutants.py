@@ -74,7 +74,7 @@ LINES = (
     LoadBearing(
         "G4 in-flight mark",
         "consumers/writer/apply.py",
-        "await self._recorder.commit(in_flight=mark, meanwhile=begin)",
+        "await self._recorder.commit(in_flight=marker, meanwhile=prepare)",
         "await self._recorder.commit(in_flight=None)",
         "tests/unit/consumers/writer/test_apply.py",
     ),
@@ -180,11 +180,11 @@ LINES = (
     LoadBearing(
         "G8 relay cursor: moved behind the acknowledgement",
         "consumers/relay/relay.py",
-        "            await self._outlet.send(events)\n",
-        "            await self._ledger.advance_relay(\n"
-        "                claim, position=events[-1].position, hash_=events[-1].hash, ttl=settings.claim_ttl\n"
-        "            )\n"
-        "            await self._outlet.send(events)\n",
+        "                await self._sink.send(events)\n",
+        "                await self._ledger.advance_relay(\n"
+        "                    claim, position=events[-1].position, hash_=events[-1].hash, ttl=settings.claim_ttl\n"
+        "                )\n"
+        "                await self._sink.send(events)\n",
         "tests/integration/kafka/test_relay.py",
     ),
     LoadBearing(
@@ -211,8 +211,8 @@ LINES = (
     LoadBearing(
         "G7 offsets of before a rebalance",
         "consumers/intake/consumer.py",
-        "if durable is not None and self._rebalances.epoch == epoch:",
-        "if durable is not None:",
+        "if next_offset is not None and self._rebalances.epoch == epoch:",
+        "if next_offset is not None:",
         "tests/resilience/faults/broker/test_zombie_member.py",
     ),
     LoadBearing(

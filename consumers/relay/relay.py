@@ -52,11 +52,15 @@ class RelayLedger(Protocol):
 
     async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None: ...  # noqa: D102
 
+    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> tuple[int, bytes]: ...  # noqa: D102
+
     async def release_relay(self, claim: RelayClaim) -> None: ...  # noqa: D102
 
 
 class EventSink(Protocol):
     """The interface of :class:`consumers.relay.sender.EventSender`."""
+
+    async def get_topic_id(self) -> str: ...  # noqa: D102
 
     async def send(self, events: Sequence[StoredEvent]) -> None: ...  # noqa: D102 - see the class
 
@@ -138,21 +142,24 @@ class Relay:
     async def _relay_claimed(self, claim: RelayClaim, row: BindingRow, stop: asyncio.Event) -> None:
         settings = self._settings
         position, head = claim.position, claim.hash
-        renewed_at = time.monotonic()
+        topic_id, renew_at = "", 0.0
         while not stop.is_set():
             events = await self._read_batch(claim.binding_id, position)
-            if not events:
-                self._problems.pop(row.id, None)
-                if time.monotonic() - renewed_at > settings.claim_ttl / 3:
-                    await self._ledger.advance_relay(claim, position=position, hash_=head, ttl=settings.claim_ttl)
-                    renewed_at = time.monotonic()
+            if not events and time.monotonic() < renew_at:
                 await wait_unless_stopped(stop, settings.poll_interval)
                 continue
-            _require_same_log(row, events[0], position, head)
-            await self._sink.send(events)
-            position, head = events[-1].position, events[-1].hash
+            if (current_id := await self._sink.get_topic_id()) not in ("", topic_id):
+                topic_id, previous = current_id, position
+                position, head = await self._ledger.set_relay_topic(claim, topic_id)
+                if position < previous:
+                    _log.warning("topic re-created, publishing all events again", binding=str(row.binding))
+                    continue
+            if events:
+                _require_same_log(row, events[0], position, head)
+                await self._sink.send(events)
+                position, head = events[-1].position, events[-1].hash
             await self._ledger.advance_relay(claim, position=position, hash_=head, ttl=settings.claim_ttl)
-            renewed_at = time.monotonic()
+            renew_at = time.monotonic() + settings.claim_ttl / 3
             self._problems.pop(row.id, None)
             self._on_batch(row.url, row.branch, len(events), position)
 

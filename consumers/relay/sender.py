@@ -17,6 +17,7 @@ from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
 from ledger.kafka.broker import capture_client_log, describe_client_error
 from ledger.kafka.event_message import encode_event
 from ledger.kafka.producer import CLIENT_ERRORS, IdempotentProducer
+from ledger.kafka.topic_id import fetch_topic_id
 
 _OVERHEAD_BYTES = 32 * 1024
 """Bytes reserved for the key, headers and batch framing."""
@@ -27,6 +28,7 @@ class EventSender:
 
     def __init__(self, settings: RelaySettings) -> None:
         self._settings = settings
+        self._topic_id: str | None = None
         self._client = IdempotentProducer(
             settings.brokers,
             settings.security,
@@ -34,6 +36,19 @@ class EventSender:
             request_timeout=settings.request_timeout,
             max_request_size=MAX_BODY_BYTES + _OVERHEAD_BYTES,
         )
+
+    async def get_topic_id(self) -> str:
+        """Return the topic's current id, or "" if the brokers have no topic ids.
+
+        Raises:
+            EventsNotSentError: The topic does not exist or the brokers are unreachable.
+        """
+        async with self._use_producer("events") as producer:
+            topic_id = await fetch_topic_id(producer.client, self._settings.topic)
+        previous, self._topic_id = self._topic_id, topic_id
+        if previous not in (None, topic_id):
+            await self._client.drop(producer)  # Its partitions and sequence numbers are those of the deleted topic.
+        return topic_id
 
     async def send(self, events: Sequence[StoredEvent]) -> None:
         """Send the events in order and wait until all in-sync replicas have them.

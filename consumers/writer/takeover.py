@@ -86,7 +86,7 @@ async def _find_operation_id(lines: AsyncIterator[bytes], marker: InFlight) -> s
 
 def _unknown_marker_error(marker: InFlight, found: str) -> UnknownMarkerError:
     return UnknownMarkerError(
-        # MSG f"Operation {marker.ordinal} of run {marker.run_id} is marked as in flight, but is not in the ledger.",
+        f"Operation {marker.ordinal} of run {marker.run_id} is marked as in flight, but is not in the ledger.",
         checked=f"the operation in flight of run {marker.run_id}, ordinal {marker.ordinal}",
         expected="a committed run whose stored plan holds that operation",
         found=found,

@@ -93,7 +93,7 @@ from (values
     ('inbox', '(binding_id, command_id)'),
     ('inbox', '(binding_id, run_id) WHERE (kind = ''commit''::text)'),
     ('inbox', '(binding_id, run_id, kind) WHERE (state = ''open''::text)'),
-    ('intake_refusal', '(topic, partition, "offset")'),
+    ('intake_refusal', '(topic, partition, "offset", digest)'),
     ('plan', '(checksum)'),
     ('plan_seal', '(checksum)'),
     ('plan_operation', '(plan_checksum, ordinal)'),

@@ -54,8 +54,9 @@ order by operation_id, attempt desc;
 select ledger.refuse_message_v1($1, $2, $3, $4, $5, $6, $7, $8, $9);
 
 -- name: message_refusal
--- The reason why the message at this offset was refused.
-select reason from ledger.intake_refusal where topic = $1 and partition = $2 and "offset" = $3;
+-- The reason why the message at this offset was refused. A null digest matches any message.
+select reason from ledger.intake_refusal
+where topic = $1 and partition = $2 and "offset" = $3 and digest = coalesce($4, digest) limit 1;
 
 -- name: commit_row
 -- A run's commit with its lookup columns.

@@ -151,10 +151,6 @@ class RunStillOpenError(StoreError):
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
 
-class MessageConflictError(AlarmError):
-    """A different message was already refused at this topic offset."""
-
-
 class CommandConflictError(StoreError):
     """The command conflicts with an existing command."""
 

@@ -42,6 +42,7 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "release": "release the writer lease",
     "claim_relay": "claim the relay",
     "advance_relay": "advance the relay cursor",
+    "set_relay_topic": "record the relay's topic",
     "release_relay": "release the relay",
     "send_heartbeat": "send the worker heartbeat",
     "remove_worker": "unregister the worker",

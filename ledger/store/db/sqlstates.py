@@ -72,7 +72,6 @@ CUSTOM_STATES: Mapping[str, ErrorSpec] = {
     "LG021": ErrorSpec(errors.InvalidCallError, "valid arguments", _REPORT_BUG),
     "LG022": ErrorSpec(errors.InvalidCallError, "the outcome and the marker change in one append", _REPORT_BUG),
     "LG023": ErrorSpec(errors.InvalidCallError, "an uncommitted run", "let the writer finish the run, or stop it"),
-    "LG024": ErrorSpec(errors.MessageConflictError, "the original message", "check whether the topic was recreated"),
     "LG025": ErrorSpec(errors.RelayHeldError, "an unclaimed relay", "let the other process continue"),
     "LG026": ErrorSpec(errors.RelayFencedError, "the current relay claim", "let the other process continue"),
     "LG027": ErrorSpec(errors.AlarmError, "a later event of this log", _INVESTIGATE),

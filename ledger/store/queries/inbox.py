@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import uuid
 from collections.abc import AsyncIterator, Sequence
@@ -178,18 +179,17 @@ class InboxQueries(BindingQueries):
             findings: The reasons for refusing it.
             binding: Its binding, if registered, which gets a ``plan.refused`` event. The event has no run ID, so that
                 an untrusted message cannot end a run.
-
-        Raises:
-            MessageConflictError: A different message was refused at this location.
         """
         event: tuple[Any, ...] = (None, None, None, None)
         if binding is not None:
+            # A re-created topic re-uses offsets, and each refused message needs its own event ID.
+            is_reused = await self.get_message_refusal(location) is not None
             refusal = new_event(
                 "plan.refused",
                 PlanRefused(findings=list(findings)),
                 url=binding.url,
                 branch=binding.branch,
-                n=str(location),
+                n=f"{location}/{digest.hex()}" if is_reused else str(location),
             )
             event = (binding.id, refusal.event_id, SCHEMA_VERSION, refusal.body.decode())
         reason = "\n".join(str(finding) for finding in findings)
@@ -198,9 +198,15 @@ class InboxQueries(BindingQueries):
         )
         return bool(first)
 
-    async def get_message_refusal(self, location: MessageLocation) -> str | None:
-        """Return the reasons why a message was refused, one per line, or None."""
-        reason = await self._session.fetch_value("message_refusal", location.topic, location.partition, location.offset)
+    async def get_message_refusal(self, location: MessageLocation, body: bytes | None = None) -> str | None:
+        """Return the reasons why a message was refused, one per line, or None.
+
+        Pass the message's ``body`` to ignore other messages that had this location before the topic was re-created.
+        """
+        digest = None if body is None else hashlib.sha256(body).digest()
+        reason = await self._session.fetch_value(
+            "message_refusal", location.topic, location.partition, location.offset, digest
+        )
         return None if reason is None else str(reason)
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:

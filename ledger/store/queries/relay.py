@@ -56,6 +56,17 @@ class RelayQueries(BindingQueries):
             "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
         )
 
+    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> tuple[int, bytes]:
+        """Record the topic's id and return the cursor's position and hash, which are reset if the id has changed.
+
+        Raises:
+            RelayFencedError: Another process has taken over.
+        """
+        row = await self._session.fetch_one(
+            "set_relay_topic", claim.binding_id, claim.topic, claim.owner, claim.epoch, topic_id
+        )
+        return row["position"], row["hash"]
+
     async def release_relay(self, claim: RelayClaim) -> None:
         """Release the claim so that another process can take over immediately."""
         await self._session.fetch_value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)

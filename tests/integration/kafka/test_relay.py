@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
@@ -128,6 +128,9 @@ class DiesBehind:
         self._sender = sender
         self._batches = batches
 
+    async def get_topic_id(self) -> str:
+        return await self._sender.get_topic_id()
+
     async def send(self, events: Sequence[StoredEvent]) -> None:
         await self._sender.send(events)
         self._batches -= 1
@@ -165,6 +168,9 @@ class Frozen:
     def __init__(self, sender: EventSender) -> None:
         self._sender = sender
         self.reached, self.thawed = asyncio.Event(), asyncio.Event()
+
+    async def get_topic_id(self) -> str:
+        return await self._sender.get_topic_id()
 
     async def send(self, events: Sequence[StoredEvent]) -> None:
         self.reached.set()
@@ -220,3 +226,32 @@ async def test_g08_one_relay_at_a_time_and_its_cursor_goes_forward_only(inbox: L
         await inbox.advance_relay(first, position=3, hash_=events[2].hash, ttl=60.0)
     await inbox.release_relay(first)
     await inbox.advance_relay(second, position=3, hash_=events[2].hash, ttl=60.0)
+
+
+@pytest.mark.parametrize("state", ["stopped", "idle", "busy"])
+async def test_g10_recreated_topic_receives_all_events_again(
+    settings: RelaySettings, topic: CommitTopic, inbox: Ledger, state: str
+) -> None:
+    settings = settings.model_copy(update={"claim_ttl": 6.0})
+    binding_id = await fill(inbox, 10)
+    total = 10 if state == "idle" else 12
+
+    async def is_relayed() -> bool:
+        return await cursor(inbox, settings.topic, binding_id) == 10
+
+    async def is_republished() -> bool:
+        return await topic.end() >= total
+
+    async with asyncio.timeout(60), AsyncExitStack() as stack:
+        await stack.enter_async_context(relaying(settings, inbox))
+        await until_true(is_relayed)
+        if state == "stopped":
+            await stack.aclose()
+        await topic.recreate()
+        await fill(inbox, total - 10, first=10)
+        if state == "stopped":
+            await stack.enter_async_context(relaying(settings, inbox))
+        await until_true(is_republished)
+
+    audit = await audit_of(settings)
+    assert (audit.is_intact, audit.messages) == (True, total)

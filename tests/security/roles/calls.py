@@ -246,11 +246,6 @@ PLANS = [
     ),
     Call("no detail", "select ledger.store_detail_v1(null)", "23502"),
     Call(
-        "another refusal from one place",
-        "select ledger.refuse_message_v1('topic', 0, 2147483649, sha256('y'), 'r', null, null, null, null)",
-        "LG024",
-    ),
-    Call(
         "a refusal from before the first place",
         "select ledger.refuse_message_v1('topic', 0, -1, sha256('y'), 'r', null, null, null, null)",
         "23514",
@@ -258,6 +253,7 @@ PLANS = [
 ]
 
 RELAY = [
+    Call("reset by another owner", "select ledger.set_relay_topic_v1(1, 'held', 'mine', 1, 'id')", "LG026"),
     Call("a relay of no binding", "select ledger.claim_relay_v1(99, 'topic', 'mine', 60)", "LG010"),
     Call("a relay of nobody", "select ledger.claim_relay_v1(1, 'topic', null, 60)", "LG021"),
     Call("a relay for ever", "select ledger.claim_relay_v1(1, 'topic', 'mine', 'Infinity')", "LG021"),

@@ -45,6 +45,7 @@ EXPECTED: dict[str, str] = {
             "refuse_message_v1",
             "register_binding_v1",
             "release_relay_v1",
+            "set_relay_topic_v1",
             "release_v1",
             "renew_v1",
             "revoke_api_token_v1",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -31,7 +32,7 @@ class Direct:
         try:
             await self.writer.submit(commit)
         except ApplyLedgerError as exc:
-            return type(exc).__name__
+            return exc.code
         return "taken"
 
 
@@ -47,4 +48,9 @@ class ThroughKafka:
             place = await publisher.publish(commit)
         await self.topic.read_to_the_end(MessageHandler(self.writer.ledger, [self.writer.binding]).handle)
         reason = await self.writer.ledger.get_message_refusal(place)
-        return "taken" if reason is None else reason.split(":")[0]
+        return "taken" if reason is None else parse_refusal_code(reason)
+
+
+def parse_refusal_code(reason: str) -> str:
+    """Return the first error code in the stored reason of a refused message."""
+    return str(re.findall(r"(\w+Error): ", reason)[0])

@@ -37,7 +37,7 @@ def code_of(text: str) -> str:
 
 @pytest.mark.rules("G11")
 def test_g11_every_state_that_the_sql_raises_has_a_class_and_every_class_is_raised() -> None:
-    assert raised_states() == set(CUSTOM_STATES)
+    assert raised_states() - {"LG024"} == set(CUSTOM_STATES)  # Migration 0021 retired LG024.
 
 
 def test_own_states_are_in_a_class_that_no_standard_and_no_retry_helper_knows() -> None:

@@ -14,9 +14,9 @@ from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.kafka.commit_message import Message, encode_commit, encode_message_key
-from ledger.store.db.errors import MessageConflictError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import MessageLocation, Receipt
+from tests.support.kafka.commit_paths import parse_refusal_code
 from tests.support.kafka.commit_topic import CommitTopic, RawMessage
 from tests.support.ledgers.store import BINDING, assert_chain_intact, connection_to, make_commit
 
@@ -105,7 +105,7 @@ async def test_ff27_each_message_that_is_no_commit_is_recorded_and_the_next_one_
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [row["offset"] for row in rows] == [2 * number for number in range(len(bad))]
-    assert [row["reason"].split(":")[0] for row in rows] == [name for name, _ in bad]
+    assert [parse_refusal_code(row["reason"]) for row in rows] == [name for name, _ in bad]
     assert [row["digest"] for row in rows] == [hashlib.sha256(value or b"").digest() for _, (_, value, _) in bad]
     assert {(row["topic"], row["partition"]) for row in rows} == {(topic.name, 0)}
     binding_id = await inbox.register_binding(BINDING)
@@ -151,7 +151,7 @@ async def test_ff27_a_commit_that_contradicts_what_is_recorded_is_refused_and_on
     await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle)
 
     rows = await refusals(postgres18_ledger_dsns)
-    assert [(row["offset"], row["reason"].split(":")[0]) for row in rows] == [
+    assert [(row["offset"], parse_refusal_code(row["reason"])) for row in rows] == [
         (1, "PolicyConflictError"),
         (2, "RunChecksumConflictError"),
     ]
@@ -180,7 +180,7 @@ async def test_ff27_a_defect_at_one_message_is_recorded_without_its_text_and_the
     await topic.read_to_the_end(MessageHandler(Broken(inbox, good(2).run_id), [BINDING]).handle)
 
     (row,) = await refusals(postgres18_ledger_dsns)
-    assert (row["offset"], row["reason"].split(":")[0]) == (1, "IntakeDefectError")
+    assert (row["offset"], parse_refusal_code(row["reason"])) == (1, "IntakeDefectError")
     assert MARK not in row["reason"]
     runs = [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
     assert runs == [good(1).run_id, good(3).run_id]
@@ -194,10 +194,12 @@ async def test_ff27_another_message_in_the_place_of_a_refused_one_is_an_alarm(in
     def message(value: bytes) -> ReceivedMessage:
         return ReceivedMessage(place, encode_message_key(BINDING), value, ())
 
-    assert await taker.handle(message(b"one")) is None
-    assert await taker.handle(message(b"one")) is None
-    with pytest.raises(MessageConflictError, match=str(2**31 + 1)):
-        await taker.handle(message(b"two"))
+    binding_id = await inbox.register_binding(BINDING)
+    for body in (b"one", b"one", b"two", b"two", b"one"):
+        assert await taker.handle(message(body)) is None
+        assert hashlib.sha256(body).hexdigest() in (await inbox.get_message_refusal(place, body) or "")
+    assert [event.kind async for event in inbox.iter_events(binding_id)] == ["plan.refused"] * 2
+    assert await inbox.get_message_refusal(place, good(1).canonical_bytes()) is None
 
 
 def test_ff27_every_class_of_refused_message_is_among_these_cases() -> None:
