@@ -31,7 +31,7 @@ from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.support.kafka.commit_topic import CommitTopic
-from tests.support.kafka.faults import commits
+from tests.support.kafka.faults import make_commits
 from tests.support.kafka.topics import new_topics
 from tests.support.ledgers.store import BINDING
 
@@ -81,7 +81,7 @@ class _Intake:
     @classmethod
     async def of(cls, brokers: str, dsns: Dsns, connection: Any, count: int, rounds: int) -> _Intake:
         """Fill the topics: every commit once, so that each is new to the inbox."""
-        every = commits(count * rounds * 2)
+        every = make_commits(count * rounds * 2)
         topics = []
         for number in range(rounds * 2):
             topic = CommitTopic(brokers, f"commits-{uuid.uuid4().hex[:8]}")

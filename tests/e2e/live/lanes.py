@@ -58,7 +58,7 @@ class Worker:
     async def end(self) -> None:
         """Tell it to end, which it must do well."""
         self.process.send_signal(signal.SIGTERM)
-        assert (await self.process.ended())[0] == 0
+        assert (await self.process.wait_for_exit())[0] == 0
 
 
 @dataclass
@@ -121,10 +121,10 @@ class Lane:
     async def _strike(self, holder: Worker, manner: Manner) -> None:
         if manner == "frozen":
             holder.process.send_signal(signal.SIGSTOP)
-            await holder.process.frozen()
+            await holder.process.wait_until_frozen()
         else:
             holder.process.send_signal(signal.SIGKILL)
-            assert (await holder.process.ended())[0] == -signal.SIGKILL
+            assert (await holder.process.wait_for_exit())[0] == -signal.SIGKILL
             holder.process.clean_up()
             self.workers.remove(holder)
         async with connection_to(self.administrator) as connection:

@@ -11,7 +11,7 @@ from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
 from tests.resilience.field_failures.broker.conftest import topic
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
-from tests.support.kafka.commit_paths import Direct, ThroughKafka, WayIn
+from tests.support.kafka.commit_paths import CommitPath, Direct, ThroughKafka
 from tests.support.kafka.commit_topic import CommitTopic
 
 __all__ = ["topic"]
@@ -36,7 +36,7 @@ async def writer(
 
 
 @pytest.fixture(params=["inbox", "kafka"])
-def way(request: pytest.FixtureRequest, writer: RealWriter) -> WayIn:
+def way(request: pytest.FixtureRequest, writer: RealWriter) -> CommitPath:
     """Each test of this suite runs once over each way in."""
     if request.param == "inbox":
         return Direct(writer)

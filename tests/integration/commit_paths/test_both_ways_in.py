@@ -10,7 +10,7 @@ import pytest
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.support.harness.real_writer import RealWriter
-from tests.support.kafka.commit_paths import WayIn
+from tests.support.kafka.commit_paths import CommitPath
 from tests.support.plans.committed import commit_of, in_order, save, tag
 
 pytestmark = [pytest.mark.integration, pytest.mark.broker]
@@ -27,7 +27,7 @@ def planned(writer: RealWriter, run_id: str, *names: str, **more: Any) -> PlanCo
 
 
 @pytest.mark.rules("G3", "G7")
-async def test_g07_what_is_recorded_of_a_commit_is_its_very_bytes(way: WayIn, writer: RealWriter) -> None:
+async def test_g07_what_is_recorded_of_a_commit_is_its_very_bytes(way: CommitPath, writer: RealWriter) -> None:
     commit = planned(writer, RUN, "a", "b")
     assert await way.commit(commit) == "taken"
 
@@ -43,7 +43,7 @@ async def test_g07_what_is_recorded_of_a_commit_is_its_very_bytes(way: WayIn, wr
 
 
 @pytest.mark.rules("G3")
-async def test_g03_a_run_is_applied_to_its_end(way: WayIn, writer: RealWriter) -> None:
+async def test_g03_a_run_is_applied_to_its_end(way: CommitPath, writer: RealWriter) -> None:
     await way.commit(planned(writer, RUN, "a", "b"))
 
     outcome = await writer.writer().drain(RUN, by="grace")
@@ -55,7 +55,7 @@ async def test_g03_a_run_is_applied_to_its_end(way: WayIn, writer: RealWriter) -
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: WayIn, writer: RealWriter) -> None:
+async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: CommitPath, writer: RealWriter) -> None:
     commit = planned(writer, RUN, "a")
     again = commit.model_copy(update={"actor": "grace", "reason": "again", "committed_at": "2026-11-29T19:05:00+00:00"})
     assert [await way.commit(commit), await way.commit(again)] == ["taken", "taken"]
@@ -76,7 +76,7 @@ async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: WayIn, w
     ],
 )
 async def test_g10_a_repeat_of_other_content_is_the_same_refusal(
-    way: WayIn, writer: RealWriter, change: dict[str, Any], refusal: str
+    way: CommitPath, writer: RealWriter, change: dict[str, Any], refusal: str
 ) -> None:
     commit = planned(writer, RUN, "a")
     assert await way.commit(commit) == "taken"
@@ -86,7 +86,7 @@ async def test_g10_a_repeat_of_other_content_is_the_same_refusal(
 
 
 @pytest.mark.rules("G10")
-async def test_g10_a_plan_of_another_ledger_is_the_same_refusal(way: WayIn, writer: RealWriter) -> None:
+async def test_g10_a_plan_of_another_ledger_is_the_same_refusal(way: CommitPath, writer: RealWriter) -> None:
     commit = planned(writer, RUN, "a", ledger_position=7)
     assert await way.commit(commit) == "UnknownPositionError"
     assert await writer.ledger.list_open_commands(await writer.binding_id()) == []
@@ -94,7 +94,7 @@ async def test_g10_a_plan_of_another_ledger_is_the_same_refusal(way: WayIn, writ
 
 @pytest.mark.rules("G1")
 async def test_g01_a_plan_that_was_changed_behind_its_commit_is_the_same_verdict(
-    way: WayIn, writer: RealWriter
+    way: CommitPath, writer: RealWriter
 ) -> None:
     commit = planned(writer, RUN, "a")
     await way.commit(commit)
@@ -106,7 +106,7 @@ async def test_g01_a_plan_that_was_changed_behind_its_commit_is_the_same_verdict
 
 
 async def test_two_sources_are_carried_out_in_the_order_of_their_commits_and_the_overlap_is_named(
-    way: WayIn, writer: RealWriter
+    way: CommitPath, writer: RealWriter
 ) -> None:
     first = planned(writer, RUN, "a", "b")
     second = planned(writer, OTHER, "b", "c", source="from-library")
@@ -120,7 +120,7 @@ async def test_two_sources_are_carried_out_in_the_order_of_their_commits_and_the
 
 
 @pytest.mark.rules("G3")
-async def test_g03_a_run_is_stopped_and_resumed(way: WayIn, writer: RealWriter) -> None:
+async def test_g03_a_run_is_stopped_and_resumed(way: CommitPath, writer: RealWriter) -> None:
     # an order to stop that is found while the destination is still being opened ends in another event
     writer.changes["poll_interval"] = 3600.0
     await way.commit(planned(writer, RUN, "a", "b"))

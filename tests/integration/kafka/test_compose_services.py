@@ -1,4 +1,4 @@
-"""What the compose file tells PostgreSQL and Kafka, told to real ones."""
+"""The compose file's PostgreSQL and Kafka settings, applied to real servers."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ PASSWORD = "it's a $tr\\ange one"
 
 
 @pytest.mark.rules("G12")
-async def test_g12_the_role_of_the_compose_file_can_serve_the_ledger_and_its_password_needs_no_encoding(
+async def test_g12_compose_role_works_with_unencoded_password(
     postgres18_server: PostgresServer, postgres18_admin_dsn: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = tmp_path / "role.sql"
     script.write_text(COMPOSE["configs"]["role"]["content"], encoding="utf-8")
     psql = [str(binaries_of("18").folder / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
-    for _ in range(2):  # as at each start of the services
+    for _ in range(2):  # The script runs on every start.
         done = subprocess.run(
             [*psql, f"--file={script}", postgres18_admin_dsn],
             env={**os.environ, "LEDGER_PASSWORD": PASSWORD},
@@ -49,7 +49,7 @@ async def test_g12_the_role_of_the_compose_file_can_serve_the_ledger_and_its_pas
 
 
 @pytest.mark.broker
-def test_the_broker_takes_the_settings_of_the_compose_file(kafka: KafkaCluster, tmp_path: Path) -> None:
+def test_broker_accepts_compose_settings(kafka: KafkaCluster, tmp_path: Path) -> None:
     environment = COMPOSE["services"]["kafka"]["environment"]
     properties = {
         name.removeprefix("KAFKA_").lower().replace("_", "."): re.sub(r"\$\{[A-Z_]+:-(\d+)\}", r"\1", str(value))

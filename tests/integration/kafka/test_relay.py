@@ -1,4 +1,4 @@
-"""The relay on a real broker and a real ledger: every event, in order, at least once, and only one relay moves on."""
+"""The relay with a real broker and ledger."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def settings(topic: CommitTopic) -> RelaySettings:
 
 
 async def fill(ledger: Ledger, count: int, binding: DestinationBinding = BINDING, *, first: int = 0) -> int:
-    """Commits, each of which is an event; returns the binding's id."""
+    """Append one event per commit and return the binding's id."""
     binding_id = await ledger.register_binding(binding)
     for number in range(first, first + count):
         run_id = f"20261129T1900-{number:08x}"
@@ -49,28 +49,28 @@ async def fill(ledger: Ledger, count: int, binding: DestinationBinding = BINDING
     return binding_id
 
 
-async def stored(ledger: Ledger, binding_id: int) -> list[StoredEvent]:
+async def read_events(ledger: Ledger, binding_id: int) -> list[StoredEvent]:
     return [event async for event in ledger.iter_events(binding_id)]
 
 
-async def cursor(ledger: Ledger, topic: str, binding_id: int) -> int:
+async def get_cursor(ledger: Ledger, topic: str, binding_id: int) -> int:
     return next(
         each.relayed_position for each in await ledger.list_relay_cursors(topic) if each.binding_id == binding_id
     )
 
 
-async def audit_of(settings: RelaySettings) -> TopicAudit:
+async def audit_topic(settings: RelaySettings) -> TopicAudit:
     audit = TopicAudit()
     await read_topic(settings, audit.feed)
     return audit
 
 
 @asynccontextmanager
-async def relaying(
-    settings: RelaySettings, ledger: Ledger, outlet: EventSink | None = None
+async def run_relay(
+    settings: RelaySettings, ledger: Ledger, sink: EventSink | None = None
 ) -> AsyncIterator[asyncio.Task[None]]:
     stop, sender = asyncio.Event(), EventSender(settings)
-    task = asyncio.create_task(Relay(settings, ledger, outlet or sender).run_until(stop))
+    task = asyncio.create_task(Relay(settings, ledger, sink or sender).run_until(stop))
     try:
         yield task
     finally:
@@ -79,36 +79,32 @@ async def relaying(
         await sender.close()
 
 
-async def relay_everything(settings: RelaySettings, ledger: Ledger, outlet: EventSink | None = None) -> None:
+async def relay_everything(settings: RelaySettings, ledger: Ledger, sink: EventSink | None = None) -> None:
     async def is_done() -> bool:
         cursors = await ledger.list_relay_cursors(settings.topic)
         return all(each.relayed_position == each.head_position for each in cursors)
 
-    async with relaying(settings, ledger, outlet):
+    async with run_relay(settings, ledger, sink):
         await until_true(is_done)
 
 
-async def test_g08_the_topic_alone_proves_each_binding_and_its_end_is_the_ledgers(
-    settings: RelaySettings, inbox: Ledger
-) -> None:
+async def test_g08_topic_verifies_up_to_ledger_head(settings: RelaySettings, inbox: Ledger) -> None:
     one, two = await fill(inbox, 20), await fill(inbox, 9, OTHER, first=100)
 
     await relay_everything(settings, inbox)
 
-    audit = await audit_of(settings)
+    audit = await audit_topic(settings)
     assert audit.is_intact
     assert audit.messages == 29
     for binding_id, binding in ((one, BINDING), (two, OTHER)):
         found = audit.bindings[binding.url, binding.branch].to_dict()
-        head = (await stored(inbox, binding_id))[-1]
+        head = (await read_events(inbox, binding_id))[-1]
         assert (found["events"], found["repeats"]) == (head.position, 0)
         assert (found["head_position"], found["head_hash"]) == (head.position, head.hash.hex())
 
 
-async def test_g10_what_comes_while_it_runs_and_a_binding_that_is_new_are_found(
-    settings: RelaySettings, inbox: Ledger
-) -> None:
-    async with relaying(settings, inbox):
+async def test_g10_new_events_and_bindings_are_relayed(settings: RelaySettings, inbox: Ledger) -> None:
+    async with run_relay(settings, inbox):
         one, two = await fill(inbox, 3), await fill(inbox, 2, OTHER, first=100)
 
         async def is_done() -> bool:
@@ -118,11 +114,11 @@ async def test_g10_what_comes_while_it_runs_and_a_binding_that_is_new_are_found(
             return (cursors[one], cursors[two]) == (3, 2)
 
         await until_true(is_done)
-    assert (await audit_of(settings)).messages == 5
+    assert (await audit_topic(settings)).messages == 5
 
 
-class DiesBehind:
-    """Sends so many batches, and one more whose acknowledgement never comes back."""
+class LossySink:
+    """Loses the acknowledgement of every batch after the first ``batches``."""
 
     def __init__(self, sender: EventSender, batches: int) -> None:
         self._sender = sender
@@ -138,32 +134,30 @@ class DiesBehind:
             raise EventsNotSentError(checked="a batch", expected="an answer", found="none", next_action="again")
 
 
-async def test_g10_a_batch_whose_acknowledgement_was_lost_comes_again_and_nothing_is_passed_over(
-    settings: RelaySettings, inbox: Ledger
-) -> None:
+async def test_g10_unacknowledged_batch_is_resent(settings: RelaySettings, inbox: Ledger) -> None:
     await fill(inbox, 20)
     sender = EventSender(settings)
     try:
         patient = settings.model_copy(update={"retry_wait": 3600.0})
-        async with relaying(patient, inbox, DiesBehind(sender, 1)):
+        async with run_relay(patient, inbox, LossySink(sender, 1)):
 
             async def has_sent_two() -> bool:
-                return (await audit_of(settings)).messages == 14
+                return (await audit_topic(settings)).messages == 14
 
             await until_true(has_sent_two)
     finally:
         await sender.close()
-    assert await cursor(inbox, settings.topic, 1) == 7
+    assert await get_cursor(inbox, settings.topic, 1) == 7
 
     await relay_everything(settings, inbox)
 
-    audit = await audit_of(settings)
+    audit = await audit_topic(settings)
     found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
     assert (audit.is_intact, found["events"], found["repeats"], audit.messages) == (True, 20, 7, 27)
 
 
-class Frozen:
-    """Stops in the middle of a batch until it is thawed, as a process under SIGSTOP does."""
+class FrozenSink:
+    """Blocks in the middle of a batch until it is thawed, like a process under SIGSTOP."""
 
     def __init__(self, sender: EventSender) -> None:
         self._sender = sender
@@ -178,34 +172,34 @@ class Frozen:
         await self._sender.send(events)
 
 
-async def test_g08_a_relay_that_was_frozen_sends_again_but_cannot_move_the_cursor(
+async def test_g08_frozen_relay_cannot_move_cursor(
     settings: RelaySettings, inbox: Ledger, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     binding_id = await fill(inbox, 10)
     sender = EventSender(settings)
-    frozen = Frozen(sender)
-    async with relaying(settings, inbox, frozen):
+    frozen = FrozenSink(sender)
+    async with run_relay(settings, inbox, frozen):
         await frozen.reached.wait()
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
             await admin.execute("update ledger.relay set expires_at = clock_timestamp() - interval '1 ms'")
         await relay_everything(settings, inbox)
-        assert await cursor(inbox, settings.topic, binding_id) == 10
+        assert await get_cursor(inbox, settings.topic, binding_id) == 10
         frozen.thawed.set()
 
         async def has_sent_again() -> bool:
-            return (await audit_of(settings)).messages == 17
+            return (await audit_topic(settings)).messages == 17
 
         await until_true(has_sent_again)
-        assert await cursor(inbox, settings.topic, binding_id) == 10
+        assert await get_cursor(inbox, settings.topic, binding_id) == 10
     await sender.close()
-    audit = await audit_of(settings)
+    audit = await audit_topic(settings)
     found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
     assert (audit.is_intact, found["events"], found["repeats"]) == (True, 10, 7)
 
 
-async def test_g08_one_relay_at_a_time_and_its_cursor_goes_forward_only(inbox: Ledger) -> None:
+async def test_g08_claim_is_exclusive_and_cursor_only_advances(inbox: Ledger) -> None:
     binding_id = await fill(inbox, 3)
-    events = await stored(inbox, binding_id)
+    events = await read_events(inbox, binding_id)
     first = await inbox.claim_relay(binding_id, "events", owner="one", ttl=60.0)
     assert (first.epoch, first.position, first.hash) == (1, 0, bytes(32))
     assert await inbox.claim_relay(binding_id, "events", owner="one", ttl=60.0) == first
@@ -237,21 +231,21 @@ async def test_g10_recreated_topic_receives_all_events_again(
     total = 10 if state == "idle" else 12
 
     async def is_relayed() -> bool:
-        return await cursor(inbox, settings.topic, binding_id) == 10
+        return await get_cursor(inbox, settings.topic, binding_id) == 10
 
     async def is_republished() -> bool:
-        return await topic.end() >= total
+        return await topic.get_end_offset() >= total
 
     async with asyncio.timeout(60), AsyncExitStack() as stack:
-        await stack.enter_async_context(relaying(settings, inbox))
+        await stack.enter_async_context(run_relay(settings, inbox))
         await until_true(is_relayed)
         if state == "stopped":
             await stack.aclose()
         await topic.recreate()
         await fill(inbox, total - 10, first=10)
         if state == "stopped":
-            await stack.enter_async_context(relaying(settings, inbox))
+            await stack.enter_async_context(run_relay(settings, inbox))
         await until_true(is_republished)
 
-    audit = await audit_of(settings)
+    audit = await audit_topic(settings)
     assert (audit.is_intact, audit.messages) == (True, total)

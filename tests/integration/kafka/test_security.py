@@ -1,4 +1,4 @@
-"""A broker that asks for a password: with the right one everything works, with a wrong one the reason is told (G12)."""
+"""SASL and TLS connections to a real broker (G12)."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ WRONG = SECURITY.model_copy(update={"password": SecretStr("canary-0000-another")
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A key of the broker, and its certificate as the authority that signed it."""
+    """Create the broker's key and self-signed certificate."""
     found = tmp_path_factory.mktemp("kafka")
     keys = ["-alias", "broker", "-keystore", str(found / "broker.p12"), "-storepass", "changeit"]
     names = ["-dname", "CN=127.0.0.1", "-ext", "SAN=IP:127.0.0.1", "-ext", "BC=ca:true"]
@@ -46,7 +46,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def guarded(folder: Path) -> Iterator[KafkaCluster]:
+def secured_kafka(folder: Path) -> Iterator[KafkaCluster]:
     with KafkaCluster(
         broker_jars(),
         folder,
@@ -76,16 +76,14 @@ def topics(guarded: KafkaCluster, security: BrokerSecurity) -> TopicSettings:
     )
 
 
-async def test_g12_with_the_right_password_commits_come_in_and_events_go_out(
-    guarded: KafkaCluster, inbox: Ledger
-) -> None:
-    brokers = guarded.bootstrap("GUARDED")
-    await create_topics(topics(guarded, SECURITY))
+async def test_g12_commits_and_events_flow_with_sasl(secured_kafka: KafkaCluster, inbox: Ledger) -> None:
+    brokers = secured_kafka.bootstrap("GUARDED")
+    await create_topics(topics(secured_kafka, SECURITY))
     async with CommitPublisher(PublishSettings(brokers=brokers, security=SECURITY, topic="commits")) as publisher:
         await publisher.publish(make_commit())
-    # the test's own look at offsets goes over the open listener, the intake over the guarded one
-    topic = CommitTopic(guarded.bootstrap(), "commits")
-    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle, brokers=brokers, security=SECURITY)
+    # The test reads offsets over the plaintext listener. The intake uses the secured one.
+    topic = CommitTopic(secured_kafka.bootstrap(), "commits")
+    await topic.consume_all(MessageHandler(inbox, [BINDING]).handle, brokers=brokers, security=SECURITY)
     relay = RelaySettings(brokers=brokers, security=SECURITY, topic="events", send_within=10.0, poll_interval=0.05)
     await relay_everything(relay, inbox)
     audit = TopicAudit()
@@ -94,23 +92,23 @@ async def test_g12_with_the_right_password_commits_come_in_and_events_go_out(
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_wrong_password_is_told_as_such_and_never_shown(guarded: KafkaCluster) -> None:
-    settings = PublishSettings(brokers=guarded.bootstrap("GUARDED"), security=WRONG, publish_within=10.0)
+async def test_g11_wrong_password_is_reported_but_not_shown(secured_kafka: KafkaCluster) -> None:
+    settings = PublishSettings(brokers=secured_kafka.bootstrap("GUARDED"), security=WRONG, publish_within=10.0)
     async with CommitPublisher(settings) as publisher:
         with pytest.raises(BrokerNotReachedError, match="uthentication failed") as refused:
             await publisher.publish(make_commit())
     assert "canary" not in str(refused.value)
     with pytest.raises(BrokerUnavailableError, match="uthentication failed"):
-        await check_topics(topics(guarded, WRONG))
+        await check_topics(topics(secured_kafka, WRONG))
 
 
 @pytest.mark.rules("G11")
-async def test_g12_a_broker_is_believed_by_its_certificate_alone(guarded: KafkaCluster, folder: Path) -> None:
+async def test_g12_broker_certificate_is_verified(secured_kafka: KafkaCluster, folder: Path) -> None:
     trusting = BrokerSecurity.model_validate(
         {**SECURITY.model_dump(), "protocol": "SASL_SSL", "ca_file": folder / "ca.pem"}
     )
-    settings = PublishSettings(brokers=guarded.bootstrap("TLS"), security=trusting, topic="encrypted")
-    await create_topics(topics(guarded, SECURITY).model_copy(update={"commits_topic": "encrypted"}))
+    settings = PublishSettings(brokers=secured_kafka.bootstrap("TLS"), security=trusting, topic="encrypted")
+    await create_topics(topics(secured_kafka, SECURITY).model_copy(update={"commits_topic": "encrypted"}))
     async with CommitPublisher(settings) as publisher:
         await publisher.publish(make_commit())
 

@@ -1,4 +1,4 @@
-"""The program as a person meets it with a broker behind it: init, work, apply, verify from the topic alone."""
+"""The ``kafka init``, ``work``, ``apply`` and ``verify`` commands with a real broker."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def through_kafka(cli: CommandLine, kafka: KafkaCluster) -> CommandLine:
 
 
 @pytest.mark.rules("G11", "G12")
-def test_g11_doctor_names_what_the_brokers_lack(through_kafka: CommandLine) -> None:
+def test_g11_doctor_reports_missing_topics(through_kafka: CommandLine) -> None:
     cli = through_kafka
     found = {check["check"]: check["verdict"] for check in _kafka_checks(cli)}
     assert found["brokers"] == "good"
@@ -85,14 +85,12 @@ def _until_ready(process: subprocess.Popen[str], port: int) -> None:
 
 @pytest.mark.rules("G7", "G8")
 @pytest.mark.usefixtures("worker")
-def test_g08_the_main_job_through_a_real_broker_and_the_proof_from_its_topic(
-    through_kafka: CommandLine, port: int
-) -> None:
+def test_g08_run_through_kafka_verifies_from_topic(through_kafka: CommandLine, port: int) -> None:
     cli = through_kafka
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()
 
-    # committed, not applied: with an order before it, whoever waits for a run may be its writer as well as the service
+    # Only commit, so that the worker is certain to be the writer.
     done = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
     assert done.returncode == 0, done.stderr
     _until_ended(cli, port)
@@ -120,15 +118,17 @@ def test_g08_the_main_job_through_a_real_broker_and_the_proof_from_its_topic(
         ("apply_ledger_open_commands", named, 0),
         ("apply_ledger_database_up", {}, 1),
     ]
-    deadline = time.monotonic() + 60  # what stands in the database is measured every few seconds
-    while (measured := _measured(port, wanted)) != [[value] for *_, value in wanted] and time.monotonic() < deadline:
+    deadline = time.monotonic() + 60  # Ledger metrics are sampled every few seconds.
+    while (measured := _read_metrics(port, wanted)) != [
+        [value] for *_, value in wanted
+    ] and time.monotonic() < deadline:
         pass
     assert measured == [[value] for *_, value in wanted]
     assert httpx.get(f"http://127.0.0.1:{port}/healthz", trust_env=False).json()["ok"] is True
 
 
-def _measured(port: int, wanted: list[tuple[str, dict[str, str], float]]) -> list[list[float]]:
-    """What the metrics say of each of these."""
+def _read_metrics(port: int, wanted: list[tuple[str, dict[str, str], float]]) -> list[list[float]]:
+    """Return the current samples of each metric."""
     metrics = httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text
     samples = [sample for family in text_string_to_metric_families(metrics) for sample in family.samples]
     return [
@@ -138,7 +138,7 @@ def _measured(port: int, wanted: list[tuple[str, dict[str, str], float]]) -> lis
 
 
 def _until_ended(cli: CommandLine, port: int) -> None:
-    """Until the service has applied a run."""
+    """Wait until the worker has applied a run."""
     deadline = time.monotonic() + 60
     wanted = f'apply_ledger_runs_total{{branch="{cli.branch}",ending="applied",url="{cli.sandbox.url}"}} 1.0'
     while wanted not in httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text:
@@ -146,7 +146,7 @@ def _until_ended(cli: CommandLine, port: int) -> None:
 
 
 def _until_relayed(cli: CommandLine, port: int) -> None:
-    """Until the topic holds the end of the last run: what the metrics say is the head."""
+    """Wait until the relay's position equals the ledger's head."""
     deadline = time.monotonic() + 60
     head = next(
         report["head_position"]
@@ -159,9 +159,7 @@ def _until_relayed(cli: CommandLine, port: int) -> None:
 
 
 @pytest.mark.rules("G7", "G11")
-def test_g11_a_commit_that_nobody_takes_is_on_its_topic_and_the_exit_says_so(
-    through_kafka: CommandLine, port: int
-) -> None:
+def test_g11_apply_without_intake_leaves_commit_on_topic(through_kafka: CommandLine, port: int) -> None:
     cli = through_kafka
     cli.source({"name": "a"})
     planned = cli.plan()
@@ -180,7 +178,7 @@ def test_g11_a_commit_that_nobody_takes_is_on_its_topic_and_the_exit_says_so(
     process = cli.start("work", "--metrics-port", str(port))
     try:
         _until_ready(process, port)
-        assert cli.summary(cli.apply(planned), 0)["state"] == "applied"  # three messages, one order
+        assert cli.summary(cli.apply(planned), 0)["state"] == "applied"  # Three messages make one command.
         assert cli.mutations() == 1
     finally:
         process.send_signal(signal.SIGTERM)
@@ -189,7 +187,7 @@ def test_g11_a_commit_that_nobody_takes_is_on_its_topic_and_the_exit_says_so(
 
 
 @pytest.mark.rules("G7")
-def test_g07_a_host_without_a_ledger_publishes_and_makes_none(through_kafka: CommandLine, tmp_path: Path) -> None:
+def test_g07_publishing_creates_no_local_ledger(through_kafka: CommandLine, tmp_path: Path) -> None:
     cli = through_kafka
     cli.source({"name": "a"})
     planned = cli.plan()
@@ -201,7 +199,7 @@ def test_g07_a_host_without_a_ledger_publishes_and_makes_none(through_kafka: Com
 
 
 @pytest.mark.rules("G11")
-def test_g11_brokers_that_are_away_are_told_and_nothing_was_committed(cli: CommandLine) -> None:
+def test_g11_unreachable_brokers_commit_nothing(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()
     cli.variables["APPLY_LEDGER_KAFKA__BROKERS"] = "127.0.0.1:1"
@@ -222,7 +220,7 @@ def test_g11_brokers_that_are_away_are_told_and_nothing_was_committed(cli: Comma
         (("work", "--metrics-port", "1", "--metrics-host", "192.0.2.1"), 1, "ConfigurationError"),
     ],
 )
-def test_g11_what_is_missing_for_kafka_is_named(
+def test_g11_missing_kafka_settings_are_reported(
     cli: CommandLine, arguments: tuple[str, ...], code: int, told: str
 ) -> None:
     done = cli.run(*arguments)
@@ -239,9 +237,7 @@ def _ready(port: int) -> tuple[int, dict[str, str]]:
 
 
 @pytest.mark.rules("G2", "G4")
-def test_g02_without_brokers_writers_go_on_the_port_says_what_is_missing_and_sigterm_ends_it_in_bounds(
-    cli: CommandLine, port: int
-) -> None:
+def test_g02_worker_without_brokers_writes_reports_unready_and_stops(cli: CommandLine, port: int) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()
     assert cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
@@ -266,13 +262,13 @@ def test_g02_without_brokers_writers_go_on_the_port_says_what_is_missing_and_sig
     assert cli.mutations() == 1
 
 
-def _holds(cli: CommandLine, port: int) -> bool:
+def _holds_lease(cli: CommandLine, port: int) -> bool:
     metrics = httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text
     return f'apply_ledger_lease_held{{branch="{cli.branch}",url="{cli.sandbox.url}"}} 1.0' in metrics
 
 
 @pytest.mark.rules("G2", "G3", "G4")
-def test_g04_of_two_workers_the_one_that_writes_is_killed_and_the_other_finishes_the_run(
+def test_g04_second_worker_finishes_run_of_killed_worker(
     through_kafka: CommandLine,
 ) -> None:
     cli = through_kafka
@@ -290,7 +286,7 @@ def test_g04_of_two_workers_the_one_that_writes_is_killed_and_the_other_finishes
         deadline = time.monotonic() + 90
         while cli.mutations() < 5:
             assert time.monotonic() < deadline, "nothing is written"
-        (holder,) = (port for port in ports if _holds(cli, port))
+        (holder,) = (port for port in ports if _holds_lease(cli, port))
         workers[holder].kill()
         stdout, stderr = waiting.communicate(timeout=90)
     finally:

@@ -1,4 +1,4 @@
-"""Topics are made with the settings that the guarantees need, and one that differs is named with the difference."""
+"""Creation and checks of topics on a real broker."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def make(settings: TopicSettings, name: str, **configs: Any) -> None:
 
 
 @pytest.mark.rules("G7", "G8", "G10")
-async def test_g10_topics_are_made_once_with_what_the_guarantees_need(settings: TopicSettings) -> None:
+async def test_g10_topics_are_created_once_with_required_settings(settings: TopicSettings) -> None:
     made = await create_topics(settings)
     assert [(state.name, state.state, state.partitions) for state in made] == [
         (settings.commits_topic, "created", 3),
@@ -65,7 +65,7 @@ async def test_g10_topics_are_made_once_with_what_the_guarantees_need(settings: 
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_g11_a_topic_with_other_settings_is_named_with_each_difference_and_left_alone(
+async def test_g11_differing_settings_are_reported_not_changed(
     settings: TopicSettings,
 ) -> None:
     await make(settings, settings.commits_topic, **{"retention.ms": "1000", "max.message.bytes": "1000"})
@@ -85,7 +85,7 @@ async def test_g11_a_topic_with_other_settings_is_named_with_each_difference_and
 
 
 @pytest.mark.rules("G11")
-async def test_g11_what_is_missing_and_what_cannot_be_made_is_told_by_name(settings: TopicSettings) -> None:
+async def test_g11_missing_topic_and_failed_creation_are_reported(settings: TopicSettings) -> None:
     missing = [check for check in await check_topics(settings) if check.verdict is Verdict.FAILS]
     assert [check.checked for check in missing] == [
         f"the topic {settings.commits_topic}",

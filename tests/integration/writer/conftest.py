@@ -1,4 +1,4 @@
-"""A real ledger on the embedded version, and a sandbox of the real schema with a branch for each test."""
+"""An embedded ledger and a sandbox branch for each test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several workers on one ledger: every binding has one writer, none is left alone, and the load evens out."""
+"""Load balancing between workers on a real ledger."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.rules("G2")]
 BINDINGS = [BINDING.model_copy(update={"branch": f"b{number}"}) for number in range(4)]
 TIMES = BalancerSettings(
     beat_interval=0.05, beat_ttl=10.0, grace=10.0
-)  # nobody dies here: only a slow machine is silent
+)  # Long enough that a slow machine does not look like a dead worker.
 
 
 @pytest.fixture
@@ -35,9 +35,9 @@ async def ledger(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger
 
 
 @asynccontextmanager
-async def working(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[LoadBalancer]:
-    """One worker for all bindings; at the end of the block it stops and hands over."""
-    settings = short_times(root, lease_ttl=60.0)  # no lease runs out here: what is taken over was given back
+async def run_worker(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[LoadBalancer]:
+    """Run a worker for all bindings for the duration of the block."""
+    settings = short_times(root, lease_ttl=60.0)  # Bindings must move by release, not by expiry.
     share, stop = LoadBalancer(BINDINGS, TIMES), asyncio.Event()
     writers = [_writer(dsn, binding, share, settings) for binding in BINDINGS]
     tasks = [
@@ -70,16 +70,16 @@ async def leases(ledger: Ledger) -> Sequence[bool]:
     return [row.has_live_lease for row in await ledger.list_bindings()]
 
 
-async def test_g02_load_evens_out_when_workers_come_and_a_worker_that_stops_hands_over_at_once(
+async def test_g02_load_rebalances_when_workers_join_and_leave(
     postgres18_ledger_dsns: dict[str, str], ledger: Ledger, tmp_path: Path
 ) -> None:
     dsn = postgres18_ledger_dsns["writer"]
-    async with working(dsn, ledger, tmp_path) as first:
+    async with run_worker(dsn, ledger, tmp_path) as first:
         await until(lambda: held(first) == [4])
-        async with working(dsn, ledger, tmp_path) as second:
+        async with run_worker(dsn, ledger, tmp_path) as second:
             await until(lambda: held(first, second) == [2, 2])
             assert first.held | second.held == set(BINDINGS)
-            async with working(dsn, ledger, tmp_path) as third:
+            async with run_worker(dsn, ledger, tmp_path) as third:
                 await until(lambda: held(first, second, third) == [1, 1, 2])
             await until(lambda: held(first, second) == [2, 2])
         await until(lambda: held(first) == [4])

@@ -1,4 +1,4 @@
-"""A writer that looks at its inbox once an hour begins at once where it is rung."""
+"""A notification wakes a writer that polls only once an hour."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.integration]
 
 
 @pytest.mark.rules("G10")
-async def test_g10_an_idle_writer_carries_out_what_it_is_rung_for(real: RealWriter) -> None:
+async def test_g10_notification_wakes_idle_writer(real: RealWriter) -> None:
     real.changes["poll_interval"] = 3600.0
     bell, stop = CommandListener(real.dsn), asyncio.Event()
     tasks = [

@@ -1,4 +1,4 @@
-"""The core case: two sources plan from one observation, commit at once, and follow each other."""
+"""Two sources plan against the same state and commit concurrently."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("P1", "P36", "P37", "G2", "G7")
-async def test_two_sources_commit_at_once_and_the_second_run_says_what_it_overwrites(real: RealWriter) -> None:
+async def test_second_run_records_overlaps(real: RealWriter) -> None:
     observed = await real.head()
     library = await real.commit(
         "library-1",
@@ -66,9 +66,7 @@ async def test_two_sources_commit_at_once_and_the_second_run_says_what_it_overwr
 
 @pytest.mark.rules("P59", "P60", "P65")
 @pytest.mark.parametrize("on_overlap", ["warn", "refuse"])
-async def test_an_overlap_in_kinds_keyed_by_a_constraint_alone_is_named_before_the_first_write(
-    real: RealWriter, on_overlap: str
-) -> None:
+async def test_overlapping_create_of_constraint_keyed_kind_is_refused(real: RealWriter, on_overlap: str) -> None:
     observed = await real.head()
     shared = [manufacturer("Juniper"), device_type("Juniper", "EX9214")]
     ports = [interface_template("Juniper", "EX9214", name) for name in ("xe-0/0/0", "xe-0/0/1")]
@@ -89,4 +87,4 @@ async def test_an_overlap_in_kinds_keyed_by_a_constraint_alone_is_named_before_t
     assert [ports[0].operation_id in finding.checked for finding in named] == [True]
     assert "from-devicetype-library" in named[0].found
     assert await real.kinds("demo-1") == ["plan.committed", "plan.refused"]
-    assert len(real.sandbox.journal) - before == 4  # the library's; not one of the second run
+    assert len(real.sandbox.journal) - before == 4  # All from the first run.

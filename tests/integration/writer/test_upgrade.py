@@ -1,4 +1,4 @@
-"""What docs/how-to/upgrading.md says: who is refused after a migration, who goes on, and what becomes of an open run."""
+"""The behaviour of writers across a migration, as described in docs/how-to/upgrading.md."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledger.store.db.migrate import get_schema_state, migrate
 from ledger.store.db.sql_files import get_sql_dir, load_migrations
 from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.inventory_operations import manufacturer
 
@@ -26,8 +26,8 @@ OPERATIONS = [manufacturer(f"Maker {number}") for number in range(3)]
 
 
 @pytest.fixture
-def newer_program(tmp_path: Path) -> Path:
-    """The SQL of a program with one migration more, which changes a table that the old one writes."""
+def newer_version(tmp_path: Path) -> Path:
+    """Return the SQL of a newer version, with a migration that alters a table in use."""
     folder = tmp_path / "newer-sql"
     shutil.copytree(get_sql_dir(), folder)
     text = "-- migrate:up\nset local role ledger_owner;\nalter table ledger.binding add column remark text;\n"
@@ -35,28 +35,28 @@ def newer_program(tmp_path: Path) -> Path:
     return folder
 
 
-def _leave_after(writer: RealWriter, outcomes: int, leave: asyncio.Event) -> Pauses:
-    """Ends the writer as SIGTERM does, once so many writes were sent."""
+def _shut_down_after(writer: RealWriter, outcomes: int, leave: asyncio.Event) -> ScriptedFailpoints:
+    """Request a shutdown after ``outcomes`` writes."""
 
     async def count() -> None:
         if writer.sandbox.journal.entries() and len(await writer.outcomes("run-1")) + 1 >= outcomes:
             leave.set()
 
-    return Pauses({Failpoint.AFTER_WRITE_BEFORE_APPEND: count})
+    return ScriptedFailpoints({Failpoint.AFTER_WRITE_BEFORE_APPEND: count})
 
 
 @pytest.mark.rules("G3", "G7")
-async def test_g03_a_run_left_open_is_refused_to_the_old_program_and_finished_by_the_new_one(
-    real: RealWriter, postgres18_admin_dsn: str, newer_program: Path, monkeypatch: pytest.MonkeyPatch
+async def test_g03_open_run_is_finished_by_new_version_only(
+    real: RealWriter, postgres18_admin_dsn: str, newer_version: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await real.commit("run-1", OPERATIONS)
     leave = asyncio.Event()
-    old = await real.writer(pause=_leave_after(real, 1, leave)).drain("run-1", by="ada", shutdown=leave)
+    old = await real.writer(pause=_shut_down_after(real, 1, leave)).drain("run-1", by="ada", shutdown=leave)
     assert old.ending == "left_open"
     done = len(await real.outcomes("run-1"))
     assert 0 < done < len(OPERATIONS)
 
-    assert await migrate(postgres18_admin_dsn, folder=newer_program) == [NEWER]
+    assert await migrate(postgres18_admin_dsn, folder=newer_version) == [NEWER]
     head = await real.head()
     with pytest.raises(NewerDatabaseError) as refused:
         await real.writer().drain("run-1", by="ada")
@@ -64,32 +64,32 @@ async def test_g03_a_run_left_open_is_refused_to_the_old_program_and_finished_by
     assert "install the newer program" in refused.value.next_action
     assert await real.head() == head, "the old program recorded nothing"
 
-    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_version)
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     assert await real.outcomes("run-1") == [(ordinal, "applied", 1) for ordinal in range(len(OPERATIONS))]
 
 
-async def test_a_worker_that_is_connected_while_the_schema_changes_finishes_its_run(
-    real: RealWriter, postgres18_admin_dsn: str, newer_program: Path
+async def test_connected_worker_finishes_run_during_migration(
+    real: RealWriter, postgres18_admin_dsn: str, newer_version: Path
 ) -> None:
     await real.commit("run-1", OPERATIONS)
     applied: list[str] = []
 
     async def upgrade() -> None:
         if not applied:
-            applied.extend(await migrate(postgres18_admin_dsn, folder=newer_program))
+            applied.extend(await migrate(postgres18_admin_dsn, folder=newer_version))
 
-    pauses = Pauses({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
+    pauses = ScriptedFailpoints({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
     assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
     assert applied == [NEWER]
     with pytest.raises(NewerDatabaseError):
         await real.writer().drain("run-1", by="ada")
 
 
-async def test_a_newer_program_is_refused_until_the_database_is_migrated(
-    real: RealWriter, newer_program: Path, monkeypatch: pytest.MonkeyPatch
+async def test_new_version_requires_migration(
+    real: RealWriter, newer_version: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_version)
     for opened in (
         Ledger.open(real.dsn, allow_unsafe_fsync=True),
         ProjectionStore.open(real.dsn, allow_unsafe_fsync=True),
@@ -101,13 +101,13 @@ async def test_a_newer_program_is_refused_until_the_database_is_migrated(
         assert "apply-ledger migrate" in refused.value.next_action
 
 
-async def test_the_state_of_the_schema_can_be_asked_with_the_service_s_own_role(
-    real: RealWriter, postgres18_admin_dsn: str, newer_program: Path, monkeypatch: pytest.MonkeyPatch
+async def test_writer_role_can_read_migration_status(
+    real: RealWriter, postgres18_admin_dsn: str, newer_version: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = tuple(migration.version for migration in load_migrations())
     state = await get_schema_state(real.dsn)
     assert (state.applied, state.missing, state.unknown) == (known, (), ())
-    await migrate(postgres18_admin_dsn, folder=newer_program)
+    await migrate(postgres18_admin_dsn, folder=newer_version)
     assert (await get_schema_state(real.dsn)).unknown == (NEWER,)
-    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_program)
+    monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_version)
     assert (await get_schema_state(real.dsn)).missing == ()

@@ -1,4 +1,4 @@
-"""The writer on a real ledger and a sandbox: what the destination answers, and what is recorded of it."""
+"""The writer with a real ledger and a sandbox."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from consumers.writer.worker import Worker
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.ledger import Ledger
-from tests.resilience.faults.evidence import mixed_operations, require_sound
-from tests.support.harness.memory_writer import Pauses
+from tests.resilience.faults.evidence import assert_invariants, mixed_operations
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import (
@@ -33,40 +33,46 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
-async def both(
+async def versioned_writer(
     ledger_dsns: dict[str, str], sandbox: RunningSandbox, branch: str, tmp_path: Path
 ) -> AsyncIterator[RealWriter]:
-    """As ``real``, on both ends of the supported range of PostgreSQL."""
+    """Provide a writer on the oldest and the newest supported PostgreSQL."""
     dsn = ledger_dsns["writer"]
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield RealWriter(dsn=dsn, ledger=ledger, sandbox=sandbox, branch=branch, root=tmp_path)
 
 
 @pytest.mark.rules("P17", "P110", "P113", "P146", "P147", "G3", "G6")
-async def test_g03_a_run_with_every_shape_is_applied_and_accounted_for(both: RealWriter) -> None:
-    known = both.sandbox.store.create("OrganizationManufacturer", {"name": "Known"}, branch=both.branch)
-    operations = await both.commit("run-1", mixed_operations(known))
-    assert (await both.writer().drain("run-1", by="ada")).ending == "run.applied"
-    await require_sound(both, "run-1", operations)
-    applied = {e.operation_id: json.loads(e.body) for e in await both.events("run-1") if e.kind == "operation.applied"}
+async def test_g03_mixed_run_is_fully_accounted_for(versioned_writer: RealWriter) -> None:
+    known = versioned_writer.sandbox.store.create(
+        "OrganizationManufacturer", {"name": "Known"}, branch=versioned_writer.branch
+    )
+    operations = await versioned_writer.commit("run-1", mixed_operations(known))
+    assert (await versioned_writer.writer().drain("run-1", by="ada")).ending == "run.applied"
+    await assert_invariants(versioned_writer, "run-1", operations)
+    applied = {
+        e.operation_id: json.loads(e.body)
+        for e in await versioned_writer.events("run-1")
+        if e.kind == "operation.applied"
+    }
     assert applied[operations[1].operation_id]["node_id"] == known
-    ended = await both.body("run-1", "run.applied")
+    ended = await versioned_writer.body("run-1", "run.applied")
     assert (ended["applied"], ended["skipped"]) == (5, 1)
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_delivered_twice_is_applied_once(both: RealWriter) -> None:
-    await both.commit("run-1", [manufacturer("Juniper")])
-    commit = await both.ledger.get_run_commit(await both.binding_id(), "run-1")
+async def test_g07_a_commit_delivered_twice_is_applied_once(versioned_writer: RealWriter) -> None:
+    await versioned_writer.commit("run-1", [manufacturer("Juniper")])
+    commit = await versioned_writer.ledger.get_run_commit(await versioned_writer.binding_id(), "run-1")
     assert commit is not None
-    await both.submit(commit)
-    assert (await both.writer().drain("run-1", by="ada")).ending == "run.applied"
-    requests, position = len(both.sandbox.journal), await both.head()
-    await both.submit(commit)
-    outcome = await both.writer().drain("run-1", by="ada")
+    await versioned_writer.submit(commit)
+    assert (await versioned_writer.writer().drain("run-1", by="ada")).ending == "run.applied"
+    requests, position = len(versioned_writer.sandbox.journal), await versioned_writer.head()
+    await versioned_writer.submit(commit)
+    outcome = await versioned_writer.writer().drain("run-1", by="ada")
     assert (outcome.ending, outcome.repeated) == ("run.applied", True)
-    assert len(both.sandbox.journal) == requests
-    assert [e.kind for e in await both.events() if e.position > position] == ["writer.opened"]
+    assert len(versioned_writer.sandbox.journal) == requests
+    assert [e.kind for e in await versioned_writer.events() if e.position > position] == ["writer.opened"]
 
 
 ANSWERS_AFTER_A_WRITE = [
@@ -84,9 +90,7 @@ ANSWERS_AFTER_A_WRITE = [
 
 @pytest.mark.rules("P127", "P128", "P129", "P130", "P134", "G5", "G6")
 @pytest.mark.parametrize("answer", ANSWERS_AFTER_A_WRITE, ids=lambda answer: str(answer))
-async def test_ff22_an_answer_that_hides_a_write_is_unknown_and_stops_the_run(
-    real: RealWriter, answer: FaultAnswer
-) -> None:
+async def test_ff22_ambiguous_response_is_unknown_and_stops_run(real: RealWriter, answer: FaultAnswer) -> None:
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco"), manufacturer("Vertiv")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, answer=answer))
     outcome = await real.writer().drain("run-1", by="ada")
@@ -107,7 +111,7 @@ async def test_ff22_an_answer_that_hides_a_write_is_unknown_and_stops_the_run(
 
 
 @pytest.mark.rules("P27", "P133", "P136", "G5")
-async def test_g05_a_stale_id_is_the_destinations_own_proof_that_nothing_was_written(real: RealWriter) -> None:
+async def test_g05_stale_node_id_proves_nothing_was_written(real: RealWriter) -> None:
     gone = real.sandbox.store.create("OrganizationManufacturer", {"name": "Gone"}, branch=real.branch)
     operations = await real.commit("run-1", [changed_manufacturer("Gone", gone, description="x"), manufacturer("Next")])
     real.sandbox.store.delete(gone, branch=real.branch)
@@ -121,7 +125,7 @@ async def test_g05_a_stale_id_is_the_destinations_own_proof_that_nothing_was_wri
 
 
 @pytest.mark.rules("P80", "P83", "P132", "G5")
-async def test_ff29_a_missing_peer_stops_the_run_and_resume_goes_on_when_it_is_there(real: RealWriter) -> None:
+async def test_ff29_run_resumes_after_missing_peer_is_created(real: RealWriter) -> None:
     operations = await real.commit(
         "run-1", [manufacturer("Juniper"), device_type("Cisco", "C9200"), deleted_manufacturer("Old")]
     )
@@ -144,7 +148,7 @@ async def test_ff29_a_missing_peer_stops_the_run_and_resume_goes_on_when_it_is_t
 
 
 @pytest.mark.rules("G4", "G5", "P129")
-async def test_converge_settles_and_repeats_until_the_answer_comes(real: RealWriter) -> None:
+async def test_converge_retries_until_success(real: RealWriter) -> None:
     operations = await real.commit(
         "run-1", [manufacturer("Juniper"), manufacturer("Cisco")], policy=Policy(on_unknown="converge")
     )
@@ -161,7 +165,7 @@ async def test_converge_settles_and_repeats_until_the_answer_comes(real: RealWri
 
 
 @pytest.mark.rules("G4")
-async def test_a_request_that_takes_longer_than_its_time_out_is_unknown(real: RealWriter) -> None:
+async def test_timed_out_request_is_unknown(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer("Juniper")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.interrupted"
@@ -170,12 +174,10 @@ async def test_a_request_that_takes_longer_than_its_time_out_is_unknown(real: Re
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_ff26_a_connection_that_is_lost_before_an_append_costs_nothing(
-    real: RealWriter, postgres18_ledger_dsns: dict[str, str]
-) -> None:
-    """The writer's database backend is ended after the write and before its record: asked again, recorded once."""
+async def test_ff26_append_survives_lost_connection(real: RealWriter, postgres18_ledger_dsns: dict[str, str]) -> None:
+    """The backend is terminated between a write and its append, which is retried and stored once."""
     operations = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    pauses = Pauses()
+    pauses = ScriptedFailpoints()
 
     async def end_the_backend() -> None:
         async with connection_to(postgres18_ledger_dsns["admin"]) as administrator:
@@ -190,7 +192,7 @@ async def test_ff26_a_connection_that_is_lost_before_an_append_costs_nothing(
     assert outcomes == [(operation.operation_id, "operation.applied", 1) for operation in operations]
 
 
-async def test_a_stop_order_reaches_a_running_worker(real: RealWriter) -> None:
+async def test_stop_command_reaches_running_worker(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer(f"maker-{number}") for number in range(4)])
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, hold="before-answer"))
     stop = asyncio.Event()
@@ -233,7 +235,7 @@ async def _applied_all(real: RealWriter, count: int) -> bool:
 
 
 @pytest.mark.rules("H27")
-async def test_ff36_an_older_plan_after_a_newer_one_is_stale_unless_a_person_says_so(real: RealWriter) -> None:
+async def test_ff36_older_plan_requires_allow_stale(real: RealWriter) -> None:
     observed = await real.head()
     await real.commit("older", [manufacturer("Juniper", description="old")], position=observed)
     await real.commit("newer", [manufacturer("Juniper", description="new")], position=observed)
@@ -251,7 +253,7 @@ async def test_ff36_an_older_plan_after_a_newer_one_is_stale_unless_a_person_say
 
 
 @pytest.mark.rules("G1", "P102")
-async def test_g01_what_is_stored_with_the_run_is_what_was_committed(real: RealWriter) -> None:
+async def test_g01_stored_plan_equals_committed_plan(real: RealWriter) -> None:
     operations = await real.commit("run-1", [manufacturer("Juniper"), deleted_manufacturer("Old")])
     await real.writer().drain("run-1", by="ada")
     commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")

@@ -1,8 +1,7 @@
-"""Whether the guarantees held, from raw facts alone: no projection, no audit, no model of the service is used.
+"""An independent check of the guarantees that uses none of the product's projections, audits or models.
 
-Each check is a generator of violations, named by the guarantee; :func:`violations` runs them all. The chain is computed
-anew from its description (design 6). What is compared here is what people rely on, so a check that cannot be made (an
-unnamed request, a line that is missing) is a violation too.
+Each check yields the violations of one guarantee. Missing evidence, such as a request without a sender, is also a
+violation.
 """
 
 from __future__ import annotations
@@ -35,13 +34,13 @@ _HASHED = {
 }
 """The fields of an event in the order in which they are hashed; numbers with their length in bytes."""
 
-_CLOCK = 0.05
-"""Seconds between the moment that a signal was sent and the one at which the process stood still, or went on."""
+_SIGNAL_TOLERANCE = 0.05
+"""The tolerance in seconds between sending a signal and its effect."""
 
 
 @dataclass(frozen=True)
 class Violation:
-    """A guarantee that did not hold, and where."""
+    """A violated guarantee and its description."""
 
     guarantee: str
     found: str
@@ -51,13 +50,13 @@ class Violation:
 
 
 def violations(facts: Facts) -> list[Violation]:
-    """Everything that does not hold."""
+    """Run all checks."""
     found = [violation for check in CHECKS for violation in check(facts)]
     return found + [Violation("end state", text) for text in end_state_violations(facts, strays(facts))]
 
 
 def g1_reviewed_is_applied(facts: Facts) -> Violations:
-    """The stored lines and manifest are the files' bytes, and what was sent is what the line says."""
+    """Check that the stored plan equals the files and that requests match the plan."""
     for artifact in facts.artifacts:
         run = facts.runs.get(artifact["run_id"])
         if run is None:
@@ -101,7 +100,7 @@ def _differs(facts: Facts, request: Request) -> str | None:
 
 
 def g2_one_writer(facts: Facts) -> Violations:
-    """Epochs in the log never go back, nor do those at the destination, and no two requests are under way at once."""
+    """Check that epochs never decrease and that requests never overlap."""
     epoch, opened = 0, {}
     for event in facts.events:
         if event["kind"] == "writer.opened":
@@ -121,7 +120,7 @@ def g2_one_writer(facts: Facts) -> Violations:
 
 
 def _overlaps(facts: Facts, allowed: set[int]) -> Violations:
-    """A request that came while another one could still write (design 7.2)."""
+    """Find requests that arrived while another could still write."""
     last: Request | None = None
     end = 0.0
     for request in facts.requests:
@@ -139,33 +138,35 @@ def _end(facts: Facts, request: Request) -> float:
 
 
 def strays(facts: Facts) -> list[Request]:
-    """The one request that no fence stops: its writer stood still between the last check and the socket (README).
+    """Return the late requests that G2 permits: their writer stalled between the lease check and the send.
 
-    It stood still by SIGSTOP, one request for each time; or the machine was so slow that the request was longer on its
-    way than it may last (see :func:`starved`).
+    Each freeze excuses one request. So does CPU starvation, see :func:`starved`.
     """
     found: dict[Freeze, Request] = {}
     for request in _late(facts):
         for freeze in facts.freezes:
-            checked_before = request.guarded_at <= freeze.since + _CLOCK
-            sent_after = request.received_at >= freeze.until - _CLOCK
+            checked_before = request.guarded_at <= freeze.since + _SIGNAL_TOLERANCE
+            sent_after = request.received_at >= freeze.until - _SIGNAL_TOLERANCE
             if freeze.writer == request.writer and checked_before and sent_after:
                 found.setdefault(freeze, request)
     return [*found.values(), *starved(facts)]
 
 
 def starved(facts: Facts) -> list[Request]:
-    """Late requests that were longer on their way than one may last, though nobody froze their writer meanwhile."""
+    """Return late requests that exceeded their time limit without a freeze."""
     return [
         request
         for request in _late(facts)
         if request.received_at - request.guarded_at > facts.request_limit
-        and not any(_froze_on_its_way(freeze, request) for freeze in facts.freezes)
+        and not any(_froze_in_transit(freeze, request) for freeze in facts.freezes)
     ]
 
 
-def _froze_on_its_way(freeze: Freeze, request: Request) -> bool:
-    meanwhile = freeze.since - _CLOCK <= request.received_at and freeze.until + _CLOCK >= request.guarded_at
+def _froze_in_transit(freeze: Freeze, request: Request) -> bool:
+    meanwhile = (
+        freeze.since - _SIGNAL_TOLERANCE <= request.received_at
+        and freeze.until + _SIGNAL_TOLERANCE >= request.guarded_at
+    )
     return freeze.writer == request.writer and meanwhile
 
 
@@ -175,7 +176,7 @@ def _late(facts: Facts) -> list[Request]:
 
 
 def g3_accounting(facts: Facts) -> Violations:
-    """At each end of a run the operations add up to the plan, and they were tried in its order."""
+    """Check that outcomes follow plan order and add up at each terminal event."""
     for run in facts.runs.values():
         done: dict[str, str] = {}
         last: dict[str, str] = {}
@@ -225,7 +226,7 @@ def _end_adds_up(
 
 
 def g4_doubt_is_bounded(facts: Facts) -> Violations:
-    """Each request has its mark and its outcome; of each writer at most one has its outcome from a successor."""
+    """Check that each request has a marker and an outcome, and that each writer leaves at most one in doubt."""
     outcomes = {((e["run_id"], e["ordinal"]), e["attempt"]): e for e in facts.outcomes()}
     requests = Counter((r.place, r.attempt) for r in facts.requests if not r.shed)
     for (place, attempt), count in requests.items():
@@ -250,7 +251,7 @@ def g4_doubt_is_bounded(facts: Facts) -> Violations:
 
 
 def g5_never_falsely_unwritten(facts: Facts) -> Violations:
-    """What is recorded as unwritten was not written, and what is recorded as not sent did not arrive."""
+    """Check that operations recorded as unwritten or unsent really were."""
     for event in facts.outcomes():
         place, body = (event["run_id"], event["ordinal"]), facts.body(event)
         same = [r for r in facts.requests if (r.place, r.attempt) == (place, event["attempt"])]
@@ -271,7 +272,7 @@ def g5_never_falsely_unwritten(facts: Facts) -> Violations:
 
 
 def g6_never_falsely_applied(facts: Facts) -> Violations:
-    """Behind each applied operation is a request of it that wrote that node, before it was recorded."""
+    """Check that each applied operation was written before it was recorded."""
     for event in facts.outcomes():
         if event["kind"] != "operation.applied":
             continue
@@ -286,7 +287,7 @@ def g6_never_falsely_applied(facts: Facts) -> Violations:
 
 
 def g7_once_recorded(facts: Facts) -> Violations:
-    """One row and one event for each commit, however often it came; one outcome an attempt; one success."""
+    """Check that commits, attempts and successes are each recorded once."""
     commits = [row for row in facts.inbox if row["kind"] == "commit"]
     events = [event["run_id"] for event in facts.events if event["kind"] == "plan.committed"]
     once = sorted(facts.runs)
@@ -310,7 +311,7 @@ def g7_once_recorded(facts: Facts) -> Violations:
 
 
 def g8_append_only(facts: Facts) -> Violations:
-    """No gap, every hash follows from the one before, the head is the last, and what was acknowledged is there."""
+    """Check that the hash chain is complete and contains every acknowledged event."""
     before = bytes(32)
     for number, event in enumerate(facts.events, start=1):
         if event["position"] != number:
@@ -327,7 +328,7 @@ def g8_append_only(facts: Facts) -> Violations:
 
 
 def chain_hash(binding: Row, event: Row) -> bytes:
-    """From the paragraph in design section 6: every field with its length before it, NULL as eight bytes ff."""
+    """Hash an event as documented: each field is length-prefixed, and NULL is eight 0xff bytes."""
     parts: list[bytes | None] = [binding["url"].encode(), binding["branch"].encode()]
     for name in _HASHED:
         value = event[name]
@@ -342,7 +343,7 @@ def chain_hash(binding: Row, event: Row) -> bytes:
 
 
 def at_rest(facts: Facts) -> Violations:
-    """Nothing is in flight, nothing waits, and each run is applied, was refused, or stands at what must be refused."""
+    """Check that no work remains and that each run was applied, was refused or failed as scripted."""
     if facts.binding["in_flight_run"] is not None:
         yield Violation("at rest", f"still in flight: {facts.binding['in_flight_run']}")
     waiting = [(row["kind"], row["run_id"]) for row in facts.inbox if row["state"] == "open"]
@@ -351,7 +352,7 @@ def at_rest(facts: Facts) -> Violations:
     for run in facts.runs.values():
         ends = [event for event in facts.events if event["run_id"] == run.run_id and event["kind"] in _ENDS]
         kind = ends[-1]["kind"] if ends else "none"
-        # after an earlier attempt that may have written, its refusal proves nothing: interrupted (G5)
+        # A rejection after an unknown attempt interrupts the run (G5).
         ended = kind in ("run.failed", "run.interrupted")
         at_doomed = ended and run.doomed is not None and facts.body(ends[-1])["failed_operation"] == run.doomed
         stale = kind == "plan.refused" and all(

@@ -1,4 +1,4 @@
-"""A small sound world for the campaign's checker: one run, one death, one take-over. Tests doctor it."""
+"""A valid scenario with one run, one crash and one takeover, which the checker's tests corrupt."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAKER, TYPE, PORT = "OrganizationManufacturer", "DcimDeviceType", "DcimInterface
 
 
 def _lines() -> list[dict[str, Any]]:
-    """An update, a create, a recorded delete, and a create of a kind that is keyed by a constraint alone."""
+    """Build an update, a create, a delete and a create of a kind keyed only by a constraint."""
     type_key = {"peer_kind": TYPE, "identity": {"name": "T"}}
     return [
         {"operation_id": "op_0", "action": "update", "kind": MAKER, "identity": {"name": "Old"}, "tier": 0}
@@ -33,8 +33,8 @@ def _lines() -> list[dict[str, Any]]:
 
 
 @dataclass
-class World:
-    """Mutable, until :meth:`facts` makes a chain of its events. Moments are seconds; one event a second."""
+class Scenario:
+    """Mutable input for :meth:`facts`. Events are one second apart."""
 
     lines: list[dict[str, Any]] = field(default_factory=_lines)
     events: list[dict[str, Any]] = field(default_factory=list)
@@ -66,7 +66,7 @@ class World:
         return event
 
     def request(self, place: int, sent: dict[str, Any], at: float, **more: Any) -> Request:
-        """Append a mutation that arrived at a moment; written a tenth of a second later unless told otherwise."""
+        """Add a mutation that arrives at ``at`` and, by default, is written 0.1 s later."""
         values: dict[str, Any] = {
             "sent": sent,
             "kind": self.lines[place]["kind"],
@@ -86,7 +86,7 @@ class World:
         return self.requests[-1]
 
     def facts(self) -> Facts:
-        """Everything, with a chain that holds."""
+        """Return the facts with a valid hash chain."""
         operations = b"".join(json.dumps(line).encode() + b"\n" for line in self.lines)
         binding: dict[str, Any] = {"url": "http://infrahub.example:8000", "branch": "main"}
         run = PlannedRun(RUN, b"manifest", operations, self.doomed)
@@ -123,9 +123,9 @@ class World:
         )
 
 
-def sound_world() -> World:
-    """Epoch 1 applies the update and dies in the create of the type; epoch 2 says so, repeats it, and ends the run."""
-    world = World()
+def build_valid_scenario() -> Scenario:
+    """Build the scenario: epoch 1 dies during a create, and epoch 2 records that, retries and finishes."""
+    world = Scenario()
     world.inbox.append({"kind": "commit", "run_id": RUN, "inbox_id": 1, "state": "done"})
     world.before = {"old": Node(MAKER, {"name": "Old", "description": None}, {})}
     world.after = {

@@ -1,4 +1,4 @@
-"""A sandbox for the session, a database and a pair of equal branches for each test: one disturbed, one calm."""
+"""A shared sandbox, and for each test a ledger, a branch with faults and a reference result."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def sandbox() -> Iterator[RunningSandbox]:
 async def disturbed(
     postgres18_ledger_dsns: dict[str, str], sandbox: RunningSandbox, tmp_path: Path
 ) -> AsyncIterator[RealWriter]:
-    """The branch on which things happen."""
+    """Provide the writer and branch into which faults are injected."""
     name = f"disturbed-{len(sandbox.store.branches)}"
     sandbox.store.create_branch(name)
     dsn = postgres18_ledger_dsns["writer"]
@@ -43,7 +43,7 @@ async def disturbed(
 
 @pytest.fixture
 async def undisturbed(disturbed: RealWriter) -> Content:
-    """What a branch holds after the same run without any disturbance; made once for each sandbox."""
+    """Return the branch content after the same run without faults, cached per sandbox."""
     name = "undisturbed"
     calm = replace(disturbed, branch=name, root=disturbed.root.with_name("calm"))
     if name not in disturbed.sandbox.store.branches:
@@ -55,14 +55,14 @@ async def undisturbed(disturbed: RealWriter) -> Content:
 
 @pytest.fixture
 async def administrator(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Any]:
-    """A superuser's connection to the ledger, to hold things up."""
+    """Open a superuser connection for holding locks."""
     async with connection_to(postgres18_ledger_dsns["admin"]) as connection:
         yield connection
 
 
 @pytest.fixture
 def start_writer(disturbed: RealWriter) -> Iterator[StartWriter]:
-    """Starts writer processes on the disturbed branch; none is left behind."""
+    """Provide a function that starts writer processes, and kill them afterwards."""
     started: list[RealProcess] = []
 
     def start(run_id: str, **fate: Any) -> RealProcess:

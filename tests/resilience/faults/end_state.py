@@ -1,7 +1,6 @@
-"""Whether the destination holds what the ledger says was applied: a fold of applied operations over what was there.
+"""Comparison of the destination's final state with the operations that the ledger records.
 
-An operation that ended in doubt may have written or not, so its values are allowed beside those before it, until a
-later success on the same field. So are those of a stray request (see the checker).
+The values of an operation in doubt or of a stray request are also allowed, until a later success sets the same field.
 """
 
 from __future__ import annotations
@@ -13,11 +12,11 @@ from typing import Any
 from tests.resilience.faults.facts import Facts, Node, Request, Row
 
 Fields = dict[tuple[str, str], list[Any]]
-"""What may stand in a field: by node id and name; peers as a sorted list of ids."""
+"""The allowed values by node id and field name. Peers are a sorted list of ids."""
 
 
 def end_state_violations(facts: Facts, strays: Sequence[Request]) -> Iterator[str]:
-    """Everything in which the destination is not what the ledger says."""
+    """Yield each difference between the destination and the ledger."""
     allowed = _fold(facts)
     for request in strays:
         for name, value in _fields(request).items():
@@ -27,7 +26,7 @@ def end_state_violations(facts: Facts, strays: Sequence[Request]) -> Iterator[st
         if node is not None and (found := _value(node, name)) not in values:
             yield f"{node.kind} {node_id}: {name} is {found!r}, applied was {values!r}"
     yield from _unexplained(facts, strays)
-    yield from _doubled(facts)
+    yield from _find_duplicates(facts)
     yield from _wrong_peers(facts)
 
 
@@ -63,7 +62,7 @@ def _value(node: Node, name: str) -> Any:
 
 
 def _unexplained(facts: Facts, strays: Sequence[Request]) -> Iterator[str]:
-    """Objects that are new and that no operation made, or that were there and are gone."""
+    """Find objects that appeared without an operation, or disappeared."""
     applied = {facts.body(e)["node_id"] for e in facts.outcomes() if e["kind"] == "operation.applied"}
     doubtful = {r.node_id for r in facts.requests if r.written and _in_doubt(facts, r)}
     for node_id in set(facts.after) - set(facts.before) - applied - doubtful - {r.node_id for r in strays}:
@@ -77,8 +76,8 @@ def _in_doubt(facts: Facts, request: Request) -> bool:
     return "operation.unknown" in kinds and "operation.applied" not in kinds
 
 
-def _doubled(facts: Facts) -> Iterator[str]:
-    """An object that is there twice although its identity names one."""
+def _find_duplicates(facts: Facts) -> Iterator[str]:
+    """Find objects with the same identity."""
     seen: set[str] = set()
     for event in facts.outcomes():
         line = facts.operation((event["run_id"], event["ordinal"]))
@@ -86,33 +85,36 @@ def _doubled(facts: Facts) -> Iterator[str]:
         if event["kind"] != "operation.applied" or name in seen:
             continue
         seen.add(name)
-        found = [i for i, node in facts.after.items() if _is(facts.after, node, line["kind"], line["identity"])]
+        found = [i for i, node in facts.after.items() if _matches(facts.after, node, line["kind"], line["identity"])]
         if len(found) != 1 or found != [facts.body(event)["node_id"]]:
             yield f"{name} is there as {found}, applied to {facts.body(event)['node_id']}"
 
 
 def _wrong_peers(facts: Facts) -> Iterator[str]:
-    """A peer that was sent and is not the one that the plan names."""
+    """Find requests whose peers differ from the plan."""
     for request in facts.requests:
         line = facts.operation(request.place)
         for reference in line.get("relationships", ()):
             sent = request.sent.get(reference["field"]) or []
             ids = [peer["id"] for peer in (sent if isinstance(sent, list) else [sent])]
             if not all(
-                any(i in facts.after and _is(facts.after, facts.after[i], reference["peer_kind"], peer) for i in ids)
+                any(
+                    i in facts.after and _matches(facts.after, facts.after[i], reference["peer_kind"], peer)
+                    for i in ids
+                )
                 for peer in reference["peers"]
             ):
                 yield f"{request.place}: {reference['field']} was sent as {ids}, planned {reference['peers']}"
 
 
-def _is(nodes: Mapping[str, Node], node: Node, kind: str, identity: Row) -> bool:
-    """Whether a node is the one of that kind and identity; a key part may be a peer with an identity of its own."""
+def _matches(nodes: Mapping[str, Node], node: Node, kind: str, identity: Row) -> bool:
+    """Return whether a node has this kind and identity, following peers in the identity."""
     if node.kind != kind:
         return False
     for name, part in identity.items():
         if isinstance(part, Mapping):
             peers = [nodes[i] for i in node.peers.get(name, ()) if i in nodes]
-            if not any(_is(nodes, peer, part["peer_kind"], part["identity"]) for peer in peers):
+            if not any(_matches(nodes, peer, part["peer_kind"], part["identity"]) for peer in peers):
                 return False
         elif node.values.get(name) != part:
             return False

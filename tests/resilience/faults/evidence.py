@@ -1,4 +1,4 @@
-"""What must hold after every disturbance, whatever it was."""
+"""A standard plan and the invariants that must hold after any fault."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.plans.inventory_operations import (
 
 
 def mixed_operations(known_id: str) -> list[PlannedOperation]:
-    """Every shape: creates, an update by id, a recorded delete, and creates of a kind keyed by a constraint alone."""
+    """Build creates, an update, a delete and creates of a kind keyed only by a constraint."""
     return [
         manufacturer("Juniper", description="first"),
         changed_manufacturer("Known", known_id, description="after"),
@@ -32,18 +32,18 @@ def mixed_operations(known_id: str) -> list[PlannedOperation]:
 
 
 def known_id(real: RealWriter) -> str:
-    """The id of the manufacturer that was there before; the same on every branch."""
+    """Return the id of the seeded manufacturer, which is the same on every branch."""
     nodes = real.sandbox.store.branches[real.branch].nodes.values()
     return next(node.id for node in nodes if node.values.get("name") == "Known")
 
 
 async def commit_mixed(real: RealWriter, run_id: str) -> list[PlannedOperation]:
-    """Commit them. A starved machine may lose an answer; that converges and is no part of what is shown here."""
+    """Commit the standard plan with ``converge``, because a busy machine can lose a response."""
     return await real.commit(run_id, mixed_operations(known_id(real)), policy=Policy(on_unknown="converge"))
 
 
-async def require_sound(real: RealWriter, run_id: str, operations: Sequence[PlannedOperation]) -> None:
-    """No operation without an outcome, no two successes for one, and never a false "nothing written"."""
+async def assert_invariants(real: RealWriter, run_id: str, operations: Sequence[PlannedOperation]) -> None:
+    """Assert that each operation has an outcome, at most one success and no false failure."""
     events = await real.events(run_id)
     outcomes = [event for event in events if event.kind in OUTCOME_KINDS]
     successes = Counter(e.operation_id for e in outcomes if e.kind in ("operation.applied", "operation.skipped"))
@@ -61,6 +61,6 @@ async def require_sound(real: RealWriter, run_id: str, operations: Sequence[Plan
     assert row.in_flight is None
 
 
-def deaths(events: Sequence[StoredEvent]) -> list[StoredEvent]:
-    """The outcomes that a successor recorded for the operation of a dead writer."""
+def list_crash_outcomes(events: Sequence[StoredEvent]) -> list[StoredEvent]:
+    """Return the outcomes that were recorded during takeovers."""
     return [e for e in events if e.kind == "operation.unknown" and json.loads(e.body)["error"] == WRITER_DIED]

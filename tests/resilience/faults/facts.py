@@ -1,7 +1,6 @@
-"""What is left after an episode, as raw facts: rows of the database, the sandbox's journal and objects, files, trails.
+"""The raw evidence of an episode: database rows, the sandbox's journal and objects, files and trails.
 
-Nothing here is the service's own reading of them. The rows come over a plain connection; times are seconds since 1970,
-by one clock for database, sandbox and processes.
+None of it is read through product code. All timestamps are Unix times from one clock.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ import asyncpg
 
 Row = Mapping[str, Any]
 Step = Mapping[str, Any]
-Place = tuple[str, int]
-"""An operation of a run: its run and its ordinal."""
+OperationKey = tuple[str, int]
+"""The run id and ordinal of an operation."""
 
 _TABLES = {
     "event": "select *, extract(epoch from recorded_at)::float8 as at, "
@@ -33,7 +32,7 @@ _TABLES = {
 
 @dataclass(frozen=True)
 class Request:
-    """A mutation that reached the destination, and who sent it under which mark. ``end``: it wrote nothing later."""
+    """A mutation that reached the destination, with its sender. It cannot have written after ``end``."""
 
     sent: Row
     kind: str
@@ -46,7 +45,7 @@ class Request:
     writer: str
     epoch: int
     guarded_at: float
-    place: Place
+    place: OperationKey
     attempt: int
 
 
@@ -61,7 +60,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Freeze:
-    """A writer that stood still, by SIGSTOP, between two moments."""
+    """The interval during which a writer was stopped by SIGSTOP."""
 
     writer: str
     since: float
@@ -70,7 +69,7 @@ class Freeze:
 
 @dataclass(frozen=True)
 class PlannedRun:
-    """A run as its files have it. ``doomed`` is an operation that the destination must refuse, where there is one."""
+    """A run's files. ``doomed`` is the id of an operation that is scripted to fail."""
 
     run_id: str
     manifest: bytes
@@ -85,10 +84,10 @@ class PlannedRun:
 
 @dataclass(frozen=True)
 class Facts:
-    """Everything about one binding.
+    """The evidence for one binding.
 
-    ``seen`` are (position, hash) pairs that somebody was told of, ``stops`` the moments at which the destination was
-    stopped, ``request_limit`` the seconds within which a request that was allowed has to be on its way.
+    ``seen`` holds acknowledged (position, hash) pairs and ``stops`` the times at which the destination was stopped.
+    ``request_limit`` is the number of seconds within which an allowed request must be sent.
     """
 
     binding: Row
@@ -108,7 +107,7 @@ class Facts:
     bodies: dict[int, dict[str, Any]] = field(default_factory=dict, repr=False)
 
     def body(self, event: Row) -> dict[str, Any]:
-        """The body of an event."""
+        """Parse the body of an event."""
         if id(event) not in self.bodies:
             self.bodies[id(event)] = json.loads(event["body"])
         return self.bodies[id(event)]
@@ -117,14 +116,14 @@ class Facts:
         """All outcomes of operations, in stored order."""
         return [event for event in self.events if event["kind"].startswith("operation.")]
 
-    def operation(self, place: Place) -> dict[str, Any]:
-        """An operation as the files have it; empty where they have none there."""
+    def operation(self, place: OperationKey) -> dict[str, Any]:
+        """Return an operation from the plan files, or an empty dictionary."""
         lines = self.runs[place[0]].lines if place[0] in self.runs else []
         return lines[place[1]] if place[1] < len(lines) else {}
 
 
-async def rows_of(dsn: str, url: str, branch: str) -> dict[str, Any]:
-    """The rows of one binding, read at once in one snapshot."""
+async def fetch_rows(dsn: str, url: str, branch: str) -> dict[str, Any]:
+    """Read the rows of one binding in a single snapshot."""
     connection = await asyncpg.connect(dsn)
     try:
         async with connection.transaction(isolation="repeatable_read", readonly=True):
@@ -139,18 +138,14 @@ async def rows_of(dsn: str, url: str, branch: str) -> dict[str, Any]:
     return {"binding": dict(binding)} | {name: [dict(row) for row in found] for name, found in rows.items()}
 
 
-def request_of(entry: Mapping[str, Any]) -> Request:
-    """A mutation of the journal.
-
-    Raises:
-        ValueError: it does not say who sent it, or under which mark.
-    """
+def parse_request(entry: Mapping[str, Any]) -> Request:
+    """Parse a journal entry. Raise ``ValueError`` if it has no sender or no in-flight marker."""
     sender = json.loads(entry["sender"] or "null")
     if not sender or not sender["mark"] or sender["epoch"] is None:
         raise ValueError(f"mutation {entry['position']} ({entry['mutation']}) was sent without a mark: {sender}")
     run_id, ordinal, attempt = sender["mark"]
     return replace(
-        unsigned_request_of(entry, (run_id, ordinal)),
+        parse_anonymous_request(entry, (run_id, ordinal)),
         writer=sender["writer"],
         epoch=sender["epoch"],
         guarded_at=sender["guarded_at"],
@@ -158,8 +153,8 @@ def request_of(entry: Mapping[str, Any]) -> Request:
     )
 
 
-def unsigned_request_of(entry: Mapping[str, Any], place: tuple[str, int]) -> Request:
-    """A mutation of the journal that does not say who sent it; attempt and epoch are found out from the log."""
+def parse_anonymous_request(entry: Mapping[str, Any], place: tuple[str, int]) -> Request:
+    """Parse a journal entry without a sender. Its attempt and epoch are inferred later."""
     return Request(
         sent=entry["variables"]["data"],
         kind=entry["kind"],
@@ -178,7 +173,7 @@ def unsigned_request_of(entry: Mapping[str, Any], place: tuple[str, int]) -> Req
 
 
 def planned_run(run_dir: Path, *, doomed: str | None = None) -> PlannedRun:
-    """A run from its files."""
+    """Read a run from its files."""
     plan = run_dir / "plan"
     return PlannedRun(
         run_id=run_dir.name,

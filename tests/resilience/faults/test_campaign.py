@@ -13,14 +13,14 @@ EPISODES, SEED, LANES = 25, 20261129, 4
 
 @pytest.mark.faults
 @pytest.mark.integration
-@pytest.mark.timeout(900)  # the machine may be slow; nothing here is decided by time
+@pytest.mark.timeout(900)  # Generous, for slow machines.
 @pytest.mark.rules("G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8")
-async def test_g04_no_guarantee_gives_way_in_a_campaign_of_crashes(tmp_path: Path) -> None:
+async def test_g04_guarantees_hold_in_crash_campaign(tmp_path: Path) -> None:
     report = await run_campaign(range(EPISODES), seed=SEED, lanes=LANES, folder=tmp_path / "campaign")
     print("\n".join(report.lines()))
     assert report.violations == []
     assert len(report.episodes) == EPISODES
-    # A campaign that never strikes where it hurts would show nothing.
+    # The result means nothing unless faults hit writes in flight.
     assert report.killed_in_flight > 0
     assert report.counts["take-overs of an operation in flight"] > 0
     assert report.counts["database: kill all"] + report.counts["database: kill postmaster"] > 0

@@ -1,4 +1,4 @@
-"""The campaign's checker can fail: each guarantee, broken in a sound world, is found and named."""
+"""The checker detects a violation of each guarantee."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import Any
 import pytest
 
 from tests.resilience.faults.checker import chain_hash, starved, strays, violations
-from tests.resilience.faults.checker_scenario import MAKER, RUN, TYPE, World, sound_world
-from tests.resilience.faults.facts import Facts, Freeze, Node, request_of
+from tests.resilience.faults.checker_scenario import MAKER, RUN, TYPE, Scenario, build_valid_scenario
+from tests.resilience.faults.facts import Facts, Freeze, Node, parse_request
 
-Doctor = Callable[[World], object]
+Doctor = Callable[[Scenario], object]
 
 
-def test_a_sound_world_has_no_violation() -> None:
-    assert violations(sound_world().facts()) == []
+def test_valid_scenario_has_no_violation() -> None:
+    assert violations(build_valid_scenario().facts()) == []
 
 
 def _change(number: int, **more: Any) -> Doctor:
-    def doctor(world: World) -> None:
+    def doctor(world: Scenario) -> None:
         world.requests[number] = replace(world.requests[number], **more)
 
     return doctor
@@ -36,14 +36,14 @@ def _event(place: int, **more: Any) -> Doctor:
 
 
 def _without(*places: int) -> Doctor:
-    def doctor(world: World) -> None:
+    def doctor(world: Scenario) -> None:
         world.events = [event for number, event in enumerate(world.events) if number not in places]
 
     return doctor
 
 
 def _node(name: str, **more: Any) -> Doctor:
-    def doctor(world: World) -> None:
+    def doctor(world: Scenario) -> None:
         node = world.after[name]
         world.after[name] = replace(node, values={**node.values, **more})
 
@@ -51,7 +51,7 @@ def _node(name: str, **more: Any) -> Doctor:
 
 
 def _sent(place: int, **more: Any) -> Doctor:
-    def doctor(world: World) -> None:
+    def doctor(world: Scenario) -> None:
         request = world.requests[place]
         sent = {name: value for name, value in {**request.sent, **more}.items() if value is not None}
         world.requests[place] = replace(request, sent=sent)
@@ -59,51 +59,51 @@ def _sent(place: int, **more: Any) -> Doctor:
     return doctor
 
 
-def _twice(world: World) -> None:
+def _twice(world: Scenario) -> None:
     world.requests.insert(1, replace(world.requests[0], received_at=3.4, decided_at=3.5))
 
 
-def _second_success(world: World) -> None:
+def _second_success(world: Scenario) -> None:
     world.event("operation.applied", 2, 0, attempt=2, node_id="old")
     world.events.append(world.events.pop(-2))
 
 
-def _failed_though_written(world: World) -> None:
-    """A first attempt that was written is recorded as proven unwritten."""
+def _failed_though_written(world: Scenario) -> None:
+    """Record a written attempt as proven unwritten."""
     _event(5, kind="operation.failed")(world)
     _body(5, error="StaleDestinationIdError", wrote=False)(world)
     _event(5, writer_epoch=1)(world)
     world.events[4], world.events[5] = world.events[5], world.events[4]
 
 
-def _frozen_before_its_check(world: World) -> None:
-    """Thawed, it checked nothing and sent: no excuse for that."""
+def _frozen_before_its_check(world: Scenario) -> None:
+    """Send after a thaw without checking the lease."""
     world.freezes.append(Freeze("first", 4.3, 8.0))
     _change(1, received_at=8.05, decided_at=8.1, guarded_at=8.04)(world)
 
 
-def _no_end_of_the_death(world: World) -> None:
-    """The operation in flight is dispatched again under the same mark, and nobody recorded the first time."""
+def _unrecorded_crash(world: Scenario) -> None:
+    """Send the operation in flight again under the same marker, without recording the first attempt."""
     _without(5, 6, 7)(world)
     world.requests[2] = replace(world.requests[2], attempt=1)
     _event(5, attempt=1)(world)
 
 
-def _stopped_in_doubt(world: World) -> None:
+def _stopped_in_doubt(world: Scenario) -> None:
     world.events[6] = {**world.events[6], "kind": "run.stopped"}
 
 
-def _two_in_doubt(world: World) -> None:
+def _two_in_doubt(world: Scenario) -> None:
     world.requests.append(replace(world.requests[3], epoch=1, writer="first", received_at=4.4, decided_at=4.5))
     world.requests.pop(3)
     world.requests.sort(key=lambda request: request.received_at)
 
 
-def _doubled(world: World) -> None:
+def _doubled(world: Scenario) -> None:
     world.after["copy"] = world.after["type"]
 
 
-def _out_of_turn(world: World) -> None:
+def _out_of_order(world: Scenario) -> None:
     world.events[8], world.events[10] = world.events[10], world.events[8]
 
 
@@ -128,10 +128,10 @@ DOCTORED: list[tuple[str, str, Doctor]] = [
     ("G3", "told", _body(6, not_attempted=3)),
     ("G3", "told", _body(11, applied=4)),
     ("G3", "in doubt", _stopped_in_doubt),
-    ("G3", "before its turn", _out_of_turn),
+    ("G3", "before its turn", _out_of_order),
     ("G3", "is not number", _event(3, operation_id="op_3")),
     ("G4", "2 requests in one attempt", _twice),
-    ("G4", "2 requests in one attempt", _no_end_of_the_death),
+    ("G4", "2 requests in one attempt", _unrecorded_crash),
     ("G4", "has no outcome", _without(8)),
     ("G4", "did not say so", _body(5, error="AnswerLostError")),
     ("G4", "left 2 operations in doubt", _two_in_doubt),
@@ -164,17 +164,17 @@ DOCTORED: list[tuple[str, str, Doctor]] = [
 
 
 @pytest.mark.parametrize(
-    ("guarantee", "words", "doctor"), DOCTORED, ids=[f"{g}-{words}-{n}" for n, (g, words, _) in enumerate(DOCTORED)]
+    ("guarantee", "expected", "corrupt"), DOCTORED, ids=[f"{g}-{words}-{n}" for n, (g, words, _) in enumerate(DOCTORED)]
 )
-def test_each_broken_guarantee_is_found(guarantee: str, words: str, doctor: Doctor) -> None:
-    world = sound_world()
-    doctor(world)
+def test_each_violation_is_detected(guarantee: str, expected: str, corrupt: Doctor) -> None:
+    world = build_valid_scenario()
+    corrupt(world)
     found = [str(violation) for violation in violations(world.facts()) if violation.guarantee == guarantee]
-    assert any(words in text for text in found), found
+    assert any(expected in text for text in found), found
 
 
 def _tampered(field: str, value: Any) -> Facts:
-    facts = sound_world().facts()
+    facts = build_valid_scenario().facts()
     events = [dict(event) for event in facts.events]
     events[5][field] = value
     return replace(facts, events=events)
@@ -191,17 +191,17 @@ def _tampered(field: str, value: Any) -> Facts:
         ("position", 7),
     ],
 )
-def test_g08_a_changed_event_is_found(field: str, value: Any) -> None:
+def test_g08_changed_event_is_detected(field: str, value: Any) -> None:
     assert "G8" in {violation.guarantee for violation in violations(_tampered(field, value))}
 
 
-def test_g08_an_event_that_was_taken_out_is_found() -> None:
-    facts = sound_world().facts()
+def test_g08_removed_event_is_detected() -> None:
+    facts = build_valid_scenario().facts()
     found = {v.guarantee for v in violations(replace(facts, events=[*facts.events[:5], *facts.events[6:]]))}
     assert "G8" in found
 
 
-def test_g08_the_hash_is_that_of_the_published_vectors() -> None:
+def test_g08_hash_matches_published_vectors() -> None:
     binding = {"url": "http://infrahub.example:8000", "branch": "main"}
     first = {
         "position": 1,
@@ -235,8 +235,8 @@ def test_g08_the_hash_is_that_of_the_published_vectors() -> None:
     assert chain_hash(binding, second).hex() == expected
 
 
-def test_g02_the_one_request_of_a_writer_frozen_behind_its_check_is_excused_and_no_second_one() -> None:
-    world = sound_world()
+def test_g02_freeze_excuses_exactly_one_request() -> None:
+    world = build_valid_scenario()
     world.freezes.append(Freeze("first", 4.2, 8.0))
     late = replace(world.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
     world.requests[1] = late
@@ -246,9 +246,9 @@ def test_g02_the_one_request_of_a_writer_frozen_behind_its_check_is_excused_and_
     assert "G2" in {violation.guarantee for violation in violations(world.facts())}
 
 
-def test_g02_a_request_that_a_starved_machine_held_up_is_told_apart() -> None:
-    """Its writer was frozen too, but at another time."""
-    world = sound_world()
+def test_g02_starved_request_is_distinguished_from_frozen() -> None:
+    """The writer was also frozen, but at a different time."""
+    world = build_valid_scenario()
     world.freezes.append(Freeze("first", 2.1, 2.9))
     late = replace(world.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
     world.requests[1] = late
@@ -259,9 +259,9 @@ def test_g02_a_request_that_a_starved_machine_held_up_is_told_apart() -> None:
     assert "G2" in {violation.guarantee for violation in violations(world.facts())}
 
 
-def test_an_operation_left_in_doubt_may_have_written_or_not() -> None:
-    """The last attempt at the type is unknown: the object may be there, with its values, or not."""
-    world = sound_world()
+def test_operation_in_doubt_allows_both_states() -> None:
+    """The last attempt is unknown, so the object may or may not exist."""
+    world = build_valid_scenario()
     _without(8, 9, 10, 11)(world)
     world.requests = [replace(world.requests[2], attempt=2) if n == 2 else r for n, r in enumerate(world.requests[:3])]
     world.event("operation.unknown", 2, 1, attempt=2, error="AnswerLostError", wrote=None, sent=True)
@@ -274,6 +274,6 @@ def test_an_operation_left_in_doubt_may_have_written_or_not() -> None:
     assert any("'of nobody'" in str(violation) for violation in violations(world.facts()))
 
 
-def test_g04_a_request_without_a_mark_is_no_fact() -> None:
+def test_g04_request_without_marker_is_rejected() -> None:
     with pytest.raises(ValueError, match="without a mark"):
-        request_of({"position": 1, "mutation": "BuiltinTagUpsert", "sender": None})
+        parse_request({"position": 1, "mutation": "BuiltinTagUpsert", "sender": None})

@@ -1,4 +1,4 @@
-"""Two writer processes on one binding; one is frozen past its lease while the other takes over (must show 7)."""
+"""One writer process is frozen past its lease while another takes over."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from consumers.writer.state.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
-from tests.resilience.faults.evidence import commit_mixed, require_sound
+from tests.resilience.faults.evidence import assert_invariants, commit_mixed
 from tests.support.harness.real_writer import RealWriter
 
 pytestmark = [pytest.mark.faults, pytest.mark.integration]
@@ -29,34 +29,34 @@ POINTS = [
 
 @pytest.mark.rules("G2", "G3", "G5", "G7")
 @pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
-async def test_g02_a_thawed_writer_appends_nothing_and_begins_no_request(
+async def test_g02_thawed_writer_appends_and_sends_nothing(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     first = start_writer("run-1", point=point, occurrence=occurrence, action="freeze", retake=False)
-    await first.frozen()
-    assert await start_writer("run-1").ended() == (0, "run.applied")
+    await first.wait_until_frozen()
+    assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
     position, requests = await disturbed.head(), len(disturbed.sandbox.journal)
 
     first.send_signal(signal.SIGCONT)
-    status, word = await first.ended()
-    # Frozen before it saw the order, it finds the run ended and says how; later, it is told that it lost the binding.
+    status, word = await first.wait_for_exit()
+    # If it froze before reading the command, it reports the finished run. Otherwise it reports the lost lease.
     assert (status, word in ("FencedWriterError", "LeaseLostError", "run.applied")) == (0, True)
     assert await disturbed.head() == position
     assert len(disturbed.sandbox.journal) == requests
-    await require_sound(disturbed, "run-1", operations)
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
 
 
 @pytest.mark.rules("G2")
-async def test_g02_of_two_writers_started_together_one_works_and_the_other_waits(
+async def test_g02_only_one_of_two_writers_works(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     both = [start_writer("run-1"), start_writer("run-1")]
-    endings = [await process.ended() for process in both]
+    endings = [await process.wait_for_exit() for process in both]
     assert (0, "run.applied") in endings
-    await require_sound(disturbed, "run-1", operations)
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
     dispatched = [entry for entry in disturbed.sandbox.journal.entries() if entry.branch == disturbed.branch]
     assert len(dispatched) == 5

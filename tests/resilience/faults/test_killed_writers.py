@@ -1,4 +1,4 @@
-"""kill -9 of the writer at each named point, a restart, a take-over (issue: must show 6)."""
+"""Takeover after a writer process is killed at each failpoint."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from consumers.writer.state.failpoints import Failpoint
 from tests.resilience.faults.conftest import Content, StartWriter
-from tests.resilience.faults.evidence import commit_mixed, deaths, require_sound
+from tests.resilience.faults.evidence import assert_invariants, commit_mixed, list_crash_outcomes
 from tests.resilience.faults.writer_process import WAITING
 from tests.support.harness.real_writer import RealWriter
 from tests.support.waiting import until_true
@@ -40,18 +40,18 @@ POINTS = [
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
 @pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
-async def test_g04_killed_at_a_named_point_the_successor_accounts_for_everything(
+async def test_g04_successor_recovers_after_kill_at_failpoint(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     killed = start_writer("run-1", point=point, occurrence=occurrence)
-    assert await killed.ended() == (-signal.SIGKILL, "")
+    assert await killed.wait_for_exit() == (-signal.SIGKILL, "")
 
     if (await disturbed.kinds("run-1"))[-1] != "run.applied":
-        assert await start_writer("run-1").ended() == (0, "run.applied")
-    await require_sound(disturbed, "run-1", operations)
+        assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
-    assert len(deaths(await disturbed.events("run-1"))) <= 1
+    assert len(list_crash_outcomes(await disturbed.events("run-1"))) <= 1
 
 
 @pytest.mark.rules("G3", "G4")
@@ -59,18 +59,18 @@ async def test_g04_killed_at_a_named_point_the_successor_accounts_for_everything
     "point",
     [Failpoint.AFTER_CLAIM, Failpoint.AT_TAKEOVER, Failpoint.AFTER_TAKEOVER, Failpoint.BEFORE_RUN_STARTED],
 )
-async def test_g04_killed_again_while_taking_over(
+async def test_g04_successor_recovers_after_kill_during_takeover(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     first = start_writer("run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2)
-    assert (await first.ended())[0] == -signal.SIGKILL
+    assert (await first.wait_for_exit())[0] == -signal.SIGKILL
     second = start_writer("run-1", point=point)
-    assert (await second.ended())[0] == -signal.SIGKILL
-    assert await start_writer("run-1").ended() == (0, "run.applied")
-    await require_sound(disturbed, "run-1", operations)
+    assert (await second.wait_for_exit())[0] == -signal.SIGKILL
+    assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
-    assert len(deaths(await disturbed.events("run-1"))) == 1
+    assert len(list_crash_outcomes(await disturbed.events("run-1"))) == 1
 
 
 _END_THE_LEASE = "update ledger.binding set lease_expires_at = clock_timestamp() where lease_owner is not null"
@@ -81,9 +81,9 @@ async def _is_recorded(real: RealWriter, operation_id: str) -> bool:
 
 
 async def _until_an_append_waits(administrator: Any) -> None:
-    """Until a statement that appends stands in the server and waits for a lock.
+    """Wait until an append is blocked on a lock.
 
-    In a transaction the server shows what it saw at the first look, unless it is told to look again.
+    PostgreSQL caches activity statistics within a transaction, so each check clears the snapshot.
     """
     waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like '%append_v1%'"
 
@@ -95,28 +95,28 @@ async def _until_an_append_waits(administrator: Any) -> None:
 
 
 @pytest.mark.rules("G3", "G4", "G7", "G8")
-async def test_g04_killed_while_the_server_holds_its_append(
+async def test_g04_append_committed_after_kill_is_not_duplicated(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, administrator: Any
 ) -> None:
-    """The statement is in the server when the writer dies, and commits after its death: nothing is recorded twice.
+    """The append commits after the writer's death, and nothing is recorded twice.
 
-    The lease is long, so that no renewal comes between, and the administrator ends it when the writer is dead.
+    A long lease prevents renewals from interfering. The test expires it once the writer is dead.
     """
     operations = await commit_mixed(disturbed, "run-1")
     writer = start_writer(
         "run-1", point=Failpoint.AFTER_WRITE_BEFORE_APPEND, occurrence=2, action="wait", lease_ttl=90.0
     )
-    await writer.said(WAITING)
+    await writer.expect_message(WAITING)
     async with administrator.transaction():
         await administrator.execute("select from ledger.binding for update")
-        writer.go_on()
+        writer.proceed()
         await _until_an_append_waits(administrator)
         writer.send_signal(signal.SIGKILL)
-        assert await writer.ended() == (-signal.SIGKILL, "")
+        assert await writer.wait_for_exit() == (-signal.SIGKILL, "")
     await until_true(lambda: _is_recorded(disturbed, operations[1].operation_id))
     await administrator.execute(_END_THE_LEASE)
-    assert await start_writer("run-1").ended() == (0, "run.applied")
-    await require_sound(disturbed, "run-1", operations)
+    assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
     second = [e.kind for e in await disturbed.events("run-1") if e.operation_id == operations[1].operation_id]
     assert second == ["operation.applied"]
@@ -128,10 +128,10 @@ async def test_g04_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_o
 ) -> None:
     operations = await commit_mixed(disturbed, "run-1")
     writer = start_writer("run-1", point=Failpoint.BEFORE_DISPATCH, occurrence=2, action="wait")
-    await writer.said(WAITING)
-    await writer.takes(signal.SIGTERM)
-    writer.go_on()
-    assert await writer.ended() == (0, "left_open")
+    await writer.expect_message(WAITING)
+    await writer.deliver_signal(signal.SIGTERM)
+    writer.proceed()
+    assert await writer.wait_for_exit() == (0, "left_open")
     assert await disturbed.kinds("run-1") == [
         "plan.committed",
         "run.started",
@@ -142,7 +142,7 @@ async def test_g04_sigterm_finishes_the_operation_in_flight_and_leaves_the_run_o
     row = await disturbed.ledger.get_binding(disturbed.binding)
     assert row is not None
     assert (row.in_flight, row.lease_owner) == (None, None)
-    assert await start_writer("run-1").ended() == (0, "run.applied")
-    await require_sound(disturbed, "run-1", operations)
+    assert await start_writer("run-1").wait_for_exit() == (0, "run.applied")
+    await assert_invariants(disturbed, "run-1", operations)
     assert disturbed.content() == undisturbed
-    assert deaths(await disturbed.events("run-1")) == []
+    assert list_crash_outcomes(await disturbed.events("run-1")) == []

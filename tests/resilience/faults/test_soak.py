@@ -1,4 +1,4 @@
-"""A short soak, and that its accounts see what is wrong; the long one is ``make soak``."""
+"""A short soak test and tests of its checks. ``make soak`` runs the long one."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.resilience.faults.checker_scenario import World, sound_world
+from tests.resilience.faults.checker_scenario import Scenario, build_valid_scenario
 from tests.resilience.faults.facts import Facts, Freeze
 from tests.resilience.faults.soak.reconciliation import Message, check_binding, check_commits, check_events
-from tests.resilience.faults.soak.script import script_of
+from tests.resilience.faults.soak.script import generate_script
 from tests.resilience.faults.soak.soak import Soak
 
 SECONDS, SEED = 18.0, 3
@@ -22,70 +22,70 @@ SECONDS, SEED = 18.0, 3
 @pytest.mark.faults
 @pytest.mark.broker
 @pytest.mark.integration
-@pytest.mark.timeout(600)  # the machine may be slow; nothing here is decided by time
+@pytest.mark.timeout(600)  # Generous, for slow machines.
 @pytest.mark.rules("G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8", "G10")
-async def test_g10_no_guarantee_gives_way_while_workers_broker_and_database_are_killed(tmp_path: Path) -> None:
-    report = await Soak(script_of(SEED, SECONDS), tmp_path).run()
+async def test_g10_guarantees_hold_in_soak(tmp_path: Path) -> None:
+    report = await Soak(generate_script(SEED, SECONDS), tmp_path).run()
     print("\n".join(report.lines()))
     assert report.wrong == []
-    # A soak that breaks nothing, or in which nothing happens, would show nothing.
+    # The result means nothing without faults and work.
     for what in ("worker kill", "worker freeze", "broker kill", "database kill all", "answer", "recorded refusals"):
         assert report.counts[what] > 0, what
     assert report.counts["distinct commits"] == report.counts["run.applied"] > 0
 
 
-def _late(world: World) -> None:
-    """The first writer's request comes after the second one took over."""
+def _late(world: Scenario) -> None:
+    """Deliver the first writer's request after the takeover."""
     world.requests[1] = replace(world.requests[1], received_at=5.5, decided_at=5.6)
 
 
-def _late_after_a_freeze(world: World) -> None:
+def _late_after_a_freeze(world: Scenario) -> None:
     world.freezes.append(Freeze("worker-0", 4.0, 5.4))
     _late(world)
 
 
-def _twice_after_a_freeze(world: World) -> None:
+def _twice_after_a_freeze(world: Scenario) -> None:
     _late_after_a_freeze(world)
     world.requests.insert(2, replace(world.requests[1], received_at=5.7, decided_at=5.8))
 
 
-def _twice(world: World) -> None:
+def _twice(world: Scenario) -> None:
     world.requests.insert(1, replace(world.requests[0], received_at=3.4, decided_at=3.5))
 
 
-def _over_each_other(world: World) -> None:
+def _overlapping(world: Scenario) -> None:
     world.requests[0] = replace(world.requests[0], decided_at=4.3)
 
 
-def _back(world: World) -> None:
+def _decreasing_epoch(world: Scenario) -> None:
     world.events[8]["writer_epoch"] = 1
 
 
-def test_a_sound_binding_has_no_violation_and_one_request_of_a_thawed_worker_is_excused() -> None:
-    assert check_binding(sound_world().facts())[0] == []
-    world = sound_world()
+def test_valid_binding_and_one_stray_request_pass() -> None:
+    assert check_binding(build_valid_scenario().facts())[0] == []
+    world = build_valid_scenario()
     _late_after_a_freeze(world)
     found, counts = check_binding(world.facts())
     assert (found, counts["requests that a frozen worker had begun"]) == ([], 1)
 
 
 @pytest.mark.parametrize(
-    ("words", "doctor"),
+    ("expected", "corrupt"),
     [
         ("G2: ('run-1', 1) came at 5.500, outside", _late),
         ("G2: ('run-1', 1) came at 5.700, outside", _twice_after_a_freeze),
         ("G4: ('run-1', 0) attempt 1: 2 requests", _twice),
-        ("before another one ended", _over_each_other),
-        ("epoch 1 under 2", _back),
+        ("before another one ended", _overlapping),
+        ("epoch 1 under 2", _decreasing_epoch),
         ("G7: 1 commits, 0 rows", lambda world: world.inbox.clear()),
         ("G3", lambda world: world.events.pop(9)),
     ],
 )
-def test_what_is_wrong_on_a_binding_is_found(words: str, doctor: Callable[[World], object]) -> None:
-    world = sound_world()
-    doctor(world)
+def test_binding_violations_are_detected(expected: str, corrupt: Callable[[Scenario], object]) -> None:
+    world = build_valid_scenario()
+    corrupt(world)
     found = [str(violation) for violation in check_binding(world.facts())[0]]
-    assert any(words in text for text in found), found
+    assert any(expected in text for text in found), found
 
 
 GOOD, BAD = b"a commit", b"no commit"
@@ -94,7 +94,7 @@ REFUSED = {"topic": "t", "partition": 0, "offset": 2, "digest": hashlib.sha256(B
 
 
 def _topic() -> list[Message]:
-    """A commit that was delivered twice, and something that is none."""
+    """Build a duplicated commit and an invalid message."""
     values = (GOOD, GOOD, BAD)
     return [Message("t", 0, offset, b"k", value, {"ce_id": b"1"}) for offset, value in enumerate(values)]
 
@@ -111,20 +111,20 @@ def _topic() -> list[Message]:
         ([ROW], [{**REFUSED, "digest": bytes(32)}], "other bytes"),
     ],
 )
-def test_g10_each_message_is_a_row_or_a_refusal(
+def test_g10_each_message_must_be_stored_or_refused(
     inbox: list[dict[str, Any]], refusals: list[dict[str, Any]], words: str | None
 ) -> None:
     found = [str(violation) for violation in check_commits(_topic(), {GOOD: "c1"}, inbox, refusals)]
     assert found == [] if words is None else any(words in text for text in found), found
 
 
-def test_g10_a_commit_that_is_not_on_its_topic_is_found() -> None:
+def test_g10_commit_missing_from_topic_is_detected() -> None:
     found = [str(violation) for violation in check_commits(_topic()[2:], {GOOD: "c1"}, [ROW], [REFUSED])]
     assert any("is not on the topic" in text for text in found), found
 
 
-def _told(facts: Facts) -> list[Message]:
-    """The events of a binding as messages, spelled out."""
+def _encode_events(facts: Facts) -> list[Message]:
+    """Encode a binding's events independently of the product."""
     messages: list[Message] = []
     names = {"writer_epoch": "epoch", "run_id": "run_id", "operation_id": "operation_id"}
     names |= {"ordinal": "ordinal", "attempt": "attempt", "kind": "kind", "schema_version": "schema_version"}
@@ -139,20 +139,20 @@ def _told(facts: Facts) -> list[Message]:
     return messages
 
 
-def _events_wrong(change: Callable[[list[Message]], object]) -> list[str]:
-    facts = sound_world().facts()
-    messages = _told(facts)
+def _find_event_violations(change: Callable[[list[Message]], object]) -> list[str]:
+    facts = build_valid_scenario().facts()
+    messages = _encode_events(facts)
     change(messages)
     return [str(violation) for violation in check_events(messages, {b"key": (facts.binding, facts.events)})]
 
 
-def test_g08_the_whole_topic_has_no_violation_and_neither_have_repeats() -> None:
-    assert _events_wrong(lambda messages: None) == []
-    assert _events_wrong(lambda messages: messages.insert(5, messages[3])) == []
+def test_g08_complete_topic_with_duplicates_passes() -> None:
+    assert _find_event_violations(lambda messages: None) == []
+    assert _find_event_violations(lambda messages: messages.insert(5, messages[3])) == []
 
 
 @pytest.mark.parametrize(
-    ("words", "change"),
+    ("expected", "change"),
     [
         ("position 6 behind 4", lambda messages: messages.pop(4)),
         ("the topic ends at 11", lambda messages: messages.pop()),
@@ -162,6 +162,6 @@ def test_g08_the_whole_topic_has_no_violation_and_neither_have_repeats() -> None
         ("an event of nobody", lambda messages: messages.append(replace(messages[4], key=b"x"))),
     ],
 )
-def test_g08_what_is_wrong_on_the_topic_is_found(words: str, change: Callable[[list[Message]], object]) -> None:
-    found = _events_wrong(change)
-    assert any(words in text for text in found), found
+def test_g08_topic_violations_are_detected(expected: str, change: Callable[[list[Message]], object]) -> None:
+    found = _find_event_violations(change)
+    assert any(expected in text for text in found), found

@@ -1,7 +1,6 @@
-"""A writer in a process of its own that does something to itself at a named point. Run by the fault tests only.
+"""A writer process for fault tests that applies one run and reports its ending.
 
-It works the inbox until its run has ended and sends the ending. At the ``occurrence``-th time that ``point`` is reached
-it kills or freezes itself, or says so and waits for an answer.
+When it reaches ``point`` for the ``occurrence``-th time, it kills itself, freezes itself or waits for the test.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ _LOST = (FencedWriterError, LeaseLostError)
 
 @dataclass(frozen=True)
 class Task:
-    """What a writer process works on, and what happens to it."""
+    """The run and the fault of a writer process."""
 
     dsn: str
     url: str
@@ -47,8 +46,8 @@ class Task:
     lease_ttl: float | None = None
 
 
-class Fate:
-    """The hook: counts how often the point was passed, and strikes at its time."""
+class FaultHook:
+    """A failpoint hook that triggers the task's fault."""
 
     def __init__(self, task: Task, connection: Connection) -> None:
         self._task = task
@@ -56,40 +55,40 @@ class Fate:
         self._passed = 0
 
     async def reached(self, point: Failpoint) -> None:
-        if not self._is_time(point):
+        if not self._is_due(point):
             return
         if point is Failpoint.INSIDE_APPEND:
-            # The append runs in a task of its own: a few turns of the loop, and its statement is on its way.
+            # Let the append's task run until its statement has been sent.
             for _ in range(5):
                 await asyncio.sleep(0)
         if self._task.action == "wait":
             self._connection.send(WAITING)
             await asyncio.to_thread(self._connection.recv)
             return
-        self._strike()
+        self._trigger()
 
     def reached_guard(self) -> None:
-        if self._is_time(Failpoint.AFTER_GUARD):
-            self._strike()
+        if self._is_due(Failpoint.AFTER_GUARD):
+            self._trigger()
 
-    def _is_time(self, point: Failpoint) -> bool:
+    def _is_due(self, point: Failpoint) -> bool:
         if point is not self._task.point:
             return False
         self._passed += 1
         return self._passed == self._task.occurrence
 
-    def _strike(self) -> None:
+    def _trigger(self) -> None:
         os.kill(os.getpid(), signal.SIGKILL if self._task.action == "kill" else signal.SIGSTOP)
 
 
 def run(task: Task, connection: Connection) -> None:
-    """The process: works, and sends how it ended."""
+    """Apply the run and send its ending to the parent."""
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     connection.send(asyncio.run(_work(task, connection)))
 
 
 async def _work(task: Task, connection: Connection) -> str:
-    """Drain until the run has ended; a lease held elsewhere is waited for, one that was lost is retaken where told."""
+    """Drain until the run has ended, waiting for the lease and reclaiming it if the task allows."""
     longer = {} if task.lease_ttl is None else {"lease_ttl": task.lease_ttl}
     settings = short_times(Path(task.root), **longer)
     writer = BindingWriter(
@@ -98,7 +97,7 @@ async def _work(task: Task, connection: Connection) -> str:
         opener_for(task.url, task.branch, task.token, settings.request_timeout),
         settings,
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        failpoints=Fate(task, connection),
+        failpoints=FaultHook(task, connection),
     )
     leave = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leave.set)

@@ -10,7 +10,7 @@ import pytest
 from consumers.sandbox import RunningSandbox
 from ledger.store.ledger import Ledger
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox, service
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.field_schema import field_schema
 
@@ -48,9 +48,9 @@ def lab_sandbox() -> Iterator[RunningSandbox]:
 
 
 @pytest.fixture
-def lab(lab_sandbox: RunningSandbox, tmp_path: Path) -> Iterator[WholePath]:
+def lab(lab_sandbox: RunningSandbox, tmp_path: Path) -> Iterator[Pipeline]:
     """The path from source rows to events, over a branch of its own; the ledger is in memory."""
     name = f"branch-{len(lab_sandbox.store.branches)}"
     lab_sandbox.store.create_branch(name)
-    yield WholePath(tmp_path, lab_sandbox, name)
+    yield Pipeline(tmp_path, lab_sandbox, name)
     lab_sandbox.faults.clear()

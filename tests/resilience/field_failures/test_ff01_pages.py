@@ -13,7 +13,7 @@ from ledger.destination import FieldSelection, IncompleteExtractionError, Observ
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
-from tests.support.harness.pipeline import WholePath, operations
+from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import entry, mapped
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -22,18 +22,18 @@ ALL = range(101)
 ROWS = {"tags": [{"id": number, "name": f"t{number}"} for number in ALL]}
 
 
-def filled(lab: WholePath) -> list[str]:
+def filled(lab: Pipeline) -> list[str]:
     """A hundred and one tags, which are two full pages of fifty and one object."""
     return [lab.add("LabTag", name=f"t{number}") for number in ALL]
 
 
-def before_page(lab: WholePath, number: int, kind: str, change: Callable[[], None]) -> None:
+def before_page(lab: Pipeline, number: int, kind: str, change: Callable[[], None]) -> None:
     """Change the destination when the reader asks for that page of a kind; the count before them is no page."""
     rule = FaultRule(operation="query", kind=kind, contains='"offset"', nth=number)
     lab.sandbox.faults.add(rule, before=change)
 
 
-async def refused(lab: WholePath, **reading: int) -> IncompleteExtractionError:
+async def refused(lab: Pipeline, **reading: int) -> IncompleteExtractionError:
     """Planning is refused, no plan is left, and nothing was written."""
     with pytest.raises(IncompleteExtractionError) as caught:
         await lab.plan(ROWS, [TAGS], **reading)
@@ -44,7 +44,7 @@ async def refused(lab: WholePath, **reading: int) -> IncompleteExtractionError:
     return caught.value
 
 
-async def test_ff01_a_destination_at_rest_is_read_whole_whatever_the_page_size(lab: WholePath) -> None:
+async def test_ff01_a_destination_at_rest_is_read_whole_whatever_the_page_size(lab: Pipeline) -> None:
     filled(lab)
     for page_size in (2, 50, 101, 200):
         run = await lab.plan(ROWS, [TAGS], page_size=page_size)
@@ -55,7 +55,7 @@ async def test_ff01_a_destination_at_rest_is_read_whole_whatever_the_page_size(l
 @pytest.mark.parametrize("page", [1, 2, 3])
 @pytest.mark.parametrize("change", ["one deleted", "one made", "the first replaced", "all replaced", "one moved"])
 async def test_ff01_a_destination_that_moves_between_pages_is_refused_by_side_and_kind(
-    lab: WholePath, page: int, change: str
+    lab: Pipeline, page: int, change: str
 ) -> None:
     ids = filled(lab)
     store = lab.sandbox.store
@@ -93,7 +93,7 @@ async def test_ff01_a_destination_that_moves_between_pages_is_refused_by_side_an
 
 
 @pytest.mark.rules("A5", "C37")
-async def test_ff01_an_object_that_others_refer_to_and_no_page_brings_fails_the_reading(lab: WholePath) -> None:
+async def test_ff01_an_object_that_others_refer_to_and_no_page_brings_fails_the_reading(lab: Pipeline) -> None:
     tag = lab.add("LabTag", name="t0")
     lab.add("LabSite", name="dc1", tags=[tag])
     with_tags = {"tags": [], "sites": [{"id": 1, "name": "dc1"}]}
@@ -109,7 +109,7 @@ async def test_ff01_an_object_that_others_refer_to_and_no_page_brings_fails_the_
 
 @pytest.mark.rules("A5", "G11")
 @pytest.mark.parametrize("again", [3, "3", 100], ids=repr)
-async def test_ff01_a_row_that_comes_twice_is_refused_by_endpoint_and_id(lab: WholePath, again: object) -> None:
+async def test_ff01_a_row_that_comes_twice_is_refused_by_endpoint_and_id(lab: Pipeline, again: object) -> None:
     rows = {"tags": [*ROWS["tags"], {"id": again, "name": "another"}]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await lab.plan(rows, [TAGS])
@@ -121,7 +121,7 @@ async def test_ff01_a_row_that_comes_twice_is_refused_by_endpoint_and_id(lab: Wh
 @pytest.mark.rules("A5", "G11")
 @pytest.mark.parametrize("counted", [100, 102])
 async def test_ff01_rows_that_are_not_as_many_as_counted_are_refused(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, counted: int
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, counted: int
 ) -> None:
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: counted)
     with pytest.raises(IncompleteExtractionError) as caught:

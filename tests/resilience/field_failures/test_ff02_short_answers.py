@@ -14,7 +14,7 @@ from producers.planning.sync import PlannedRun
 from producers.runs.guards import count_snapshot_rows
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -26,7 +26,7 @@ def tags(count: int) -> Rows:
     return {"tags": [{"id": number, "name": f"t{number}", "tenant": number % 3} for number in range(count)]}
 
 
-async def planned_and_applied(lab: WholePath) -> dict[str, int]:
+async def planned_and_applied(lab: Pipeline) -> dict[str, int]:
     """Ten tags at both sides; returns the row counts that the next plan starts from."""
     run = await lab.plan(tags(10), [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
@@ -36,7 +36,7 @@ async def planned_and_applied(lab: WholePath) -> dict[str, int]:
 @pytest.mark.rules("C3", "C55", "A63")
 @pytest.mark.parametrize("rows", [0, 1, 4])
 async def test_ff02_less_than_half_of_the_last_rows_is_no_plan_until_somebody_names_it(
-    lab: WholePath, rows: int
+    lab: Pipeline, rows: int
 ) -> None:
     baseline = await planned_and_applied(lab)
     before, written = lab.content(), len(lab.mutations())
@@ -59,21 +59,21 @@ async def test_ff02_less_than_half_of_the_last_rows_is_no_plan_until_somebody_na
     assert (lab.content(), len(lab.mutations())) == (before, written)
 
 
-async def test_ff02_a_token_that_sees_one_tenant_of_three_is_noticed(lab: WholePath) -> None:
+async def test_ff02_a_token_that_sees_one_tenant_of_three_is_noticed(lab: Pipeline) -> None:
     baseline = await planned_and_applied(lab)
     visible = {"tags": [row for row in tags(10)["tags"] if row["tenant"] == 1]}
     with pytest.raises(PlanRefusedError, match="RowCountDropError"):
         await lab.plan(visible, [TAGS], baseline=baseline)
 
 
-async def test_ff02_a_filter_that_suddenly_leaves_all_out_is_noticed(lab: WholePath) -> None:
+async def test_ff02_a_filter_that_suddenly_leaves_all_out_is_noticed(lab: Pipeline) -> None:
     baseline = await planned_and_applied(lab)
     renamed = {**TAGS, "filters": [{"field": "tenant", "operation": ">", "value": 99}]}
     with pytest.raises(PlanRefusedError, match="RowCountDropError"):
         await lab.plan(tags(10), [renamed], baseline=baseline)
 
 
-async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_is_not(lab: WholePath) -> None:
+async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_is_not(lab: Pipeline) -> None:
     baseline = {"LabTag": 10, "LabSite": 10, "LabPart": 4, "LabRack": 9}
     rows: Rows = {"tags": [], "sites": [{"id": 1, "name": "s", "asset": "1"}], "parts": []}
     rows["parts"] = [{"id": n, "first": str(n), "second": "x"} for n in range(2)]
@@ -83,7 +83,7 @@ async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_
 
 
 @pytest.mark.parametrize("broken", ['{"id": 7, "na', "", "[]", "null", "\ufeff{}"], ids=repr)
-async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: WholePath, broken: str) -> None:
+async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: Pipeline, broken: str) -> None:
     loaded = write_config(lab.folder, tags(6), [TAGS])
     file = lab.folder / "rows" / "tags.jsonl"
     file.write_text(file.read_text() + f"{broken}\n", encoding="utf-8")
@@ -95,7 +95,7 @@ async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: WholePath, bro
 
 @pytest.mark.parametrize("after", [0, 3, 5])
 async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, after: int
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, after: int
 ) -> None:
     failure = SourceUnreadableError(
         "The page is missing.",
@@ -110,7 +110,7 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
     assert lab.saved_plans() == []
 
 
-async def test_ff02_an_endpoint_that_is_not_there_is_no_empty_one(lab: WholePath) -> None:
+async def test_ff02_an_endpoint_that_is_not_there_is_no_empty_one(lab: Pipeline) -> None:
     loaded = write_config(lab.folder, tags(6), [TAGS])
     (lab.folder / "rows" / "tags.jsonl").unlink()
     with pytest.raises(SourceUnreadableError, match="a missing endpoint is not an empty one"):
@@ -125,7 +125,7 @@ def review_of(run: PlannedRun) -> str:
 
 
 @pytest.mark.rules("C35", "C36", "C38", "C39", "A63")
-async def test_ff02_not_computed_and_none_read_differently(lab: WholePath) -> None:
+async def test_ff02_not_computed_and_none_read_differently(lab: Pipeline) -> None:
     await planned_and_applied(lab)
     none = await lab.plan(tags(10), [TAGS])
     some = await lab.plan(tags(9), [TAGS])

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.saved_plan import read_saved_plan
-from tests.support.harness.pipeline import WholePath, operations
+from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped
 
 FIELDS = ("settings", "labels", "height", "enabled", "since", "notes", "address", "network", "mac", "homepage", "role")
@@ -69,7 +69,7 @@ def devices(cases: list[Case], moment: int) -> Rows:
 
 
 @pytest.mark.rules("A21", "A22", "A77", "H30", "H31", "H32")
-async def test_ff03_another_spelling_is_no_change_and_a_difference_is_one_update(lab: WholePath) -> None:
+async def test_ff03_another_spelling_is_no_change_and_a_difference_is_one_update(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     cases = [*THE_SAME, *DIFFERENT]
     await lab.converge(devices(cases, 0), [TAGS, DEVICES])
@@ -80,14 +80,14 @@ async def test_ff03_another_spelling_is_no_change_and_a_difference_is_one_update
 
 
 @pytest.mark.rules("H32")
-async def test_ff03_a_key_is_found_again_as_it_was_written(lab: WholePath) -> None:
+async def test_ff03_a_key_is_found_again_as_it_was_written(lab: Pipeline) -> None:
     keys = ["\u00e9", "e\u0301", " padded ", "\u200b", "a\u2028b", "NULL ", "\U0001f600", "x" * 1000, "X", "x"]
     rows: Rows = {"tags": [{"id": number, "name": name} for number, name in enumerate(keys)]}
     assert len(await lab.converge(rows, [TAGS])) == lab.count("LabTag") == len(keys)
 
 
 @pytest.mark.rules("H32")
-async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: WholePath) -> None:
+async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: Pipeline) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "caf\u00e9"}, {"id": 2, "name": "cafe\u0301"}]}
     run = await lab.plan(rows, [TAGS])
     assert any("read alike and stay 2 objects" in warning for warning in run.warnings)
@@ -95,7 +95,7 @@ async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: Wh
 
 
 @pytest.mark.rules("H30", "H31", "H32")
-async def test_ff03_defaults_and_what_the_source_does_not_say_are_no_difference(lab: WholePath) -> None:
+async def test_ff03_defaults_and_what_the_source_does_not_say_are_no_difference(lab: Pipeline) -> None:
     rows: Rows = {"sites": [{"id": 1, "name": "dc1", "status": None, "asset": None}, {"id": 2, "name": "dc2"}]}
     rows["sites"][1]["asset"] = "2"
     assert len(await lab.converge(rows, [SITES])) == 2
@@ -104,7 +104,7 @@ async def test_ff03_defaults_and_what_the_source_does_not_say_are_no_difference(
 
 
 @pytest.mark.rules("H10", "H19", "H30", "C56")
-async def test_ff03_what_is_left_out_is_left_out_the_same_way_each_night_and_has_its_reason(lab: WholePath) -> None:
+async def test_ff03_what_is_left_out_is_left_out_the_same_way_each_night_and_has_its_reason(lab: Pipeline) -> None:
     rows: Rows = {
         "tags": [{"id": 1, "name": "good"}, {"id": 2, "name": None}, {"id": 3, "name": "hidden", "off": True}]
     }
@@ -119,7 +119,7 @@ async def test_ff03_what_is_left_out_is_left_out_the_same_way_each_night_and_has
     assert [finding.name for finding in again.findings] == ["UnkeyedCreateRefusedError"]
 
 
-async def test_ff03_an_object_that_nobody_maps_anew_is_recorded_each_night_and_never_removed(lab: WholePath) -> None:
+async def test_ff03_an_object_that_nobody_maps_anew_is_recorded_each_night_and_never_removed(lab: Pipeline) -> None:
     lab.add("LabTag", name="theirs")
     rows: Rows = {"tags": [{"id": 1, "name": "ours"}]}
     for _ in range(3):

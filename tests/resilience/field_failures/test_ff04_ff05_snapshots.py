@@ -16,7 +16,7 @@ from ledger.plan.format.errors import SnapshotReadBackError
 from producers.errors import PlanRefusedError
 from producers.planning.sync import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
-from tests.support.harness.pipeline import WholePath, operations
+from tests.support.harness.pipeline import Pipeline, operations
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -43,7 +43,7 @@ def devices(*rows: dict[str, Any]) -> Rows:
 
 @pytest.mark.rules("A61", "A74", "C4")
 @pytest.mark.parametrize("order", [1, -1])
-async def test_ff04_a_column_that_first_appears_later_is_there_for_every_row(lab: WholePath, order: int) -> None:
+async def test_ff04_a_column_that_first_appears_later_is_there_for_every_row(lab: Pipeline, order: int) -> None:
     lab.add("LabSite", name="dc1")
     rows = devices({}, {"height": 10}, {"notes": "n"}, {"settings": {"a": 1}}, {"labels": []}, {"enabled": False})
     run = await lab.plan({"devices": rows["devices"][::order]}, [DEVICES])
@@ -54,7 +54,7 @@ async def test_ff04_a_column_that_first_appears_later_is_there_for_every_row(lab
 
 
 @pytest.mark.rules("A61", "A74", "C4")
-async def test_ff04_a_first_row_without_anything_and_a_kind_without_rows_have_all_columns(lab: WholePath) -> None:
+async def test_ff04_a_first_row_without_anything_and_a_kind_without_rows_have_all_columns(lab: Pipeline) -> None:
     loaded = write_config(lab.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
     run = await lab.plan_loaded(loaded, continue_on_error=True)
     assert snapshot(run, "LabTag") == [{"name": None}, {"name": "t"}]
@@ -67,7 +67,7 @@ async def test_ff04_a_first_row_without_anything_and_a_kind_without_rows_have_al
 @pytest.mark.rules("A74", "C4", "G11")
 @pytest.mark.parametrize("loses", ["a column", "a value", "a row"])
 async def test_ff04_a_library_that_loses_something_fails_the_plan_by_kind_and_field(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, loses: str
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, loses: str
 ) -> None:
     class Lossy(pq.ParquetWriter):  # type: ignore[misc]  # pyarrow has no types
         """A writer that does what people have seen writers do."""
@@ -113,7 +113,7 @@ VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {
 
 @pytest.mark.rules("A20", "A74", "A76")
 async def test_ff05_a_value_is_kept_beside_values_of_other_shapes(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lab.add("LabSite", name="dc1")
     cases = [(field, value, kept[n]) for field, given, kept in VALUES.values() for n, value in enumerate(given)]
@@ -160,7 +160,7 @@ MISFITS = [
 
 @pytest.mark.rules("A20", "A74", "G11")
 async def test_ff05_what_the_model_cannot_hold_fails_the_plan_by_kind_and_field(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lab.add("LabSite", name="dc1")
     MemorySource(devices({}, *({field: value} for field, value, _ in MISFITS), {})).install(monkeypatch)

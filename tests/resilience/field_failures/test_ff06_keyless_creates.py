@@ -11,7 +11,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.destination import ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.operations import create, one
 from tests.support.plans.planning import Rows, entry, mapped
 
@@ -48,7 +48,7 @@ KEYLESS: dict[str, tuple[PlannedOperation, type[ProvenUnwrittenError], str]] = {
 
 
 @pytest.mark.rules("P21", "P56", "P58", "G5", "G11")
-async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_part(lab: WholePath) -> None:
+async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_part(lab: Pipeline) -> None:
     lacking: list[tuple[dict[str, Any], str]] = [
         ({"name": "r"}, "site is absent"),
         ({"name": "r", "site": None}, "site is null"),
@@ -78,7 +78,7 @@ async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_pa
     ids=["identifiers that leave a part out", "a kind without any key", "a constraint that is not covered"],
 )
 async def test_ff06_planning_refuses_identifiers_that_cover_no_key(
-    lab: WholePath, mapping: dict[str, Any], rows: Rows, found: str
+    lab: Pipeline, mapping: dict[str, Any], rows: Rows, found: str
 ) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [mapping])
@@ -88,7 +88,7 @@ async def test_ff06_planning_refuses_identifiers_that_cover_no_key(
 
 
 @pytest.mark.rules("P22", "P46", "P50", "P52", "P60", "G5", "G11")
-async def test_ff06_the_gate_names_every_such_operation_and_part_and_nothing_is_written(lab: WholePath) -> None:
+async def test_ff06_the_gate_names_every_such_operation_and_part_and_nothing_is_written(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     before = lab.content()
     good = room("good", name="dc1")
@@ -105,7 +105,7 @@ async def test_ff06_the_gate_names_every_such_operation_and_part_and_nothing_is_
 @pytest.mark.rules("P22", "P46", "P65", "P132", "G5")
 @pytest.mark.parametrize("case", KEYLESS)
 async def test_ff06_the_write_surface_refuses_it_alone_and_proves_that_nothing_was_written(
-    lab: WholePath, case: str
+    lab: Pipeline, case: str
 ) -> None:
     lab.add("LabSite", name="dc1")
     operation, refusal, words = KEYLESS[case]
@@ -117,7 +117,7 @@ async def test_ff06_the_write_surface_refuses_it_alone_and_proves_that_nothing_w
 
 
 @pytest.mark.rules("P47", "P36", "H30")
-async def test_ff06_zero_and_false_are_values_and_a_second_apply_adds_nothing(lab: WholePath) -> None:
+async def test_ff06_zero_and_false_are_values_and_a_second_apply_adds_nothing(lab: Pipeline) -> None:
     keys = [(0, False), (0, True), (7, False)]
     rows: Rows = {"units": [{"id": n, "number": number, "live": live} for n, (number, live) in enumerate(keys)]}
     planned = await lab.converge(rows, [UNITS])
@@ -128,7 +128,7 @@ async def test_ff06_zero_and_false_are_values_and_a_second_apply_adds_nothing(la
 
 
 @pytest.mark.rules("P36", "P47")
-async def test_ff06_a_name_that_cannot_be_seen_is_a_name_and_is_matched_again(lab: WholePath) -> None:
+async def test_ff06_a_name_that_cannot_be_seen_is_a_name_and_is_matched_again(lab: Pipeline) -> None:
     given = ["\u200b", "r\u200b", "\ufeff", "0", "false", "None"]
     planned = await lab.converge(rooms(*({"name": name, "site": "dc1"} for name in given)), [SITES, ROOMS])
     assert (await lab.apply(lab.hand_made(*planned))).exit_code is ExitCode.DONE
@@ -137,7 +137,7 @@ async def test_ff06_a_name_that_cannot_be_seen_is_a_name_and_is_matched_again(la
 
 
 @pytest.mark.rules("P59", "G7")
-async def test_ff06_a_kind_that_the_destination_cannot_match_is_not_doubled_either(lab: WholePath) -> None:
+async def test_ff06_a_kind_that_the_destination_cannot_match_is_not_doubled_either(lab: Pipeline) -> None:
     lab.add("LabDevice", name="sw1", site=lab.add("LabSite", name="dc1"))
     identity = {"name": "p1", "device": {"identity": {"name": "sw1"}, "peer_kind": "LabDevice"}}
     port = create("LabPort", identity, {"name": "p1"}, one("device", "LabDevice", name="sw1"))
@@ -150,7 +150,7 @@ async def test_ff06_a_kind_that_the_destination_cannot_match_is_not_doubled_eith
     assert lab.count("LabPort") == 1
 
 
-async def test_ff06_operations_of_the_planner_are_those_that_the_gate_admits(lab: WholePath) -> None:
+async def test_ff06_operations_of_the_planner_are_those_that_the_gate_admits(lab: Pipeline) -> None:
     run = await lab.plan(rooms({"name": "r", "site": "dc1"}), [SITES, ROOMS])
     assert [operation.kind for operation in operations(run)] == ["LabSite", "LabRoom"]
     assert (await lab.apply(run)).exit_code is ExitCode.DONE

@@ -9,7 +9,7 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names
+from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, one, update
 from tests.support.plans.planning import Rows, entry, mapped
 
@@ -31,11 +31,11 @@ def devices(*rows: dict[str, Any]) -> Rows:
     return {"sites": BOTH_SITES, "devices": [{"id": n, "name": "r1", **row} for n, row in enumerate(rows)]}
 
 
-def sites(lab: WholePath) -> dict[str, str]:
+def sites(lab: Pipeline) -> dict[str, str]:
     return {name: lab.add("LabSite", name=name, asset=name[-1]) for name in ("dc1", "dc2")}
 
 
-async def refused(lab: WholePath, rows: Rows, *mapping: dict[str, Any]) -> PlanRefusedError:
+async def refused(lab: Pipeline, rows: Rows, *mapping: dict[str, Any]) -> PlanRefusedError:
     """The plan is refused for collisions alone, and leaves the destination as it was."""
     before = lab.content()
     with pytest.raises(PlanRefusedError) as caught:
@@ -55,7 +55,7 @@ R1_AT_DC2 = 'LabDevice(name="r1", site=LabSite(name="dc2"))'
 
 
 @pytest.mark.rules("P61", "G5", "G11")
-async def test_ff07_two_creates_of_one_destination_key_are_refused_with_both_sides(lab: WholePath) -> None:
+async def test_ff07_two_creates_of_one_destination_key_are_refused_with_both_sides(lab: Pipeline) -> None:
     error = await refused(lab, devices({"site": "dc1"}, {"site": "dc2"}), SITES, DEVICES)
     assert both_named(error, R1_AT_DC1, R1_AT_DC2, "created by this plan", "site does not count there")
 
@@ -63,7 +63,7 @@ async def test_ff07_two_creates_of_one_destination_key_are_refused_with_both_sid
 @pytest.mark.rules("P61", "P62", "G5", "G11")
 @pytest.mark.parametrize("other", ["unchanged", "updated by this plan", "only at the destination"])
 async def test_ff07_a_create_on_the_object_of_another_record_is_refused_with_both_sides(
-    lab: WholePath, other: str
+    lab: Pipeline, other: str
 ) -> None:
     lab.add("LabDevice", name="r1", site=sites(lab)["dc1"], notes="as it is")
     held = {"unchanged": {"site": "dc1"}, "updated by this plan": {"site": "dc1", "notes": "new"}}
@@ -73,7 +73,7 @@ async def test_ff07_a_create_on_the_object_of_another_record_is_refused_with_bot
 
 
 @pytest.mark.rules("P61", "G11")
-async def test_ff07_left_out_on_demand_the_others_are_planned_and_the_object_stays(lab: WholePath) -> None:
+async def test_ff07_left_out_on_demand_the_others_are_planned_and_the_object_stays(lab: Pipeline) -> None:
     lab.add("LabDevice", name="r1", site=sites(lab)["dc1"])
     rows = devices({"site": "dc1"}, {"site": "dc2"}, {"site": "dc2", "name": "r2"})
     run = await lab.plan(rows, [SITES, DEVICES], continue_on_error=True)
@@ -82,7 +82,7 @@ async def test_ff07_left_out_on_demand_the_others_are_planned_and_the_object_sta
     assert lab.count("LabDevice") == 2
 
 
-async def test_ff07_two_devices_of_two_names_are_two(lab: WholePath) -> None:
+async def test_ff07_two_devices_of_two_names_are_two(lab: Pipeline) -> None:
     await lab.converge(devices({"site": "dc1"}, {"site": "dc2", "name": "R1"}), [SITES, DEVICES])
     assert lab.count("LabDevice") == 2
 
@@ -123,7 +123,7 @@ SERIALS: dict[str, tuple[Rows, list[dict[str, Any]], list[tuple[str, str, str]],
 
 @pytest.mark.rules("P61", "G11")
 @pytest.mark.parametrize("case", SERIALS)
-async def test_ff07_an_attribute_that_must_be_unique_tells_apart_across_its_generic(lab: WholePath, case: str) -> None:
+async def test_ff07_an_attribute_that_must_be_unique_tells_apart_across_its_generic(lab: Pipeline, case: str) -> None:
     rows, mapping, there, words = SERIALS[case]
     for kind, name, serial in there:
         lab.add(kind, name=name, serial=serial or None)
@@ -132,7 +132,7 @@ async def test_ff07_an_attribute_that_must_be_unique_tells_apart_across_its_gene
 
 
 @pytest.mark.rules("P61", "G11")
-async def test_ff07_a_place_that_an_unmapped_kind_of_the_generic_holds_is_taken(lab: WholePath) -> None:
+async def test_ff07_a_place_that_an_unmapped_kind_of_the_generic_holds_is_taken(lab: Pipeline) -> None:
     lab.add("LabCabinet", name="c1", site=lab.add("LabSite", name="dc1"))
     error = await refused(lab, {"racks": [{"id": 1, "name": "c1"}]}, RACKS)
     assert both_named(error, "LabCabinet", "LabRack", "[only at the destination]")
@@ -144,7 +144,7 @@ async def test_ff07_a_place_that_an_unmapped_kind_of_the_generic_holds_is_taken(
     [("10.0.0.1", "10.0.0.1/32"), ("2001:DB8::1", "2001:db8:0::1/128"), ("10.0.0.1/24", "10.0.0.1/255.255.255.0")],
 )
 async def test_ff07_two_spellings_of_one_address_are_one_key_and_both_are_told(
-    lab: WholePath, spellings: tuple[str, str]
+    lab: Pipeline, spellings: tuple[str, str]
 ) -> None:
     rows: Rows = {"hosts": [{"id": n, "address": address} for n, address in enumerate(spellings)]}
     error = await refused(lab, rows, HOSTS)
@@ -161,7 +161,7 @@ def device(site: str, name: str = "r1", destination_id: str | None = None) -> Pl
 
 @pytest.mark.rules("P61", "P63", "P65", "G5", "G11")
 @pytest.mark.parametrize("other", ["create", "update"])
-async def test_ff07_a_hand_made_plan_is_refused_before_its_first_write(lab: WholePath, other: str) -> None:
+async def test_ff07_a_hand_made_plan_is_refused_before_its_first_write(lab: Pipeline, other: str) -> None:
     there = lab.add("LabDevice", name="r1", site=sites(lab)["dc1"])
     before = lab.content()
     harmless = create("LabTag", {"name": "first"}, {"name": "first"})
@@ -184,7 +184,7 @@ async def test_ff07_a_hand_made_plan_is_refused_before_its_first_write(lab: Whol
     ids=repr,
 )
 async def test_ff07_the_gate_compares_the_destinations_spelling_and_not_the_plans(
-    lab: WholePath, first: PlannedOperation, second: str
+    lab: Pipeline, first: PlannedOperation, second: str
 ) -> None:
     other = create("LabHost", {"address": second}, {"address": second})
     outcome = await lab.apply(lab.hand_made(first, other))

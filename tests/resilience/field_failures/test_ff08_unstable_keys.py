@@ -12,7 +12,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.operations import create, one
 from tests.support.plans.planning import Rows, entry, mapped
 
@@ -41,7 +41,7 @@ FROM_POOL = {"from_pool": "a-pool"}
     ids=["a part from a pool", "a pool attribute", "a number for a pool attribute", "a read-only part"],
 )
 async def test_ff08_a_key_that_no_create_can_supply_is_refused_when_planned(
-    lab: WholePath, mapping: dict[str, Any], rows: Rows, found: str
+    lab: Pipeline, mapping: dict[str, Any], rows: Rows, found: str
 ) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [mapping])
@@ -52,7 +52,7 @@ async def test_ff08_a_key_that_no_create_can_supply_is_refused_when_planned(
 
 
 @pytest.mark.rules("C31", "G11")
-async def test_ff08_a_mapping_onto_a_computed_key_is_refused_before_anything_is_read(lab: WholePath) -> None:
+async def test_ff08_a_mapping_onto_a_computed_key_is_refused_before_anything_is_read(lab: Pipeline) -> None:
     mapping = entry("LabDerived", "rows", ["slug"], mapped("slug"), mapped("name"))
     with pytest.raises(PlanRefusedError, match="read-only"):
         await lab.plan({"rows": [{"id": 1, "slug": "x"}]}, [mapping])
@@ -72,7 +72,7 @@ HAND_MADE = {
 
 
 @pytest.mark.rules("P44", "P48", "P52", "P60", "G11")
-async def test_ff08_a_hand_made_plan_with_such_keys_is_refused_whole(lab: WholePath) -> None:
+async def test_ff08_a_hand_made_plan_with_such_keys_is_refused_whole(lab: Pipeline) -> None:
     outcome = await lab.apply(lab.hand_made(*(operation for operation, _ in HAND_MADE.values())))
     assert outcome.exit_code is ExitCode.REFUSED
     for operation, words in HAND_MADE.values():
@@ -82,7 +82,7 @@ async def test_ff08_a_hand_made_plan_with_such_keys_is_refused_whole(lab: WholeP
 
 
 @pytest.mark.rules("A49", "H30")
-async def test_ff08_a_sibling_of_the_same_name_is_another_object(lab: WholePath) -> None:
+async def test_ff08_a_sibling_of_the_same_name_is_another_object(lab: Pipeline) -> None:
     country = lab.add("LabCountry", name="Georgia")
     (planned,) = await lab.converge({"states": [{"id": 1, "name": "Georgia"}]}, [STATES])
     assert (planned.action, planned.kind) == ("create", "LabState")
@@ -91,7 +91,7 @@ async def test_ff08_a_sibling_of_the_same_name_is_another_object(lab: WholePath)
 
 
 @pytest.mark.rules("A49", "A50", "A51", "G11")
-async def test_ff08_a_reference_that_two_siblings_answer_to_is_refused_with_both(lab: WholePath) -> None:
+async def test_ff08_a_reference_that_two_siblings_answer_to_is_refused_with_both(lab: Pipeline) -> None:
     both: Rows = {name: [{"id": 1, "name": "Georgia"}] for name in ("states", "countries")}
     rows: Rows = {**both, "plugs": [{"id": 1, "name": "p", "area": "Georgia"}]}
     with pytest.raises(PlanRefusedError) as caught:
@@ -105,7 +105,7 @@ async def test_ff08_a_reference_that_two_siblings_answer_to_is_refused_with_both
 
 
 @pytest.mark.rules("P79", "P81", "G5")
-async def test_ff08_a_look_up_among_siblings_finds_exactly_one_or_says_how_many(lab: WholePath) -> None:
+async def test_ff08_a_look_up_among_siblings_finds_exactly_one_or_says_how_many(lab: Pipeline) -> None:
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("area", "LabArea", name="Georgia"))
     outcome = await lab.apply(lab.hand_made(plug))
     assert outcome.exit_code is ExitCode.REFUSED  # a generic is no kind of peer that a plan may name
@@ -123,17 +123,17 @@ async def test_ff08_a_look_up_among_siblings_finds_exactly_one_or_says_how_many(
 
 
 @pytest.mark.rules("A65", "P102", "G5")
-async def test_ff08_a_plan_of_one_branch_is_not_applied_to_another(lab: WholePath, tmp_path: Path) -> None:
+async def test_ff08_a_plan_of_one_branch_is_not_applied_to_another(lab: Pipeline, tmp_path: Path) -> None:
     run = await lab.plan({"tags": [{"id": 1, "name": "only here"}]}, [TAGS])
     lab.sandbox.store.create_branch(f"{lab.branch}-twin")
-    twin = WholePath(tmp_path, lab.sandbox, f"{lab.branch}-twin")
+    twin = Pipeline(tmp_path, lab.sandbox, f"{lab.branch}-twin")
     outcome = await twin.apply(run)
     assert outcome.exit_code is ExitCode.REFUSED
     assert [finding.name for finding in outcome.findings] == ["DestinationBindingMismatchError"]
     assert all(branch in str(outcome.findings[0]) for branch in (f"[{lab.branch}]", f"[{twin.branch}]"))
     assert (twin.operation_events(), twin.mutations()) == ([], [])
     # a person may say so by name
-    again = WholePath(tmp_path, lab.sandbox, twin.branch)
+    again = Pipeline(tmp_path, lab.sandbox, twin.branch)
     assert (await again.apply(run, policy=Policy(allow_destination_change=True))).exit_code is ExitCode.DONE
     assert (twin.count("LabTag"), lab.count("LabTag")) == (1, 0)
     assert len(operations(run)) == 1

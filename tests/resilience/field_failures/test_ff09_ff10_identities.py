@@ -13,7 +13,7 @@ from ledger.plan.format.canonical import identity_bytes, operation_id
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError
 from tests.support.fakes.memory_source import MemorySource
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.planning import Rows, entry, mapped
 
 PARTS = entry("LabPart", "parts", ["first", "second"], *map(mapped, ("first", "second", "notes")))
@@ -29,7 +29,7 @@ def parts(*pairs: tuple[Any, Any]) -> Rows:
 
 
 @pytest.mark.rules("A47", "A48", "P70", "H30")
-async def test_ff09_identities_that_join_to_one_text_stay_apart_on_the_whole_path(lab: WholePath) -> None:
+async def test_ff09_identities_that_join_to_one_text_stay_apart_on_the_whole_path(lab: Pipeline) -> None:
     pairs = [pair for pair in HAIRS if pair[1].strip()]
     planned = await lab.converge(parts(*pairs), [PARTS])
     assert len({operation.operation_id for operation in planned}) == len(pairs) == lab.count("LabPart")
@@ -42,7 +42,7 @@ async def test_ff09_identities_that_join_to_one_text_stay_apart_on_the_whole_pat
 
 
 @pytest.mark.rules("A48", "A50", "G11")
-async def test_ff09_a_reference_by_a_joined_text_that_two_objects_have_names_both(lab: WholePath) -> None:
+async def test_ff09_a_reference_by_a_joined_text_that_two_objects_have_names_both(lab: Pipeline) -> None:
     refers = entry("LabSite", "sites", ["name"], mapped("name"), mapped("racks", "racks", "LabRack"))
     racks = entry("LabRack", "racks", ["site", "name"], mapped("name"), mapped("site", "site", "LabSite"))
     rows: Rows = {
@@ -62,7 +62,7 @@ async def test_ff09_a_reference_by_a_joined_text_that_two_objects_have_names_bot
 
 
 @pytest.mark.rules("P58", "G11")
-async def test_ff09_missing_parts_do_not_make_distinct_rows_equal(lab: WholePath) -> None:
+async def test_ff09_missing_parts_do_not_make_distinct_rows_equal(lab: Pipeline) -> None:
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(parts(("None", "k"), (None, "k"), ("", "k"), ("", "k"), ("null", "k")), [PARTS])
     assert names(caught.value) == ["UnkeyedCreateRefusedError"] * 3
@@ -71,7 +71,7 @@ async def test_ff09_missing_parts_do_not_make_distinct_rows_equal(lab: WholePath
 
 
 @pytest.mark.rules("A53", "G11")
-async def test_ff09_a_number_is_not_its_text(lab: WholePath) -> None:
+async def test_ff09_a_number_is_not_its_text(lab: Pipeline) -> None:
     assert identity_bytes("K", {"a": 1}) != identity_bytes("K", {"a": "1"})
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(parts((1, "k"), ("1", "k")), [PARTS])
@@ -104,7 +104,7 @@ ONE_KEY: dict[str, tuple[Any, Any, tuple[str, str]]] = {
 @pytest.mark.rules("A17", "A18", "A19", "A55", "C15", "G11")
 @pytest.mark.parametrize("case", ONE_KEY)
 async def test_ff10_two_values_of_one_canonical_form_are_refused_with_both_and_their_types(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, case: str
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     first, second, words = ONE_KEY[case]
     MemorySource(parts((first, "k"), (second, "k"), ("other", "k"))).install(monkeypatch)
@@ -121,7 +121,7 @@ async def test_ff10_two_values_of_one_canonical_form_are_refused_with_both_and_t
 
 @pytest.mark.rules("A17", "A18")
 async def test_ff10_one_instant_in_two_zones_is_two_values_and_one_without_a_zone_a_third(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     moments = [
         datetime(2026, 1, 1, 12, tzinfo=timezone(timedelta(hours=2))),
@@ -146,7 +146,7 @@ async def test_ff10_one_instant_in_two_zones_is_two_values_and_one_without_a_zon
     "settings", [{1: "a"}, {"1": "b", 1: "a"}, {None: "a"}, {True: 1}, {"a": {2.5: "x"}}], ids=repr
 )
 async def test_ff10_keys_that_are_no_text_are_refused_by_kind_and_field(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, settings: dict[Any, Any]
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, settings: dict[Any, Any]
 ) -> None:
     rows = {"sites": [{"id": 1, "name": "s"}], "devices": [{"id": 1, "name": "d", "site": "s", "settings": settings}]}
     MemorySource(rows).install(monkeypatch)
@@ -161,7 +161,7 @@ async def test_ff10_keys_that_are_no_text_are_refused_by_kind_and_field(
 
 
 @pytest.mark.rules("A55", "C15", "G11")
-async def test_ff10_a_hand_made_plan_with_one_identity_twice_is_refused_when_it_is_read(lab: WholePath) -> None:
+async def test_ff10_a_hand_made_plan_with_one_identity_twice_is_refused_when_it_is_read(lab: Pipeline) -> None:
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
     outcome = await lab.apply_lines((run.run_dir / "plan" / "operations.jsonl").read_bytes() * 2)
     assert outcome.exit_code is ExitCode.REFUSED

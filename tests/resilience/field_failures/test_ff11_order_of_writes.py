@@ -10,7 +10,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.operations import create, one
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
@@ -31,13 +31,13 @@ def to(name: str) -> dict[str, str]:
     return {"id": name}
 
 
-def written(lab: WholePath) -> list[Any]:
+def written(lab: Pipeline) -> list[Any]:
     """The names in the order in which the destination got them."""
     return [entry.data["name"]["value"] for entry in lab.mutations()]
 
 
 @pytest.mark.rules("A30", "H1", "H23", "H24", "P120")
-async def test_ff11_children_that_come_first_are_written_after_their_parents(lab: WholePath) -> None:
+async def test_ff11_children_that_come_first_are_written_after_their_parents(lab: Pipeline) -> None:
     rows = groups(c={"parent": to("b")}, b={"parent": to("a")}, a={}, lone={})
     planned = await lab.converge(rows, [GROUPS])
     tiers = {operation.identity["name"]: operation.tier for operation in planned}
@@ -47,7 +47,7 @@ async def test_ff11_children_that_come_first_are_written_after_their_parents(lab
 
 
 @pytest.mark.rules("A30", "H23")
-async def test_ff11_kinds_named_child_first_are_written_parent_first(lab: WholePath) -> None:
+async def test_ff11_kinds_named_child_first_are_written_parent_first(lab: Pipeline) -> None:
     rows: Rows = {
         "ports": [{"id": 1, "name": "p1", "device": to("sw1")}],
         "devices": [{"id": "sw1", "name": "sw1", "site": to("dc1")}],
@@ -68,7 +68,7 @@ async def test_ff11_kinds_named_child_first_are_written_parent_first(lab: WholeP
     ids=["one field", "two fields", "three objects"],
 )
 async def test_ff11_an_optional_circle_is_cut_and_told_and_closed_by_the_next_plan(
-    lab: WholePath, links: dict[str, dict[str, Any]]
+    lab: Pipeline, links: dict[str, dict[str, Any]]
 ) -> None:
     rows = groups(**links)
     first = await lab.plan(rows, [GROUPS])
@@ -82,7 +82,7 @@ async def test_ff11_an_optional_circle_is_cut_and_told_and_closed_by_the_next_pl
 
 
 @pytest.mark.rules("P87", "H25", "G6")
-async def test_ff11_an_object_that_is_to_be_its_own_peer_is_told_to_stay_without_one(lab: WholePath) -> None:
+async def test_ff11_an_object_that_is_to_be_its_own_peer_is_told_to_stay_without_one(lab: Pipeline) -> None:
     rows = groups(a={"parent": to("a")})
     assert (await lab.apply(await lab.plan(rows, [GROUPS]))).exit_code is ExitCode.DONE
     for _ in range(2):
@@ -93,7 +93,7 @@ async def test_ff11_an_object_that_is_to_be_its_own_peer_is_told_to_stay_without
 
 
 @pytest.mark.rules("P87", "G11")
-async def test_ff11_a_mandatory_circle_fails_the_plan_and_names_it(lab: WholePath) -> None:
+async def test_ff11_a_mandatory_circle_fails_the_plan_and_names_it(lab: Pipeline) -> None:
     cells: Rows = {"cells": [{"id": n, "name": n, "neighbour": to(other)} for n, other in ("ab", "bc", "ca")]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(cells, [CELLS])
@@ -107,7 +107,7 @@ async def test_ff11_a_mandatory_circle_fails_the_plan_and_names_it(lab: WholePat
 
 @pytest.mark.rules("A31", "P86", "P87", "P120", "P132", "H25")
 async def test_ff11_an_explicit_order_with_children_first_is_executed_and_stops_with_the_peer_that_is_missing(
-    lab: WholePath,
+    lab: Pipeline,
 ) -> None:
     rows: Rows = {
         "tags": [{"id": 1, "name": "t"}],
@@ -140,7 +140,7 @@ def group(name: str, parent: str | None = None) -> PlannedOperation:
 @pytest.mark.rules("A30", "P86", "P120", "P132")
 @pytest.mark.parametrize("parent_first", [True, False])
 async def test_ff11_two_operations_of_one_tier_go_in_stored_order_and_nothing_is_moved(
-    lab: WholePath, parent_first: bool
+    lab: Pipeline, parent_first: bool
 ) -> None:
     # within a tier the identifier orders, so the names decide which of the two comes first
     pairs = ((group(f"parent {n}"), group(f"child {n}", f"parent {n}")) for n in range(100))
@@ -157,7 +157,7 @@ async def test_ff11_two_operations_of_one_tier_go_in_stored_order_and_nothing_is
 
 
 @pytest.mark.rules("A30", "C14", "G1")
-async def test_ff11_an_order_that_is_not_the_stored_rule_is_refused_and_not_mended(lab: WholePath) -> None:
+async def test_ff11_an_order_that_is_not_the_stored_rule_is_refused_and_not_mended(lab: Pipeline) -> None:
     child, parent = group("child", "parent"), group("parent")
     lines = child.model_copy(update={"tier": 1}).line() + parent.line()
     outcome = await lab.apply_lines(lines)

@@ -11,7 +11,7 @@ from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names
+from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, update
 from tests.support.plans.planning import Rows, entry, mapped
 
@@ -49,7 +49,7 @@ def site(**fields: Any) -> Rows:
 
 
 @pytest.mark.rules("P19", "P36", "G6")
-async def test_ff12_both_nulls_are_on_the_wire_and_the_values_are_gone_before_it_is_applied(lab: WholePath) -> None:
+async def test_ff12_both_nulls_are_on_the_wire_and_the_values_are_gone_before_it_is_applied(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1", **FULL)
     (operation,) = await lab.converge(site(description=None, priority=None), [SITES])
     assert operation.payload == {"name": "dc1", "description": None, "priority": None}
@@ -63,7 +63,7 @@ async def test_ff12_both_nulls_are_on_the_wire_and_the_values_are_gone_before_it
 
 
 @pytest.mark.rules("P19", "G6", "H30")
-async def test_ff12_every_kind_of_attribute_can_be_cleared(lab: WholePath) -> None:
+async def test_ff12_every_kind_of_attribute_can_be_cleared(lab: Pipeline) -> None:
     lab.add("LabDevice", name="sw1", site=lab.add("LabSite", name="dc1"), **OF_EVERY_KIND)
     row = {"id": 1, "name": "sw1", "site": "dc1", **dict.fromkeys(OF_EVERY_KIND)}
     rows: Rows = {"tags": [], "sites": [{"id": 1, "name": "dc1"}], "devices": [row]}
@@ -73,7 +73,7 @@ async def test_ff12_every_kind_of_attribute_can_be_cleared(lab: WholePath) -> No
 
 
 @pytest.mark.rules("P19", "G6")
-async def test_ff12_nulls_of_a_create_are_sent_as_well_and_what_is_empty_is_no_null(lab: WholePath) -> None:
+async def test_ff12_nulls_of_a_create_are_sent_as_well_and_what_is_empty_is_no_null(lab: Pipeline) -> None:
     await lab.converge(site(description=None, code=None, priority=None, asset=None, tags=[]), [TAGS, SITES])
     (sent,) = lab.mutations()
     cleared = ("description", "code", "priority", "asset")
@@ -91,7 +91,7 @@ async def test_ff12_nulls_of_a_create_are_sent_as_well_and_what_is_empty_is_no_n
 
 
 @pytest.mark.rules("H30", "P19")
-async def test_ff12_null_under_a_default_is_the_default_and_rests(lab: WholePath) -> None:
+async def test_ff12_null_under_a_default_is_the_default_and_rests(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1", status="drained")
     (operation,) = await lab.converge(site(status=None), [SITES])
     assert (operation.payload or {})["status"] == "active"
@@ -100,7 +100,7 @@ async def test_ff12_null_under_a_default_is_the_default_and_rests(lab: WholePath
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("there", [True, False], ids=["update", "create"])
-async def test_ff12_a_null_for_a_mandatory_attribute_is_refused_by_name(lab: WholePath, there: bool) -> None:
+async def test_ff12_a_null_for_a_mandatory_attribute_is_refused_by_name(lab: Pipeline, there: bool) -> None:
     parts = entry("LabPart", "parts", ["first", "second"], mapped("first"), mapped("second"))
     servers = entry("LabServer", "servers", ["name", "serial"], mapped("name"), mapped("serial"))
     if there:
@@ -129,7 +129,7 @@ def mandatory(action: str, destination_id: str) -> PlannedOperation:
     [("create", "NullRelationshipValueError", "site"), ("update", "SchemaMismatchError", "name")],
 )
 async def test_ff12_a_hand_made_null_for_something_mandatory_is_refused_by_gate_and_write_surface(
-    lab: WholePath, action: str, refusal: str, field: str
+    lab: Pipeline, action: str, refusal: str, field: str
 ) -> None:
     node_id = lab.add("LabServer", name="s", serial="S")
     operation = mandatory(action, node_id)
@@ -145,7 +145,7 @@ async def test_ff12_a_hand_made_null_for_something_mandatory_is_refused_by_gate_
 
 @pytest.mark.rules("G6")
 @pytest.mark.parametrize("answer", [FaultAnswer.NOT_OK, FaultAnswer.OBJECT_NULL])
-async def test_ff12_a_clearing_that_was_not_done_is_not_called_applied(lab: WholePath, answer: FaultAnswer) -> None:
+async def test_ff12_a_clearing_that_was_not_done_is_not_called_applied(lab: Pipeline, answer: FaultAnswer) -> None:
     lab.add("LabSite", name="dc1", **FULL)
     run = await lab.plan(site(description=None), [SITES])
     lab.sandbox.faults.add(FaultRule(kind="LabSite", answer=answer, write=False))
@@ -155,7 +155,7 @@ async def test_ff12_a_clearing_that_was_not_done_is_not_called_applied(lab: Whol
 
 
 @pytest.mark.rules("A35", "P88", "P90", "P91")
-async def test_ff12_a_peer_that_no_plan_can_take_away_stays_and_it_is_said(lab: WholePath) -> None:
+async def test_ff12_a_peer_that_no_plan_can_take_away_stays_and_it_is_said(lab: Pipeline) -> None:
     tag = lab.add("LabTag", name="t")
     top = lab.add("LabSite", name="top", asset="top")
     lab.add("LabSite", name="dc1", asset="a", parent=top, tags=[tag])

@@ -13,7 +13,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import TOKEN
 from tests.support.plans.field_schema import field_schema
 from tests.support.plans.operations import create, many, one, update
@@ -25,7 +25,7 @@ ROWS: Rows = {"sites": [{"id": 1, "name": "dc1", "description": "x", "asset": "a
 
 @pytest.mark.rules("C31", "G11")
 async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before_anything_is_read(
-    lab: WholePath,
+    lab: Pipeline,
 ) -> None:
     misspelt = entry("LabSite", "sites", ["name"], *map(mapped, ("name", "descripton", "computed")))
     relations = entry(
@@ -48,7 +48,7 @@ async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before
     assert lab.saved_plans() == []
 
 
-async def test_ff13_a_column_that_no_row_has_is_said(lab: WholePath) -> None:
+async def test_ff13_a_column_that_no_row_has_is_said(lab: Pipeline) -> None:
     misspelt = entry("LabSite", "sites", ["name"], mapped("name"), mapped("description", "descripton"), mapped("asset"))
     run = await lab.plan(ROWS, [misspelt])
     assert [warning for warning in run.warnings if "descripton" in warning] == [
@@ -84,7 +84,7 @@ FOREIGN: dict[str, tuple[PlannedOperation, str]] = {
 
 
 @pytest.mark.rules("C31", "P52", "G5", "G11")
-async def test_ff13_a_hand_made_plan_is_refused_with_every_such_field_by_object(lab: WholePath) -> None:
+async def test_ff13_a_hand_made_plan_is_refused_with_every_such_field_by_object(lab: Pipeline) -> None:
     lab.add("LabSite", name="there", asset="t")
     before = lab.content()
     unknown_kind = create("LabSiet", {"name": "x"}, {"name": "x"})
@@ -103,7 +103,7 @@ async def test_ff13_a_hand_made_plan_is_refused_with_every_such_field_by_object(
 
 @pytest.mark.rules("C31", "P132", "G5")
 @pytest.mark.parametrize("case", FOREIGN)
-async def test_ff13_the_write_surface_refuses_each_alone(lab: WholePath, case: str) -> None:
+async def test_ff13_the_write_surface_refuses_each_alone(lab: Pipeline, case: str) -> None:
     operation, field = FOREIGN[case]
     with pytest.raises(SchemaMismatchError, match=f'field "{field}"') as caught:
         await lab.write_alone(operation)
@@ -136,11 +136,11 @@ def renamed_schema(**changes: Any) -> dict[str, Any]:
     ids=repr,
 )
 async def test_ff13_a_schema_that_changed_since_the_plan_refuses_it_before_its_first_write(
-    lab: WholePath, tmp_path: Path, changes: dict[str, Any]
+    lab: Pipeline, tmp_path: Path, changes: dict[str, Any]
 ) -> None:
     run = await lab.plan(ROWS, [SITES])
     with RunningSandbox(renamed_schema(**changes), token=TOKEN, seed="renamed") as running:
-        later = WholePath(tmp_path, running, "main")
+        later = Pipeline(tmp_path, running, "main")
         outcome = await later.apply(run, policy=Policy(allow_destination_change=True))
         assert outcome.exit_code is ExitCode.REFUSED
         (finding,) = outcome.findings
@@ -152,7 +152,7 @@ async def test_ff13_a_schema_that_changed_since_the_plan_refuses_it_before_its_f
 
 
 @pytest.mark.rules("C31", "G5", "G6")
-async def test_ff13_an_update_with_a_field_that_went_is_refused_too(lab: WholePath) -> None:
+async def test_ff13_an_update_with_a_field_that_went_is_refused_too(lab: Pipeline) -> None:
     node_id = lab.add("LabSite", name="dc1", description="old", asset="a")
     change = update("LabSite", {"name": "dc1"}, {"name": "dc1", "summary": "new"}, destination_id=node_id)
     outcome = await lab.apply(lab.hand_made(change))

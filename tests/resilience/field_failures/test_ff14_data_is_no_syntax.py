@@ -9,7 +9,7 @@ from graphql import OperationDefinitionNode, ValueNode, parse, visit
 from graphql.language import Visitor
 
 from ledger.core.exit_codes import ExitCode
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import Rows, entry, mapped
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -83,7 +83,7 @@ SITES_WITH_ASSET = {**SITES, "fields": [*SITES["fields"], mapped("asset")]}
 
 
 @pytest.mark.rules("P17", "P99", "G6", "H30")
-async def test_ff14_every_value_comes_back_as_it_was_sent_and_is_found_again(lab: WholePath) -> None:
+async def test_ff14_every_value_comes_back_as_it_was_sent_and_is_found_again(lab: Pipeline) -> None:
     rows = rows_of_everything()
     planned = await lab.converge(rows, [TAGS, SITES_WITH_ASSET, DEVICES])
     assert len(planned) == 3 * len(AWKWARD)
@@ -96,7 +96,7 @@ async def test_ff14_every_value_comes_back_as_it_was_sent_and_is_found_again(lab
 
 
 @pytest.mark.rules("P77", "P79", "P84", "G6")
-async def test_ff14_peers_with_awkward_names_are_looked_up_and_bound(lab: WholePath) -> None:
+async def test_ff14_peers_with_awkward_names_are_looked_up_and_bound(lab: Pipeline) -> None:
     """The peers are there already, so that the writer has to ask for each of them."""
     rows = rows_of_everything()
     ids = {name: lab.add("LabSite", name=name, asset=name) for name in AWKWARD}
@@ -110,7 +110,7 @@ async def test_ff14_peers_with_awkward_names_are_looked_up_and_bound(lab: WholeP
 
 
 @pytest.mark.rules("P77")
-async def test_ff14_one_query_text_a_kind_and_every_value_in_a_variable(lab: WholePath) -> None:
+async def test_ff14_one_query_text_a_kind_and_every_value_in_a_variable(lab: Pipeline) -> None:
     rows = rows_of_everything()
     for name in AWKWARD[:3]:
         lab.add("LabSite", name=name, asset=name)

@@ -9,7 +9,7 @@ import pytest
 from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names
+from tests.support.harness.pipeline import Pipeline, names
 from tests.support.plans.operations import create, one
 from tests.support.plans.planning import Rows, entry, mapped
 
@@ -34,7 +34,7 @@ MAC_SPELLINGS = ["00:11:22:aa:bb:cc", "00-11-22-AA-BB-CC", "0011.22aa.bbcc", "00
 
 
 @pytest.mark.rules("P70", "P80", "H30", "H32")
-async def test_ff15_what_is_stored_is_found_by_each_of_its_spellings(lab: WholePath) -> None:
+async def test_ff15_what_is_stored_is_found_by_each_of_its_spellings(lab: Pipeline) -> None:
     ids = {address: lab.add("LabHost", address=address) for address in HOST_SPELLINGS}
     plugs: list[dict[str, Any]] = []
     for turn in range(max(map(len, HOST_SPELLINGS.values()))):
@@ -50,7 +50,7 @@ async def test_ff15_what_is_stored_is_found_by_each_of_its_spellings(lab: WholeP
 
 
 @pytest.mark.rules("P70", "P77", "P80")
-async def test_ff15_a_hand_made_plan_finds_and_writes_by_any_spelling(lab: WholePath) -> None:
+async def test_ff15_a_hand_made_plan_finds_and_writes_by_any_spelling(lab: Pipeline) -> None:
     stored = {lab.add("LabHost", address=address): address for address in HOST_SPELLINGS}
     plugs = [
         create("LabPlug", {"name": spelling}, {"name": spelling}, one("host", "LabHost", address=spelling))
@@ -68,7 +68,7 @@ async def test_ff15_a_hand_made_plan_finds_and_writes_by_any_spelling(lab: Whole
 
 
 @pytest.mark.rules("H30", "H32")
-async def test_ff15_macs_and_networks_are_compared_in_the_destinations_spelling(lab: WholePath) -> None:
+async def test_ff15_macs_and_networks_are_compared_in_the_destinations_spelling(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     spelled: list[tuple[str, str, str]] = [("mac", text, "00:11:22:AA:BB:CC") for text in MAC_SPELLINGS]
     spelled += [("network", text, "10.0.0.0/24") for text in ("10.0.0.0/24", "10.0.0.0/255.255.255.0")]
@@ -83,7 +83,7 @@ async def test_ff15_macs_and_networks_are_compared_in_the_destinations_spelling(
 
 
 @pytest.mark.rules("G11")
-async def test_ff15_what_has_no_normal_form_is_refused_by_object_and_field(lab: WholePath) -> None:
+async def test_ff15_what_has_no_normal_form_is_refused_by_object_and_field(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     wrong = [
         ("network", "10.0.0.5/24"),
@@ -109,7 +109,7 @@ async def test_ff15_what_has_no_normal_form_is_refused_by_object_and_field(lab: 
 @pytest.mark.rules("P80", "P83", "P132", "G5")
 @pytest.mark.parametrize("spelling", ["010.0.0.1", "10.0.0.1/33", "host.example", "10.0.0.1 "])
 async def test_ff15_a_peer_that_cannot_be_normalised_is_a_loud_miss_and_no_second_object(
-    lab: WholePath, spelling: str
+    lab: Pipeline, spelling: str
 ) -> None:
     lab.add("LabHost", address="10.0.0.1/32")
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("host", "LabHost", address=spelling))
@@ -124,7 +124,7 @@ async def test_ff15_a_peer_that_cannot_be_normalised_is_a_loud_miss_and_no_secon
 
 
 @pytest.mark.rules("P61", "P70")
-async def test_ff15_creates_that_become_one_are_refused_and_both_spellings_told(lab: WholePath) -> None:
+async def test_ff15_creates_that_become_one_are_refused_and_both_spellings_told(lab: Pipeline) -> None:
     rows: Rows = {"hosts": [{"id": 1, "address": "10.0.0.1"}, {"id": 2, "address": "10.0.0.1/32"}]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [HOSTS])

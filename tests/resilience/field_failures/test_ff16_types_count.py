@@ -11,7 +11,7 @@ from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.canonical import identity_bytes, operation_id
 from producers.errors import PlanRefusedError
-from tests.support.harness.pipeline import WholePath, names, operations
+from tests.support.harness.pipeline import Pipeline, names, operations
 from tests.support.plans.artifacts import line
 from tests.support.plans.operations import create, many, one
 from tests.support.plans.planning import Rows, entry, mapped
@@ -43,7 +43,7 @@ def held_by_list(value: Any) -> Any:
 
 
 @pytest.mark.rules("A46", "A53", "H16")
-async def test_ff16_values_that_a_language_takes_for_equal_are_an_update_each(lab: WholePath) -> None:
+async def test_ff16_values_that_a_language_takes_for_equal_are_an_update_each(lab: Pipeline) -> None:
     site = lab.add("LabSite", name="dc1")
     cases = [
         (field, hold(one_value), hold(other))
@@ -70,7 +70,7 @@ async def test_ff16_values_that_a_language_takes_for_equal_are_an_update_each(la
 
 
 @pytest.mark.rules("G11")
-async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_never_no_change(lab: WholePath) -> None:
+async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_never_no_change(lab: Pipeline) -> None:
     site = lab.add("LabSite", name="dc1")
     cases: list[tuple[str, Any, Any]] = [
         ("height", 1, True),
@@ -98,7 +98,7 @@ async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_
 
 
 @pytest.mark.rules("A53", "P70", "P79", "G5")
-async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(lab: WholePath) -> None:
+async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(lab: Pipeline) -> None:
     unit = lab.add("LabUnit", number=1, live=True)
     async with lab.resolver() as resolver:
 
@@ -122,7 +122,7 @@ async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(
 
 
 @pytest.mark.rules("P83", "P132", "G5")
-async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_create(lab: WholePath) -> None:
+async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_create(lab: Pipeline) -> None:
     lab.add("LabUnit", number=1, live=True)
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("unit", "LabUnit", number=1, live=1))
     outcome = await lab.apply(lab.hand_made(plug))
@@ -139,7 +139,7 @@ async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_
     ("said", "written"), [(1, True), (1, 1.0), (1, "1"), (0, -0.0), (0, False), (True, "true"), ("", None)], ids=repr
 )
 async def test_ff16_an_operation_that_contradicts_itself_is_refused_when_it_is_read(
-    lab: WholePath, said: Any, written: Any
+    lab: Pipeline, said: Any, written: Any
 ) -> None:
     identity = {"number": said, "live": True}
     record = {

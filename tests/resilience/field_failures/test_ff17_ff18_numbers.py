@@ -17,7 +17,7 @@ from ledger.plan.format.errors import UnserializablePayloadValueError
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, lab_reader, text
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 DEVICES = entry(
@@ -55,7 +55,7 @@ def devices(*rows: dict[str, Any]) -> Rows:
 
 @pytest.mark.rules("A20", "G11")
 async def test_ff17_what_is_no_number_is_refused_by_kind_field_and_type_when_planned(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     MemorySource(devices({}, *(row for row, _, _ in NO_NUMBERS))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
@@ -72,7 +72,7 @@ async def test_ff17_what_is_no_number_is_refused_by_kind_field_and_type_when_pla
 
 @pytest.mark.rules("A20", "G11")
 @pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
-async def test_ff17_tokens_of_a_source_file_are_refused_by_kind_and_field(lab: WholePath, token: str) -> None:
+async def test_ff17_tokens_of_a_source_file_are_refused_by_kind_and_field(lab: Pipeline, token: str) -> None:
     loaded = write_config(lab.folder, devices(), [SITES, DEVICES])
     lines = [
         f'{{"id":1,"name":"a","site":"dc1","height":{token}}}',
@@ -112,7 +112,7 @@ def device_line(settings: str = "{}", **parts: str) -> bytes:
 @pytest.mark.rules("A14", "A20", "G1", "G11")
 @pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
 @pytest.mark.parametrize("place", ["payload", "peer", "name", "tier"])
-async def test_ff17_tokens_in_a_plan_line_are_refused_when_read(lab: WholePath, token: str, place: str) -> None:
+async def test_ff17_tokens_in_a_plan_line_are_refused_when_read(lab: Pipeline, token: str, place: str) -> None:
     lab.add("LabSite", name="dc1")
     lines = {
         "payload": device_line(f'{{"x":{token}}}'),
@@ -155,7 +155,7 @@ NO_JSON = ["+1", "01", ".5", "1.", "0x1", "1_000", "1e", "--1", "0b1", "\u0661"]
 
 
 @pytest.mark.rules("A14", "A69", "P102", "G1")
-async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_read(lab: WholePath) -> None:
+async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_read(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     rows = devices()
     loaded = write_config(lab.folder, rows, [SITES, DEVICES])
@@ -173,7 +173,7 @@ async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_
 
 @pytest.mark.rules("A14", "G1", "G11")
 @pytest.mark.parametrize("number", OTHER_SPELLINGS)
-async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: WholePath, number: str) -> None:
+async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, number: str) -> None:
     outcome = await lab.apply_lines(device_line(f'{{"x":{number}}}'))
     assert outcome.exit_code is ExitCode.REFUSED
     assert "NonCanonicalLineError" in {finding.name for finding in outcome.findings}
@@ -194,9 +194,7 @@ async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: WholePath, num
     ],
     ids=lambda value: str(value)[:24],
 )
-async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(
-    lab: WholePath, settings: str, refusal: str
-) -> None:
+async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(lab: Pipeline, settings: str, refusal: str) -> None:
     outcome = await lab.apply_lines(device_line(settings))
     assert outcome.exit_code is ExitCode.REFUSED
     assert refusal in {finding.name for finding in outcome.findings}
@@ -208,7 +206,7 @@ async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(
 @pytest.mark.parametrize(
     "value", ["9" * 5000, "[" * 100_000 + "]" * 100_000, "1e400", "NaN"], ids=lambda text: text[:8]
 )
-async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: WholePath, value: str) -> None:
+async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: Pipeline, value: str) -> None:
     manifest = f'{{"format_version":3,"operations_count":{value}}}'.encode()
     outcome = await lab.apply_lines(device_line(), manifest)
     assert outcome.exit_code is ExitCode.REFUSED
@@ -222,7 +220,7 @@ async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: Whole
     ['{"id":1,"x":%s}' % ("9" * 5000), "[" * 100_000 + "]" * 100_000, '{"x":' * 100_000],
     ids=lambda text: text[:8],
 )
-async def test_ff18_a_source_line_that_no_parser_takes_is_refused_by_its_number(lab: WholePath, row: str) -> None:
+async def test_ff18_a_source_line_that_no_parser_takes_is_refused_by_its_number(lab: Pipeline, row: str) -> None:
     loaded = write_config(lab.folder, devices({}), [SITES, DEVICES])
     file = lab.folder / "rows" / "devices.jsonl"
     file.write_text(file.read_text() + row + "\n")

@@ -16,7 +16,7 @@ from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_destination import ScriptedDestination, unknown
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, error, refused, text
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.committed import tag
 from tests.support.plans.field_schema import field_schema
@@ -43,7 +43,7 @@ def devices(*rows: dict[str, Any]) -> Rows:
 @pytest.mark.rules("A14", "A20", "G10", "G11")
 @pytest.mark.parametrize("bad", UNHOLDABLE, ids=ascii)
 async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all_at_once(
-    lab: WholePath, monkeypatch: pytest.MonkeyPatch, bad: str
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, bad: str
 ) -> None:
     places: list[tuple[dict[str, Any], str]] = [
         ({"name": bad}, "LabDevice.name"),
@@ -88,7 +88,7 @@ async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all
     ids=ascii,
 )
 async def test_ff19_a_source_file_is_refused_raw_and_escaped(
-    lab: WholePath, raw: bytes, refusal: type[Exception]
+    lab: Pipeline, raw: bytes, refusal: type[Exception]
 ) -> None:
     loaded = write_config(lab.folder, {"tags": []}, [TAGS])
     (lab.folder / "rows" / "tags.jsonl").write_bytes(raw + b"\n")
@@ -135,7 +135,7 @@ def line_with(place: str, spelled: bytes) -> bytes:
     ids=ascii,
 )
 async def test_ff19_a_hand_made_plan_is_refused_when_it_is_read(
-    lab: WholePath, place: str, spelled: bytes, refusal: str
+    lab: Pipeline, place: str, spelled: bytes, refusal: str
 ) -> None:
     outcome = await lab.apply_lines(line_with(place, spelled))
     assert outcome.exit_code is ExitCode.REFUSED
@@ -147,7 +147,7 @@ HOSTILE = "bad \x00 and \ud800 text"
 
 
 @pytest.mark.rules("G5", "G10")
-async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: WholePath) -> None:
+async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: Pipeline) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     fault = error(HOSTILE, field_name="LabTagUpsert", code="UNDEFINED_ERROR", http_status=422)
     server.enqueue(refused("LabTagUpsert", fault))
@@ -160,7 +160,7 @@ async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: W
 
 @pytest.mark.rules("G5", "G6", "G10")
 @pytest.mark.parametrize("node_id", ["a\x00b", "\ud800", " ", "x" * 100_000], ids=lambda text: ascii(text)[:12])
-async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: WholePath, node_id: str) -> None:
+async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: Pipeline, node_id: str) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(applied("LabTagUpsert", node_id))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
@@ -170,7 +170,7 @@ async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: WholePat
 
 @pytest.mark.rules("G5", "G10")
 @pytest.mark.parametrize("body", [b"\xff\xfe", b"\x00" * 10, b"\xed\xa0\x80", b""], ids=ascii)
-async def test_ff19_bytes_that_are_no_text_are_an_outcome_too(lab: WholePath, body: bytes) -> None:
+async def test_ff19_bytes_that_are_no_text_are_an_outcome_too(lab: Pipeline, body: bytes) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(text(body, 500))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])

@@ -10,7 +10,7 @@ from consumers.infrahub.client.errors import PeerNotFoundError
 from ledger.core.exit_codes import ExitCode
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, found
 from tests.support.harness.graphql_client import GraphQLClient
-from tests.support.harness.pipeline import WholePath
+from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.field_schema import field_schema
 from tests.support.plans.operations import create, one
 
@@ -52,7 +52,7 @@ NOTHING: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-def only_objects(lab: WholePath) -> None:
+def only_objects(lab: Pipeline) -> None:
     """Exactly one object of each kind: what a look-up that asks for nothing would bind."""
     site = lab.add("LabSite", name="dc1", description="x")
     lab.add("LabRack", name="r1", site=site)
@@ -63,7 +63,7 @@ def only_objects(lab: WholePath) -> None:
 
 
 @pytest.mark.rules("P77", "P80", "P82", "P83", "G5")
-async def test_ff20_a_look_up_that_lacks_a_part_is_refused_before_a_query_and_advises_no_create(lab: WholePath) -> None:
+async def test_ff20_a_look_up_that_lacks_a_part_is_refused_before_a_query_and_advises_no_create(lab: Pipeline) -> None:
     only_objects(lab)
     async with lab.resolver() as resolver:
         for kind, identity in NOTHING:
@@ -75,7 +75,7 @@ async def test_ff20_a_look_up_that_lacks_a_part_is_refused_before_a_query_and_ad
     assert (lab.sent, lab.mutations()) == ([], [])
 
 
-async def test_ff20_the_server_does_drop_a_null_filter_and_finds_the_only_object(lab: WholePath) -> None:
+async def test_ff20_the_server_does_drop_a_null_filter_and_finds_the_only_object(lab: Pipeline) -> None:
     only_objects(lab)
     with GraphQLClient(lab.sandbox, branch=lab.branch) as client:
         query = "query ($v: String) { LabSite(name__value: $v) { edges { node { name { value } } } } }"
@@ -84,7 +84,7 @@ async def test_ff20_the_server_does_drop_a_null_filter_and_finds_the_only_object
 
 
 @pytest.mark.rules("P77", "P79", "P47")
-async def test_ff20_zero_and_false_are_asked_for_and_matched(lab: WholePath) -> None:
+async def test_ff20_zero_and_false_are_asked_for_and_matched(lab: Pipeline) -> None:
     ids = {(n, live): lab.add("LabUnit", number=n, live=live) for n in (0, 1) for live in (False, True)}
     async with lab.resolver() as resolver:
         for (number, live), node_id in ids.items():
@@ -118,7 +118,7 @@ async def test_ff20_zero_and_false_are_asked_for_and_matched(lab: WholePath) -> 
     ids=repr,
 )
 async def test_ff20_one_hit_is_proof_only_when_it_carries_the_values_asked_for(
-    lab: WholePath, node: dict[str, Any]
+    lab: Pipeline, node: dict[str, Any]
 ) -> None:
     """A server that widens a filter answers with its only object, whatever was asked."""
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
@@ -133,7 +133,7 @@ async def test_ff20_one_hit_is_proof_only_when_it_carries_the_values_asked_for(
 
 @pytest.mark.rules("P83", "P132", "G5")
 @pytest.mark.parametrize("name", [None, "", "  "], ids=repr)
-async def test_ff20_a_hand_made_plan_that_refers_to_nothing_writes_nothing(lab: WholePath, name: str | None) -> None:
+async def test_ff20_a_hand_made_plan_that_refers_to_nothing_writes_nothing(lab: Pipeline, name: str | None) -> None:
     only_objects(lab)
     before = lab.content()
     reference = one("backup_site", "LabSite", name=name)

@@ -15,7 +15,7 @@ from ledger.plan.format.errors import TornPlanArtifactError
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 from producers.errors import PlanRefusedError
 from tests.support.harness.real_writer import RealWriter
-from tests.support.harness.sync import SyncBench
+from tests.support.harness.sync import SyncHarness
 from tests.support.plans.artifacts import line, raw_run
 from tests.support.plans.forged import FORGED, commit_forged
 from tests.support.plans.operations import update
@@ -178,7 +178,7 @@ async def test_ff21_from_the_source_to_the_destination_and_an_empty_second_plan(
             {"id": 4, "name": "same", "tags": [{"id": "b"}, {"id": "a"}, {"id": "b"}]},
         ],
     }
-    sync = SyncBench(real, MAPPING)
+    sync = SyncHarness(real, MAPPING)
     run = await sync.plan(rows)
     assert [operation.identity["name"] for operation in operations(run)] in (
         ["replaced", "emptied"],
@@ -203,5 +203,5 @@ async def test_ff21_a_source_that_names_a_missing_peer_makes_no_shorter_list(rea
         "makers": [{"id": 1, "name": "m", "tags": [{"id": "a"}, {"id": "gone"}]}],
     }
     with pytest.raises(PlanRefusedError, match="gone"):
-        await SyncBench(real, MAPPING).plan(rows)
+        await SyncHarness(real, MAPPING).plan(rows)
     assert not list(real.root.rglob("manifest.json"))

@@ -14,7 +14,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, ScriptedResponse, applied, graphql, text
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer
 from tests.support.servers.raw_http import answers, raw_server
@@ -154,7 +154,7 @@ async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_
     real.sandbox, real.url, real.branch = gone, gone.url, "main"
     port = int(gone.url.rpartition(":")[2])
     stored = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    pauses = Pauses()
+    pauses = ScriptedFailpoints()
 
     async def stop() -> None:
         gone.stop()

@@ -20,7 +20,7 @@ from ledger.store.db.errors import StoreError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import InFlight
 from tests.resilience.faults.writer_process import WAITING, Action, Task, run
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
@@ -99,12 +99,12 @@ async def require_converged(real: RealWriter) -> None:
 @pytest.mark.rules("G3", "G4", "P124")
 async def test_ff25_kill_9_after_the_write_and_before_its_record(real: RealWriter, start: Start) -> None:
     await four(real)
-    assert await start(Failpoint.AFTER_WRITE_BEFORE_APPEND).ended() == (-signal.SIGKILL, "")
+    assert await start(Failpoint.AFTER_WRITE_BEFORE_APPEND).wait_for_exit() == (-signal.SIGKILL, "")
     assert len(real.sent()) == 2
     assert await real.outcomes("run-1") == [(0, "applied", 1)]
     assert await mark(real) == InFlight("run-1", 1, 1)
     await require_audited(real)
-    assert await start().ended() == (0, "run.applied")
+    assert await start().wait_for_exit() == (0, "run.applied")
     assert (await real.body("run-1", "operation.unknown"))["error"] == "WriterDiedError"
     await require_converged(real)
 
@@ -113,13 +113,13 @@ async def test_ff25_kill_9_after_the_write_and_before_its_record(real: RealWrite
 async def test_ff25_sigterm_in_that_moment_records_what_was_written(real: RealWriter, start: Start) -> None:
     await four(real)
     writer = start(Failpoint.AFTER_WRITE_BEFORE_APPEND, "wait")
-    await writer.said(WAITING)
-    await writer.takes(signal.SIGTERM)
-    writer.go_on()
-    assert await writer.ended() == (0, "left_open")
+    await writer.expect_message(WAITING)
+    await writer.deliver_signal(signal.SIGTERM)
+    writer.proceed()
+    assert await writer.wait_for_exit() == (0, "left_open")
     assert await real.outcomes("run-1") == [(0, "applied", 1), (1, "applied", 1)]
     assert await mark(real) is None
-    assert await start().ended() == (0, "run.applied")
+    assert await start().wait_for_exit() == (0, "run.applied")
     assert len(real.sent()) == 3
 
 
@@ -162,7 +162,7 @@ async def test_ff25_a_cancelled_writer_leaves_a_trace(real: RealWriter, point: F
 
 async def _cancelled(real: RealWriter, point: Failpoint | str) -> asyncio.Task[object]:
     """A writer that was cancelled at its second operation."""
-    pauses, reached = Pauses(), asyncio.Event()
+    pauses, reached = ScriptedFailpoints(), asyncio.Event()
 
     async def hold() -> None:
         if pauses.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 2:

@@ -17,7 +17,7 @@ from ledger.plan.format.model import PlannedOperation
 from producers.planning.sync import PlannedRun
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter
-from tests.support.harness.sync import SyncBench
+from tests.support.harness.sync import SyncHarness
 from tests.support.plans.planning import Rows, entry, mapped, operations
 
 pytestmark = pytest.mark.integration
@@ -39,7 +39,7 @@ class Five:
     """A plan of five creates, each of which needs a peer of its own that is there while the plan is made."""
 
     real: RealWriter
-    sync: SyncBench
+    sync: SyncHarness
     makers: dict[str, str]
     run: PlannedRun
 
@@ -47,7 +47,7 @@ class Five:
     async def planned(cls, real: RealWriter) -> Five:
         store, branch = real.sandbox.store, real.branch
         makers = {name: store.create(MAKER, {"name": name}, branch=branch) for name in FIVE}
-        sync = SyncBench(real, MAPPING)
+        sync = SyncHarness(real, MAPPING)
         five = cls(real, sync, makers, await sync.plan(ROWS))
         assert len(five.operations) == 5
         return five

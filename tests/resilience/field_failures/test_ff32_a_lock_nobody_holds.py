@@ -24,7 +24,7 @@ from ledger.store.db.errors import ExchangedSessionError, FencedWriterError, Lea
 from ledger.store.db.migrate import migrate
 from ledger.store.projection_rebuild import rebuild
 from tests.resilience.faults.writer_process import Task, run
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.ledgers.store import connection_to, expire_lease, until
@@ -89,7 +89,7 @@ async def test_ff32_the_lease_does_not_go_with_the_sessions_of_its_holder(
     """Every backend of the writer is ended before each request: it goes on under the same epoch, and nothing twice."""
     real.changes.update(lease_ttl=20.0)
     await three(real)
-    pauses = Pauses()
+    pauses = ScriptedFailpoints()
 
     async def end_all() -> None:
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
@@ -122,11 +122,11 @@ async def test_ff32_a_holder_that_was_frozen_appends_nothing_and_sends_nothing(r
     )
     frozen = RealProcess(run, task)
     try:
-        await frozen.frozen()
+        await frozen.wait_until_frozen()
         await until(lambda: _drained(real), within=60.0)
         position, requests = await real.head(), len(real.sent())
         frozen.send_signal(signal.SIGCONT)
-        status, word = await frozen.ended()
+        status, word = await frozen.wait_for_exit()
     finally:
         frozen.clean_up()
     assert (status, word in ("FencedWriterError", "LeaseLostError")) == (0, True)
@@ -155,7 +155,7 @@ async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
     """A machine that slept: its own clock has leapt, its lease has run out and is somebody else's."""
     real.changes.update(lease_ttl=600.0)
     await three(real)
-    pauses, slept = Pauses(), [0.0]
+    pauses, slept = ScriptedFailpoints(), [0.0]
 
     async def sleep_and_lose() -> None:
         if pauses.seen.count(Failpoint.BEFORE_DISPATCH) < 2:
@@ -237,7 +237,7 @@ async def test_ff32_a_check_at_the_start_is_not_what_protects(
     """The lease passes to another writer between two requests of its holder, who believes in it: the append refuses."""
     real.changes.update(lease_ttl=600.0)
     await three(real)
-    pauses = Pauses()
+    pauses = ScriptedFailpoints()
     seen: dict[str, Any] = {}
 
     async def lose() -> None:

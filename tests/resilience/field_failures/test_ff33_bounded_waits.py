@@ -25,7 +25,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.projections import ProjectionStore
 from ledger.store.writer import WriterStore
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import manufacturer
@@ -129,7 +129,7 @@ async def _away(relay: PostgresRelay) -> None:
 @pytest.mark.parametrize("point", [Failpoint.AFTER_RUN_STARTED, Failpoint.BEFORE_ADMISSION], ids=str)
 async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: RealWriter, point: Failpoint) -> None:
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
-    pauses, trouble = Pauses(), []
+    pauses, trouble = ScriptedFailpoints(), []
     async with relay_to(real.dsn) as (relay, dsn):
 
         async def go_away() -> None:

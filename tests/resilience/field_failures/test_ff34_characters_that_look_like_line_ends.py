@@ -9,7 +9,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.reader import load_plan_artifact
 from ledger.plan.format.layout import OPERATIONS_FILE
 from tests.support.harness.real_writer import RealWriter
-from tests.support.harness.sync import SyncBench
+from tests.support.harness.sync import SyncHarness
 from tests.support.plans.artifacts import tags
 from tests.support.plans.forged import FORGED, commit_forged
 from tests.support.plans.planning import entry, mapped, operations
@@ -31,7 +31,7 @@ async def test_ff34_one_operation_read_hashed_and_applied_as_it_is(real: RealWri
             {"id": 2, "name": f"named{SPLITTERS}so", "description": "two\nlines"},
         ]
     }
-    sync = SyncBench(real, [TAGS])
+    sync = SyncHarness(real, [TAGS])
     run = await sync.plan(rows)
     data = (run.run_dir / OPERATIONS_FILE).read_bytes()
     assert data.count(b"\n") == len(operations(run)) == run.manifest.operations_count == 2

@@ -149,7 +149,7 @@ async def test_ff35_killed_at_any_flush_there_is_a_whole_plan_or_none(tmp_path: 
     verdicts: list[str] = []
     for at in range(1, 30):
         process = RealProcess(_dies, str(tmp_path / str(at)), at)
-        status, word = await process.ended()
+        status, word = await process.wait_for_exit()
         process.clean_up()
         [run_dir] = (tmp_path / str(at)).iterdir()
         try:
@@ -211,7 +211,7 @@ def _without_room(root: str, limit: int, connection: Connection) -> None:
 @pytest.mark.parametrize("limit", [0, 4096, 16384])
 async def test_ff35_a_full_disk_fails_the_plan_and_leaves_no_manifest(tmp_path: Path, limit: int) -> None:
     process = RealProcess(_without_room, str(tmp_path), limit)
-    status, word = await process.ended()
+    status, word = await process.wait_for_exit()
     process.clean_up()
     assert (status, word in ("PlanWriteFailedError", "SnapshotWriteFailedError")) == (0, True), word
     assert not list(tmp_path.rglob("manifest.json"))
@@ -244,7 +244,7 @@ async def test_ff35_no_permission_is_said_as_such(public_folder: Path, closed: s
     if closed is not None:
         (run_dir / closed).chmod(0)
     process = RealProcess(_as_nobody, str(run_dir))
-    _, word = await process.ended()
+    _, word = await process.wait_for_exit()
     process.clean_up()
     with contextlib.suppress(OSError):
         (run_dir / "plan").chmod(0o700)

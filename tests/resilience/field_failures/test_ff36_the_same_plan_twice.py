@@ -10,7 +10,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import RealWriter
-from tests.support.harness.sync import SyncBench
+from tests.support.harness.sync import SyncHarness
 from tests.support.plans.inventory_operations import interface_template
 from tests.support.plans.planning import Rows, entry, mapped, operations
 
@@ -58,7 +58,7 @@ async def test_ff36_an_older_plan_is_stale_unless_a_person_overrides_it_and_then
     real: RealWriter,
 ) -> None:
     """Both were made from an empty destination, where a look at the objects finds nothing to compare."""
-    sync = SyncBench(real, TAGS)
+    sync = SyncHarness(real, TAGS)
     older = await sync.plan(tags(a="old", b="old"))
     newer = await sync.plan(tags(a="new", c="new"))
     assert (await sync.apply(newer)).ending == "run.applied"
@@ -87,7 +87,7 @@ async def test_ff36_an_older_plan_is_stale_unless_a_person_overrides_it_and_then
 
 @pytest.mark.rules("P36", "H27")
 async def test_ff36_two_sources_from_an_empty_destination_and_the_second_says_what_it_met(real: RealWriter) -> None:
-    first, second = SyncBench(real, TAGS, "first"), SyncBench(real, TAGS, "second")
+    first, second = SyncHarness(real, TAGS, "first"), SyncHarness(real, TAGS, "second")
     one, other = await first.plan(tags(a="one")), await second.plan(tags(a="two", b="two"))
     assert (await first.apply(one)).ending == "run.applied"
     assert (await second.apply(other)).ending == "run.applied"
@@ -101,7 +101,7 @@ async def test_ff36_two_sources_from_an_empty_destination_and_the_second_says_wh
 @pytest.mark.rules("G7", "H27")
 async def test_ff36_plans_of_one_source_from_an_empty_destination_leave_no_orphans(real: RealWriter) -> None:
     """In the field each of them could be applied, again and again, and every time made the objects once more."""
-    sync = SyncBench(real, TAGS)
+    sync = SyncHarness(real, TAGS)
     plans = [await sync.plan(tags(a="x", b="x")) for _ in range(2)]
     assert len({run.manifest.plan_checksum for run in plans}) == 1
     assert (await sync.apply(plans[0])).ending == "run.applied"
@@ -134,7 +134,7 @@ async def test_ff36_edited_by_hand_after_the_plan(real: RealWriter) -> None:
     """The plan's value wins, once; an edit that deletes the object is the destination's own proof."""
     kept = real.sandbox.store.create(KIND, {"name": "kept", "description": "before"}, branch=real.branch)
     gone = real.sandbox.store.create(KIND, {"name": "gone", "description": "before"}, branch=real.branch)
-    sync = SyncBench(real, TAGS)
+    sync = SyncHarness(real, TAGS)
     run = await sync.plan(tags(kept="after"))
     other = await sync.plan(tags(gone="after"))
     real.sandbox.store.update(kept, {"description": "by hand"}, branch=real.branch)

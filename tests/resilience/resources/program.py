@@ -104,7 +104,7 @@ async def call(
             stderr=stderr,
         ),
     )
-    code, _ = await process.ended()
+    code, _ = await process.wait_for_exit()
     process.clean_up()
     output = (
         (cli.folder / "stdout").read_text(encoding="utf-8") if stdout is None else "",

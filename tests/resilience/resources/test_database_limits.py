@@ -19,7 +19,7 @@ from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
-from tests.support.harness.memory_writer import Pauses
+from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import claim, connection_to
 from tests.support.plans.inventory_operations import manufacturer
@@ -60,7 +60,7 @@ async def _assert_applied_once(real: RealWriter, count: int) -> None:
     assert len(real.content()) == len({str(entry) for entry in real.content()})
 
 
-def _run_at(point: Failpoint, occurrence: int, action: Callable[[], Awaitable[None]]) -> Pauses:
+def _run_at(point: Failpoint, occurrence: int, action: Callable[[], Awaitable[None]]) -> ScriptedFailpoints:
     """Return failpoints that run ``action`` at the given occurrence of ``point``."""
     passed = iter(range(1, 10_000))
 
@@ -68,7 +68,7 @@ def _run_at(point: Failpoint, occurrence: int, action: Callable[[], Awaitable[No
         if next(passed) == occurrence:
             await action()
 
-    return Pauses(actions={point: reached})
+    return ScriptedFailpoints(actions={point: reached})
 
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G8")

@@ -25,7 +25,7 @@ from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 from ledger.store.db.sqlstates import translate_error
 from tests.resilience.resources.program import CallResult, Limits, call, plan
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.harness.processes import RealProcess
 from tests.support.plans.artifacts import tags, write_plan
 from tests.support.plans.operations import create
@@ -75,7 +75,7 @@ async def test_commands_report_too_many_open_files(cli: CommandLine, open_files:
 
 
 @pytest.mark.rules("G3", "G4", "G5")
-async def test_g04_run_recovers_after_memory_error(bench: Bench) -> None:
+async def test_g04_run_recovers_after_memory_error(bench: WriterHarness) -> None:
     """As after a kill, the operation in flight is unknown and a resume completes the run."""
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
     bench.destination.answers[operations[1].operation_id] = [MemoryError()]
@@ -90,7 +90,9 @@ async def test_g04_run_recovers_after_memory_error(bench: Bench) -> None:
 
 @pytest.mark.rules("G3", "G10")
 @pytest.mark.parametrize("missing", [MemoryError(), OSError(24, "Too many open files"), OSError(28, "No space left")])
-async def test_g10_resource_error_in_admission_is_logged_once_and_retried(bench: Bench, missing: Exception) -> None:
+async def test_g10_resource_error_in_admission_is_logged_once_and_retried(
+    bench: WriterHarness, missing: Exception
+) -> None:
     bench.commit([tag("a")])
     tries: list[int] = []
 
@@ -111,7 +113,7 @@ async def test_g10_resource_error_in_admission_is_logged_once_and_retried(bench:
 
 
 @pytest.mark.rules("G3", "G11")
-async def test_g03_worker_restarts_writer_after_resource_error(bench: Bench) -> None:
+async def test_g03_worker_restarts_writer_after_resource_error(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     stop = asyncio.Event()
 
@@ -155,7 +157,7 @@ def _start_without_processes(run_dir: str, connection: Connection) -> None:
 async def test_process_limit_is_a_resource_error(tmp_path: Path) -> None:
     run_dir, _ = write_plan(tmp_path, tags("a"))
     process = RealProcess(_start_without_processes, str(run_dir))
-    _, descriptions = await process.ended()
+    _, descriptions = await process.wait_for_exit()
     process.clean_up()
     assert descriptions == " | ".join(["ResourceExhaustedError: another process or thread"] * 2)
 
@@ -178,7 +180,7 @@ async def test_snapshot_failure_under_memory_limit_does_not_refuse_plan(tmp_path
     results = []
     for paths in ([str(good)], [str(good), str(bad)]):
         process = RealProcess(_read_with_little_memory, paths)
-        _, output = await process.ended()
+        _, output = await process.wait_for_exit()
         process.clean_up()
         results.append(output)
     assert results[0] == "['']"

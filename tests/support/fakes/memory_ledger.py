@@ -1,6 +1,7 @@
-"""The writer's two ports in memory, with the rules of the SQL functions that the writer relies on.
+"""An in-memory ledger with a manual clock.
 
-Fence, mark, quiet period, unique facts, atomic closing of orders. Time is a number that a test moves.
+It independently implements the rules that the writer relies on: fencing, the in-flight marker, the settle period,
+unique events and atomic closing of commands.
 """
 
 from __future__ import annotations
@@ -41,12 +42,12 @@ from ledger.store.queries.records import (
 _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
 
 
-def _refusal(kind: type[StoreError], found: str, **facts: Any) -> StoreError:
+def _build_error(kind: type[StoreError], found: str, **facts: Any) -> StoreError:
     return kind(checked="the memory ledger", expected="its rules", found=found, next_action="none", facts=facts)
 
 
 class ManualClock:
-    """Seconds that pass when a test says so."""
+    """A clock that only the test advances."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -57,7 +58,7 @@ class ManualClock:
 
 @dataclass
 class MemoryLedger:
-    """One binding's ledger and inbox. It is both ports, and its own connector."""
+    """The log and inbox of one binding. It implements both ports and the connector."""
 
     clock: ManualClock = field(default_factory=ManualClock)
     url: str = "http://infrahub.example:8000"
@@ -80,7 +81,7 @@ class MemoryLedger:
     last_manifest_of: tuple[int, str] = (1, "from-netbox")
     appends: list[tuple[list[str], InFlight | Literal["keep"] | None]] = field(default_factory=list)
     fail_next_append: list[BaseException | None] = field(default_factory=list)
-    """What the next appends raise; None is an append that works."""
+    """Errors for the next appends to raise. None lets an append succeed."""
     renewals: int = 0
     fail_renewals: Exception | None = None
     renewal_takes: float = 0.0
@@ -92,25 +93,25 @@ class MemoryLedger:
     # --- the inbox
 
     def commit(self, commit: PlanCommit) -> RunCommand:
-        """As submit_commit: the commit's row, once."""
+        """Submit a commit, ignoring duplicates."""
         for order in self.orders:
             if order.kind == "commit" and order.run_id == commit.run_id:
                 return order
-        return self._order("commit", commit.run_id, commit.model_dump(mode="json"))
+        return self._add_command("commit", commit.run_id, commit.model_dump(mode="json"))
 
     def resume(self, run_id: str, policy: Policy | None = None, by: str = "ada", reason: str = "fixed") -> RunCommand:
-        """As submit_resume, without its refusals: a stop that came too late does not end what is ordered now."""
+        """Submit a resume command without validation, and close any obsolete stop command."""
         for order in self.orders:
             if (order.run_id, order.kind, order.state) == (run_id, "stop", "open"):
                 self._close(order.inbox_id, "done")
         body = {"by": by, "reason": reason, "policy": (policy or Policy()).model_dump()}
-        return self._order("resume", run_id, body)
+        return self._add_command("resume", run_id, body)
 
     def stop(self, run_id: str, by: str = "ada", reason: str = "wrong day") -> RunCommand:
-        """As submit_stop, without its refusals."""
-        return self._order("stop", run_id, {"by": by, "reason": reason})
+        """Submit a stop command without validation."""
+        return self._add_command("stop", run_id, {"by": by, "reason": reason})
 
-    def _order(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
+    def _add_command(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
         order = RunCommand(
             inbox_id=len(self.orders) + 1,
             command_id=uuid.uuid4(),
@@ -124,8 +125,8 @@ class MemoryLedger:
         self.orders.append(order)
         return order
 
-    def state_of(self, order: RunCommand) -> str:
-        """The order's state now."""
+    def get_state(self, order: RunCommand) -> str:
+        """Return the current state of a command."""
         return self.orders[order.inbox_id - 1].state
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
@@ -158,16 +159,16 @@ class MemoryLedger:
             if event.position > after and (run_id is None or event.run_id == run_id):
                 yield event
 
-    def of_run(self, run_id: str) -> list[StoredEvent]:
-        """The events of one run."""
+    def list_run_events(self, run_id: str) -> list[StoredEvent]:
+        """Return the events of a run."""
         return [event for event in self.log if event.run_id == run_id]
 
     def kinds(self, run_id: str) -> list[str]:
-        """Their kinds."""
-        return [event.kind for event in self.of_run(run_id)]
+        """Return the kinds of a run's events."""
+        return [event.kind for event in self.list_run_events(run_id)]
 
     def body(self, kind: str, index: int = -1) -> dict[str, Any]:
-        """The body of the last event of a kind, or of another one of them."""
+        """Return the body of an event of this kind, by default the last."""
         found: dict[str, Any] = json.loads([event.body for event in self.log if event.kind == kind][index])
         return found
 
@@ -190,7 +191,7 @@ class MemoryLedger:
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None:
         return self.last_manifest if (binding_id, source) == self.last_manifest_of else None
 
-    # --- storing beside the events
+    # --- plans and details
 
     async def store_plan(
         self,
@@ -223,7 +224,7 @@ class MemoryLedger:
     ) -> Lease:
         if self.owner is not None and self.expires > self.clock.now:
             left = self.expires - self.clock.now
-            raise _refusal(LeaseHeldError, f"held by {self.owner} for {left} s", owner=self.owner, seconds=left)
+            raise _build_error(LeaseHeldError, f"held by {self.owner} for {left} s", owner=self.owner, seconds=left)
         self.epoch += 1
         self.owner, self.expires = owner, self.clock.now + ttl
         if self.in_flight is not None:
@@ -273,7 +274,7 @@ class MemoryLedger:
         if len(events) > 500:
             raise AssertionError("more than 500 events in one append")
         if isinstance(in_flight, InFlight) and self.settle_until > self.clock.now:
-            raise _refusal(SettlePeriodError, "too early", seconds=self.settle_until - self.clock.now)
+            raise _build_error(SettlePeriodError, "too early", seconds=self.settle_until - self.clock.now)
         self._require_new(events)
         self.appends.append(([event.kind for event in events], in_flight))
         first = len(self.log) + 1
@@ -292,7 +293,7 @@ class MemoryLedger:
         self._close(inbox_id, state)
 
     def expire(self) -> None:
-        """The lease runs out."""
+        """Expire the lease."""
         self.clock.now = max(self.clock.now, self.expires) + 0.001
 
     def _close(self, inbox_id: int, state: CommandState) -> None:
@@ -300,7 +301,7 @@ class MemoryLedger:
 
     def _require(self, lease: Lease) -> None:
         if lease.epoch != self.epoch or lease.owner != self.owner:
-            raise _refusal(FencedWriterError, f"epoch {self.epoch}")
+            raise _build_error(FencedWriterError, f"epoch {self.epoch}")
 
     def _require_new(self, events: Sequence[NewEvent]) -> None:
         known = {event.event_id for event in self.log}
@@ -310,14 +311,14 @@ class MemoryLedger:
         }
         for event in events:
             if event.event_id in known:
-                raise _refusal(EventConflictError, f"{event.kind} is known")
+                raise _build_error(EventConflictError, f"{event.kind} is known")
             if event.kind in OUTCOME_KINDS and (event.run_id, event.operation_id, event.attempt) in outcomes:
-                raise _refusal(DuplicateFactError, "two outcomes of one attempt")
+                raise _build_error(DuplicateFactError, "two outcomes of one attempt")
             if (event.run_id, event.operation_id) in successes and event.kind in (
                 "operation.applied",
                 "operation.skipped",
             ):
-                raise _refusal(DuplicateFactError, "two successes of one operation")
+                raise _build_error(DuplicateFactError, "two successes of one operation")
 
     def _store(self, event: NewEvent) -> None:
         self.log.append(

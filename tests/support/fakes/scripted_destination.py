@@ -1,4 +1,4 @@
-"""A destination in memory that answers as it is told to, and keeps a journal of what reached it."""
+"""An in-memory destination with scripted responses and a journal of requests."""
 
 from __future__ import annotations
 
@@ -43,19 +43,19 @@ SCHEMA = DestinationSchema(kinds={kind.kind: kind for kind in (TAG, PORT)})
 
 
 def unknown(*, sent: bool = True, found: str = "HTTP 500", **more: Any) -> OutcomeUnknownError:
-    """A failure after which nobody knows."""
+    """Build an error with an unknown outcome."""
     return OutcomeUnknownError(
         checked="the write", expected="ok: true", found=found, next_action="look", sent=sent, **more
     )
 
 
 def refused() -> ProvenUnwrittenError:
-    """A failure that proves that nothing was written."""
+    """Build an error that proves that nothing was written."""
     return ProvenUnwrittenError(checked="the peer", expected="one object", found="none", next_action="create it")
 
 
 class RememberingResolver:
-    """A resolver that knows what this apply wrote."""
+    """Resolves only the peers that this run wrote."""
 
     def __init__(self) -> None:
         self.known: dict[bytes, str] = {}
@@ -69,7 +69,7 @@ class RememberingResolver:
 
 @dataclass
 class ScriptedDestination(PlannedWriteDestination):
-    """Writes into a dictionary. ``answers`` holds, per operation id, what happens at its next attempts."""
+    """Writes to a dictionary, unless a response is scripted for the operation's next attempt."""
 
     guard: DispatchGuard | None = None
     schema: DestinationSchema = SCHEMA
@@ -83,7 +83,7 @@ class ScriptedDestination(PlannedWriteDestination):
     waits_for_guard: bool = True
     longest_request: float = 0.0
     reads_first: bool = False
-    """Whether the first request of an attempt is a look-up; an answer then asks the guard for the write itself."""
+    """Whether an attempt starts with a lookup. The scripted response must then call the guard for the write."""
     begun: list[str] = field(default_factory=list)
 
     def new_peer_resolver(self) -> RememberingResolver:
@@ -107,7 +107,7 @@ class ScriptedDestination(PlannedWriteDestination):
         return self.write(operation)
 
     def write(self, operation: PlannedOperation) -> str:
-        """What an undisturbed destination does: one object for one identity."""
+        """Upsert the operation's object and return its id."""
         key = identity_bytes(operation.kind, operation.identity)
         stored = self.store.setdefault(
             key, {"id": operation.destination_id or str(uuid.uuid5(uuid.NAMESPACE_OID, key.hex()))}
@@ -119,7 +119,7 @@ class ScriptedDestination(PlannedWriteDestination):
     async def __call__(
         self, binding: DestinationBinding, *, run_id: str, guard: DispatchGuard
     ) -> AsyncIterator[OpenDestination]:
-        """As a :class:`~ledger.destination.DestinationOpener`."""
+        """Open the destination, as a :class:`~ledger.destination.DestinationOpener` does."""
         if self.before_open is not None:
             self.before_open()
         self.opened += 1

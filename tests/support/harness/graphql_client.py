@@ -1,4 +1,4 @@
-"""A plain client of Infrahub's GraphQL, for tests that look at the wire."""
+"""A minimal GraphQL client for tests of the wire format."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consumers.sandbox import RunningSandbox
 
 
 class GraphQLClient:
-    """Speaks to a sandbox over HTTP, one constant text per mutation, values in variables."""
+    """Sends requests to a sandbox, with all values passed as variables."""
 
     def __init__(self, sandbox: RunningSandbox, *, branch: str = "main") -> None:
         headers = {"X-INFRAHUB-KEY": sandbox.token}
@@ -27,24 +27,24 @@ class GraphQLClient:
         self.http.close()
 
     def post(self, query: str, variables: dict[str, Any] | None = None) -> httpx.Response:
-        """One request, answered by whatever the server says."""
+        """Send a request and return the raw response."""
         return self.http.post(f"/graphql/{self.branch}", json={"query": query, "variables": variables or {}})
 
     def query(self, query: str, variables: dict[str, Any] | None = None) -> Any:
-        """The ``data`` of a request that must succeed."""
+        """Return the ``data`` of a request that must succeed."""
         document = self.post(query, variables).json()
         if "errors" in document:
             raise AssertionError(document["errors"])
         return document["data"]
 
     def mutate(self, name: str, data: dict[str, Any], below: str = "ok object { id }") -> dict[str, Any]:
-        """The whole answer of one mutation."""
+        """Send a mutation and return the response body."""
         text = f"mutation Apply($data: {_input_name(name)}!) {{ {name}(data: $data) {{ {below} }} }}"
         document: dict[str, Any] = self.post(text, {"data": data}).json()
         return document
 
     def write(self, name: str, data: dict[str, Any]) -> str:
-        """The id that a mutation which must succeed answers with."""
+        """Return the node id from a mutation that must succeed."""
         document = self.mutate(name, data)
         if "errors" in document:
             raise AssertionError(document["errors"])
@@ -52,7 +52,7 @@ class GraphQLClient:
         return node_id
 
     def refused(self, name: str, data: dict[str, Any]) -> dict[str, Any]:
-        """The one error of a mutation that must fail."""
+        """Return the only error of a mutation that must fail."""
         below = "ok" if name.endswith("Delete") else "ok object { id }"
         document = self.mutate(name, data, below)
         errors: list[dict[str, Any]] = document.get("errors", [])
@@ -61,7 +61,7 @@ class GraphQLClient:
         return errors[0]
 
     def node(self, kind: str, node_id: str, below: str) -> Any:
-        """One object by id, None where there is none."""
+        """Return an object by id, or None."""
         text = f"query Read($ids: [ID]) {{ {kind}(ids: $ids) {{ edges {{ node {{ {below} }} }} }} }}"
         edges = self.query(text, {"ids": [node_id]})[kind]["edges"]
         return edges[0]["node"] if edges else None
@@ -72,5 +72,5 @@ def _input_name(mutation: str) -> str:
 
 
 def values(**fields: Any) -> dict[str, Any]:
-    """Attribute values as a mutation takes them."""
+    """Wrap attribute values as mutation input."""
     return {name: {"value": value} for name, value in fields.items()}

@@ -1,4 +1,4 @@
-"""A whole writer over the ledger in memory and a scripted destination: no service, no waiting."""
+"""A real writer with an in-memory ledger, a scripted destination and a manual clock."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.support.plans.committed import BINDING, commit_of, in_order, save
 
 
 @dataclass
-class Pauses:
-    """A hook that does, at a named point, what a test wants, and remembers all points."""
+class ScriptedFailpoints:
+    """A failpoint hook that runs a test's actions and records the points reached."""
 
     actions: dict[Failpoint, Callable[[], Awaitable[None]]] = field(default_factory=dict)
     at_guard: Callable[[], None] | None = None
@@ -42,13 +42,13 @@ class Pauses:
 
 
 @dataclass
-class Bench:
-    """Commit plans and work them off; then look at the ledger and at what the destination received."""
+class WriterHarness:
+    """Commits and applies plans, and exposes the ledger and the destination."""
 
     root: Path
     ledger: MemoryLedger = field(default_factory=MemoryLedger)
     destination: ScriptedDestination = field(default_factory=ScriptedDestination)
-    pauses: Pauses = field(default_factory=Pauses)
+    pauses: ScriptedFailpoints = field(default_factory=ScriptedFailpoints)
     changes: dict[str, Any] = field(default_factory=dict)
     aliases: list[DestinationBinding] = field(default_factory=list)
     shown: list[WriterProgress] = field(default_factory=list)
@@ -69,14 +69,14 @@ class Bench:
         self.ledger.commit(commit_of(self.root, run_dir, policy=policy, **(commit or {})))
         return ordered
 
-    def commit_of(self, run_id: str = "run-1") -> PlanCommit:
-        """The commit of a run as taken."""
+    def get_commit(self, run_id: str = "run-1") -> PlanCommit:
+        """Return the stored commit of a run."""
         body = next(o.body for o in self.ledger.orders if o.kind == "commit" and o.run_id == run_id)
         return PlanCommit.model_validate(dict(body))
 
     @property
     def settings(self) -> WriterSettings:
-        """Ordinary times; the clock is a number, so they cost nothing."""
+        """Realistic timeouts, which take no real time with the manual clock."""
         values: dict[str, Any] = {
             "artifact_root": self.root,
             "lease_ttl": 60.0,
@@ -90,7 +90,7 @@ class Bench:
         return WriterSettings(**(values | self.changes))
 
     def writer(self) -> BindingWriter:
-        """A new process."""
+        """Create a writer, as a new process would."""
         return BindingWriter(
             "memory",
             BINDING,
@@ -105,7 +105,7 @@ class Bench:
         )
 
     async def drain(self, run_id: str = "run-1", **signals: asyncio.Event) -> RunOutcome:
-        """Work the inbox until that run has ended."""
+        """Execute commands until the run has ended."""
         return await self.writer().drain(run_id, by="ada", **signals)
 
     def _observe(self, progress: WriterProgress) -> None:

@@ -1,5 +1,4 @@
-"""The whole path of a plan without a service: source rows, a sandbox read and written by the real client, the real
-gate and writer, and a ledger in memory."""
+"""The real planner, client and writer, with a sandbox and an in-memory ledger."""
 
 from __future__ import annotations
 
@@ -38,8 +37,8 @@ Rows = Mapping[str, Sequence[Mapping[str, Any]]]
 
 
 @dataclass
-class WholePath:
-    """One branch of a sandbox, and everything that stands before it."""
+class Pipeline:
+    """Plans and applies against one branch of a sandbox."""
 
     folder: Path
     sandbox: RunningSandbox
@@ -49,7 +48,7 @@ class WholePath:
     """The GraphQL requests of all writers, look-ups included, in order."""
     runs: int = 0
     answered_by: ScriptedInfrahub | None = None
-    """Writes go to this one, where it is set, and no request reaches the sandbox."""
+    """If set, receives the writes instead of the sandbox."""
 
     def __post_init__(self) -> None:
         self.ledger = MemoryLedger(url=self.sandbox.url, branch=self.branch)
@@ -68,7 +67,7 @@ class WholePath:
         return InfrahubSettings(**{**values, "retry_wait_max": 0, "request_timeout": 10, **changes})
 
     def _wire(self) -> httpx.AsyncBaseTransport:
-        return _Recorded(self.sent) if self.answered_by is None else self.answered_by.new_transport()
+        return _RecordingTransport(self.sent) if self.answered_by is None else self.answered_by.new_transport()
 
     # --- the destination
 
@@ -77,7 +76,7 @@ class WholePath:
         return self.sandbox.store.create(kind, fields, branch=self.branch)
 
     def values(self, kind: str, **identity: Any) -> dict[str, Any]:
-        """The stored values of the one object of a kind with these values."""
+        """Return the stored values of the only matching object."""
         found = self._nodes(kind, identity)
         assert len(found) == 1, f"{len(found)} objects of {kind} with {identity}"
         return dict(found[0].values)
@@ -86,11 +85,11 @@ class WholePath:
         return self.sandbox.store.count(kind, branch=self.branch)
 
     def content(self) -> list[dict[str, Any]]:
-        """What the branch holds, without ids and times."""
+        """Return the branch's objects without ids and timestamps."""
         return self.sandbox.store.content(branch=self.branch)
 
     def mutations(self) -> list[JournalEntry]:
-        """Every write that reached the branch."""
+        """Return the mutations that reached the branch."""
         return [entry for entry in self.sandbox.journal.entries() if entry.branch == self.branch]
 
     def _nodes(self, kind: str, identity: Mapping[str, Any]) -> list[Any]:
@@ -115,18 +114,18 @@ class WholePath:
             )
 
     def saved_plans(self) -> list[Path]:
-        """Every manifest on disk: a run that was refused has none."""
+        """Return the paths of all saved manifests."""
         return sorted(self.root.glob("*/*/plan"))
 
     def hand_made(self, *operations: PlannedOperation) -> Path:
-        """A plan that no planner of ours has seen, in the given order."""
+        """Save the operations as a plan, bypassing the planner."""
         self.runs += 1
         return save(self.root, f"hand-made-{self.runs}", in_order(operations), binding=self.binding)
 
     # --- applying
 
     async def apply(self, run: PlannedRun | Path, *, policy: Policy | None = None, **commit: Any) -> RunOutcome:
-        """Commit a plan and work the inbox until its run has ended."""
+        """Commit a plan and apply it."""
         run_dir = run if isinstance(run, Path) else run.run_dir
         manifest = load_plan_artifact(run_dir).manifest
         facts = {"config_version": manifest.config_version, "run_id": manifest.run_id, "ledger_position": None}
@@ -134,7 +133,7 @@ class WholePath:
         return await self.writer().drain(manifest.run_id, by="ada")
 
     async def apply_lines(self, lines: bytes, manifest: bytes | None = None) -> RunOutcome:
-        """A plan of exactly these bytes, committed as if a program of ours had written it."""
+        """Commit and apply a plan with exactly these bytes."""
         self.runs += 1
         run_id = f"20260726T1804-{self.runs:08x}"
         plan = self.root / "forged" / run_id / "plan"
@@ -162,7 +161,7 @@ class WholePath:
         return await self.writer().drain(run_id, by="ada")
 
     def writer(self) -> BindingWriter:
-        """A new process."""
+        """Create a writer, as a new process would."""
         settings = WriterSettings(
             artifact_root=self.root,
             lease_ttl=60.0,
@@ -177,13 +176,13 @@ class WholePath:
         return BindingWriter("memory", self.binding, opener, settings, connect=self.ledger, clock=self.ledger.clock)
 
     async def write_alone(self, operation: PlannedOperation) -> str:
-        """One operation at the write surface, which no gate has seen."""
+        """Send one operation, bypassing admission."""
         async with self._surface() as surface:
             return await surface.apply_planned_operation(operation=operation, peers=surface.new_peer_resolver())
 
     @asynccontextmanager
     async def resolver(self) -> AsyncIterator[InfrahubPeerResolver]:
-        """The look-up of peers in one apply that has written nothing yet."""
+        """Yield a peer resolver with an empty cache."""
         async with self._surface() as surface:
             yield surface.new_peer_resolver()
 
@@ -204,19 +203,19 @@ class WholePath:
         return operations(run)
 
     def events(self, kind: str) -> list[dict[str, Any]]:
-        """The bodies of all events of a kind, oldest first."""
+        """Return the bodies of all events of a kind, oldest first."""
         return [json.loads(event.body) for event in self.ledger.log if event.kind == kind]
 
     def operation_events(self) -> list[str]:
-        """The kinds of all events about operations."""
+        """Return the kinds of all operation events."""
         return [event.kind for event in self.ledger.log if event.kind.startswith("operation.")]
 
 
-class _Recorded(httpx.AsyncHTTPTransport):
-    """The real wire, with a copy of what went over it."""
+class _RecordingTransport(httpx.AsyncHTTPTransport):
+    """An HTTP transport that records its requests."""
 
     def __init__(self, sent: list[dict[str, Any]]) -> None:
-        super().__init__(verify=False, trust_env=False)  # plain HTTP: no authorities have to be read
+        super().__init__(verify=False, trust_env=False)  # Plain HTTP needs no certificate authorities.
         self._sent = sent
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
@@ -226,10 +225,10 @@ class _Recorded(httpx.AsyncHTTPTransport):
 
 
 def operations(run: PlannedRun) -> list[PlannedOperation]:
-    """The operations of a plan as stored."""
+    """Read the stored operations of a plan."""
     return list(load_plan_artifact(run.run_dir).operations)
 
 
 def names(error: ApplyLedgerError) -> list[str]:
-    """The refusal classes that an error lists."""
+    """Return the codes of an error's findings."""
     return [finding.name for finding in error.findings]

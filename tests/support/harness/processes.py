@@ -1,4 +1,4 @@
-"""Processes of the fault tests: start them, see them die or freeze, thaw them, and leave none behind."""
+"""Child processes that fault tests can kill, freeze and thaw."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _CONTEXT.set_forkserver_preload(
 )
 
 
-_LONGEST = 100.0
-"""Seconds that a process may take to say something, or to end."""
+_TIMEOUT = 100.0
+"""Seconds to wait for a message from a process or for its exit."""
 
 
 class RealProcess:
-    """A function running in a process of its own, with a connection to it. ``target`` gets the other end last."""
+    """Runs ``target`` in a child process and passes it a pipe as its last argument."""
 
     def __init__(self, target: Callable[..., None], *arguments: Any) -> None:
         self._connection, theirs = _CONTEXT.Pipe()
@@ -40,31 +40,31 @@ class RealProcess:
 
     @property
     def connection(self) -> Connection:
-        """This side's end."""
+        """The parent's end of the pipe."""
         return self._connection
 
-    async def ended(self) -> tuple[int | None, str]:
-        """Wait for the end: exit status (negative: the signal that killed it) and the last word, empty without one.
+    async def wait_for_exit(self) -> tuple[int | None, str]:
+        """Wait for the exit and return the status (negative for a signal) and the last message, or "".
 
-        Not for ever: a thread that waited on after its test would keep the whole of the tests from their end.
+        The wait is bounded, because a blocked thread would keep pytest from exiting.
         """
-        await asyncio.to_thread(self._process.join, _LONGEST)
+        await asyncio.to_thread(self._process.join, _TIMEOUT)
         if self._process.exitcode is None:
             self._process.kill()
-            raise AssertionError(f"the process did not end within {_LONGEST:.0f} s")
-        return self._process.exitcode, self._last_word()
+            raise AssertionError(f"the process did not end within {_TIMEOUT:.0f} s")
+        return self._process.exitcode, self._read_last_message()
 
-    async def said(self, word: str) -> None:
-        """Wait until the process says this word; anything else, or its end, is an error."""
-        if not await asyncio.to_thread(self._connection.poll, _LONGEST):
-            raise AssertionError(f"expected {word!r}, the process said nothing for {_LONGEST:.0f} s")
+    async def expect_message(self, message: str) -> None:
+        """Wait for this message, and fail on any other message or on exit."""
+        if not await asyncio.to_thread(self._connection.poll, _TIMEOUT):
+            raise AssertionError(f"expected {message!r}, the process said nothing for {_TIMEOUT:.0f} s")
         heard = self._connection.recv()
-        if heard != word:
-            raise AssertionError(f"expected {word!r}, the process said {heard!r}")
+        if heard != message:
+            raise AssertionError(f"expected {message!r}, the process said {heard!r}")
 
     @property
     def is_alive(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the process is running."""
         return self._process.is_alive()
 
     @property
@@ -72,23 +72,23 @@ class RealProcess:
         """Whether it is stopped (SIGSTOP)."""
         return self._state() == "T"
 
-    async def frozen(self) -> None:
+    async def wait_until_frozen(self) -> None:
         """Wait until the process is stopped."""
         while not self.is_frozen:
             if not self._process.is_alive():
                 raise AssertionError(f"the process ended with {self._process.exitcode} instead of freezing")
             await asyncio.sleep(0.005)
 
-    def go_on(self) -> None:
-        """Answer a process that waits."""
+    def proceed(self) -> None:
+        """Let a waiting process continue."""
         self._connection.send("go on")
 
     def send_signal(self, number: signal.Signals) -> None:
         """Send it a signal."""
         os.kill(self._pid, number)
 
-    async def takes(self, number: signal.Signals) -> None:
-        """Send it a signal, and return when it has been delivered: what is sent afterwards comes after it."""
+    async def deliver_signal(self, number: signal.Signals) -> None:
+        """Send a signal and wait until it has been delivered."""
         self.send_signal(number)
         await until(lambda: not self._pending() & (1 << (number - 1)))
 
@@ -97,7 +97,7 @@ class RealProcess:
         return int(next(line for line in status.splitlines() if line.startswith("ShdPnd:")).split()[1], 16)
 
     def clean_up(self) -> None:
-        """Kill it where it still runs, and close this side."""
+        """Kill the process if it is running, and close the pipe."""
         if self._process.is_alive():
             self._process.kill()
         self._process.join()
@@ -114,10 +114,10 @@ class RealProcess:
         try:
             status = Path(f"/proc/{self._pid}/stat").read_text(encoding="ascii", errors="replace")
         except (FileNotFoundError, ProcessLookupError):
-            return ""  # it ended before the file was opened, or before it was read
+            return ""  # The process has exited.
         return status.rpartition(")")[2].split()[0]
 
-    def _last_word(self) -> str:
+    def _read_last_message(self) -> str:
         try:
             return str(self._connection.recv()) if self._connection.poll() else ""
         except EOFError:

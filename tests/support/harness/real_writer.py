@@ -1,4 +1,4 @@
-"""A writer on a real ledger and an Infrahub, mostly a sandbox: commits, orders, and what became of them."""
+"""A writer with a real ledger and either a sandbox or a real Infrahub."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TOKEN = "sandbox-token"
 
 
 def short_times(root: Path, **changes: Any) -> WriterSettings:
-    """Times that make each case take seconds."""
+    """Return writer settings with short timeouts."""
     values: dict[str, Any] = {
         "artifact_root": root,
         "lease_ttl": 2.0,
@@ -47,14 +47,14 @@ def short_times(root: Path, **changes: Any) -> WriterSettings:
 
 
 def settings_for(url: str, branch: str, token: str, request_timeout: float) -> InfrahubSettings:
-    """Settings of one branch of a sandbox; what provably never ran is tried twice, without waiting."""
+    """Return client settings for a sandbox branch, with one immediate retry of unsent requests."""
     return InfrahubSettings(
         url=url, branch=branch, token=SecretStr(token), request_timeout=request_timeout, attempts=2, retry_wait=0.01
     )
 
 
 def opener_for(url: str, branch: str, token: str, request_timeout: float) -> InfrahubOpener:
-    """The real client for one branch of a sandbox."""
+    """Return an opener that uses the real client."""
     return InfrahubOpener(build_settings_lookup(settings_for(url, branch, token, request_timeout)))
 
 
@@ -77,20 +77,20 @@ class WriterOnLedger:
 
     @property
     def settings(self) -> WriterSettings:
-        """Short times."""
+        """Writer settings with short timeouts."""
         return short_times(self.root, **self.changes)
 
     async def binding_id(self) -> int:
-        """The binding's row."""
+        """Return the binding's id."""
         return await self.ledger.register_binding(self.binding)
 
     @property
     def destination(self) -> InfrahubSettings:
-        """How the branch is reached."""
+        """The client settings for the branch."""
         return settings_for(self.url, self.branch, self.token, self.settings.request_timeout)
 
     def writer(self, opener: DestinationOpener | None = None, *, dsn: str | None = None, **more: Any) -> BindingWriter:
-        """A new writer in this process; by default with the real client, straight to the database."""
+        """Create a writer in this process, by default with the real client and a direct connection."""
         settings = self.settings
         return BindingWriter(
             dsn or self.dsn,
@@ -124,38 +124,38 @@ class WriterOnLedger:
         await self.ledger.submit_commit(await self.binding_id(), commit)
 
     async def resume(self, run_id: str, policy: Policy | None = None) -> None:
-        """Order a run to go on."""
+        """Submit a resume command."""
         await self.ledger.submit_resume(
             await self.binding_id(), run_id=run_id, by="grace", reason="looked at it", policy=policy or Policy()
         )
 
     async def head(self) -> int:
-        """The binding's position now."""
+        """Return the binding's head position."""
         row = await self.ledger.get_binding(self.binding)
         return 0 if row is None else row.head_position
 
     async def events(self, run_id: str | None = None) -> list[StoredEvent]:
-        """What is recorded."""
+        """Return the events of a run or of the whole binding."""
         return [event async for event in self.ledger.iter_events(await self.binding_id(), run_id=run_id)]
 
     async def kinds(self, run_id: str) -> list[str]:
-        """The kinds of a run's events."""
+        """Return the kinds of a run's events."""
         return [event.kind for event in await self.events(run_id)]
 
     async def outcomes(self, run_id: str) -> list[tuple[int | None, str, int | None]]:
-        """Ordinal, outcome and attempt of all that is recorded of a run's operations, in stored order."""
+        """Return the ordinal, outcome and attempt number of each recorded outcome."""
         found = await self.events(run_id)
         return [(e.ordinal, e.kind.removeprefix("operation."), e.attempt) for e in found if e.kind in OUTCOME_KINDS]
 
     async def body(self, run_id: str, kind: str) -> dict[str, Any]:
-        """The body of the last event of a kind."""
+        """Return the body of the last event of a kind."""
         found: dict[str, Any] = json.loads([e.body for e in await self.events(run_id) if e.kind == kind][-1])
         return found
 
 
 @dataclass(kw_only=True)
 class RealWriter(WriterOnLedger):
-    """The same on a sandbox, whose journal and store can be looked at."""
+    """A writer on a sandbox, with access to its journal and objects."""
 
     sandbox: RunningSandbox
     url: str = ""
@@ -165,9 +165,9 @@ class RealWriter(WriterOnLedger):
         self.url = self.url or self.sandbox.url
 
     def sent(self, *, after: int = 0) -> list[JournalEntry]:
-        """The mutations of this branch that arrived at the destination, behind a position of its journal."""
+        """Return this branch's mutations after a journal position."""
         return [entry for entry in self.sandbox.journal.entries(after=after) if entry.branch == self.branch]
 
     def content(self) -> list[dict[str, Any]]:
-        """What the branch holds, without ids and times."""
+        """Return the branch's objects without ids and timestamps."""
         return self.sandbox.store.content(branch=self.branch)

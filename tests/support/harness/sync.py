@@ -1,4 +1,4 @@
-"""One sync as a whole: rows of a source, a plan against the sandbox, its commit, and the writer that carries it out."""
+"""A complete sync from source rows to a sandbox, through a real ledger."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from tests.support.plans.planning import CLOCK, Rows, write_config
 
 
 @dataclass
-class SyncBench:
-    """A source of one name with its mapping; the destination and the ledger are those of the writer."""
+class SyncHarness:
+    """A source and its mapping, attached to a writer's destination and ledger."""
 
     real: RealWriter
     mapping: Sequence[Mapping[str, Any]]
     name: str = "small"
 
     async def plan(self, rows: Rows, **options: Any) -> PlannedRun:
-        """Read both sides and save the plan; the ledger's position is that before the reading."""
+        """Note the ledger's position, read both sides and save the plan."""
         loaded = write_config(self.real.root, rows, self.mapping, name=self.name)
         settings = InfrahubSettings.model_validate(
             {"url": self.real.sandbox.url, "branch": self.real.branch, "token": TOKEN}
@@ -34,11 +34,11 @@ class SyncBench:
         async with open_reader(settings) as reader:
             return await make_plan(loaded, reader, root=self.real.root, options=chosen, clock=CLOCK, environ={})
 
-    def order(self, run: PlannedRun, policy: Policy | None = None) -> PlanCommit:
-        """The commit as the committer makes it."""
+    def build_commit(self, run: PlannedRun, policy: Policy | None = None) -> PlanCommit:
+        """Build the commit of a planned run."""
         return build_commit(run.run_dir, actor="ada", reason="", policy=policy or Policy(), clock=CLOCK)
 
     async def apply(self, run: PlannedRun, policy: Policy | None = None) -> RunOutcome:
-        """Commit it and be the writer until it has ended."""
-        await self.real.submit(self.order(run, policy))
+        """Commit the run and apply it."""
+        await self.real.submit(self.build_commit(run, policy))
         return await self.real.writer().drain(run.run_id, by="ada")

@@ -1,4 +1,4 @@
-"""The two ways in which a commit reaches the inbox, for tests that must not be able to tell them apart."""
+"""The direct and the Kafka path to the inbox, for tests that run on both."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from tests.support.harness.real_writer import RealWriter
 from tests.support.kafka.commit_topic import CommitTopic
 
 
-class WayIn(Protocol):
-    """Brings one commit to the inbox."""
+class CommitPath(Protocol):
+    """Delivers a commit to the inbox."""
 
     async def commit(self, commit: PlanCommit) -> str:
-        """Returns ``taken``, or the name of the refusal."""
+        """Return ``taken`` or the code of the error."""
         ...
 
 
 @dataclass(frozen=True)
 class Direct:
-    """Without Kafka: the command writes the inbox."""
+    """Writes to the inbox without Kafka."""
 
     writer: RealWriter
 
@@ -38,7 +38,7 @@ class Direct:
 
 @dataclass(frozen=True)
 class ThroughKafka:
-    """Published to a real broker, and taken by an intake."""
+    """Publishes to a real broker and runs an intake."""
 
     writer: RealWriter
     topic: CommitTopic
@@ -46,7 +46,7 @@ class ThroughKafka:
     async def commit(self, commit: PlanCommit) -> str:
         async with CommitPublisher(self.topic.publish_settings) as publisher:
             place = await publisher.publish(commit)
-        await self.topic.read_to_the_end(MessageHandler(self.writer.ledger, [self.writer.binding]).handle)
+        await self.topic.consume_all(MessageHandler(self.writer.ledger, [self.writer.binding]).handle)
         reason = await self.writer.ledger.get_message_refusal(place)
         return "taken" if reason is None else parse_refusal_code(reason)
 

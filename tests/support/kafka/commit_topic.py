@@ -1,4 +1,4 @@
-"""A topic of plan commits on a real broker: fill it with anything, run an intake over it, look at its offsets."""
+"""Test helpers for a commit topic on a real broker."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from producers.runs.publish import PublishSettings
 from tests.support.waiting import until_true
 
 RawMessage = tuple[bytes | None, bytes | None, Headers]
-"""Key, value and headers of anything."""
+"""The key, value and headers of an arbitrary message."""
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class CommitTopic:
         return TopicPartition(self.name, 0)
 
     def intake_settings(self, **changes: Any) -> IntakeSettings:
-        """Times that let a test see a rebalance."""
+        """Return settings with short timeouts, so that rebalances are quick."""
         values: dict[str, Any] = {
             "brokers": self.brokers,
             "topic": self.name,
@@ -83,7 +83,7 @@ class CommitTopic:
     async def put(
         self, messages: Sequence[Message | tuple[bytes | None, bytes | None, Sequence[tuple[str, bytes]]]]
     ) -> None:
-        """Append messages as they are, in this order, by a plain producer."""
+        """Publish the messages unchanged and in order."""
         producer = AIOKafkaProducer(bootstrap_servers=self.brokers, retry_backoff_ms=20)
         await producer.start()
         try:
@@ -98,8 +98,8 @@ class CommitTopic:
     async def put_commits(self, commits: Sequence[PlanCommit]) -> None:
         await self.put([encode_commit(commit) for commit in commits])
 
-    async def limit(self, size: int) -> None:
-        """The longest message that the topic takes, in bytes."""
+    async def set_max_message_size(self, size: int) -> None:
+        """Set the topic's maximum message size in bytes."""
         admin = AIOKafkaAdminClient(bootstrap_servers=self.brokers)
         await admin.start()
         try:
@@ -108,8 +108,8 @@ class CommitTopic:
         finally:
             await admin.close()
 
-    async def forget_before(self, offset: int) -> None:
-        """What retention does: the messages before ``offset`` are gone."""
+    async def delete_before(self, offset: int) -> None:
+        """Delete the messages before ``offset``, as retention would."""
         admin = AIOKafkaAdminClient(bootstrap_servers=self.brokers)
         await admin.start()
         try:
@@ -118,7 +118,7 @@ class CommitTopic:
             await admin.close()
 
     async def leader(self) -> int:
-        """The broker that leads the partition."""
+        """Return the id of the partition's leader."""
         admin = AIOKafkaAdminClient(bootstrap_servers=self.brokers)
         await admin.start()
         try:
@@ -127,20 +127,20 @@ class CommitTopic:
         finally:
             await admin.close()
 
-    async def end(self) -> int:
-        """The offset behind the last message."""
-        async with self._reader(None) as consumer:
+    async def get_end_offset(self) -> int:
+        """Return the offset after the last message."""
+        async with self.open_consumer(None) as consumer:
             found: dict[TopicPartition, int] = await consumer.end_offsets([self.partition])
             return found[self.partition]
 
-    async def committed(self, group: str | None = None) -> int | None:
-        """The offset that the group committed."""
-        async with self._reader(group or self.intake_settings().group) as consumer:
+    async def get_committed_offset(self, group: str | None = None) -> int | None:
+        """Return the group's committed offset."""
+        async with self.open_consumer(group or self.intake_settings().group) as consumer:
             found: int | None = await consumer.committed(self.partition)
             return found
 
     @asynccontextmanager
-    async def _reader(self, group: str | None) -> AsyncIterator[AIOKafkaConsumer]:
+    async def open_consumer(self, group: str | None) -> AsyncIterator[AIOKafkaConsumer]:
         consumer = AIOKafkaConsumer(bootstrap_servers=self.brokers, group_id=group, enable_auto_commit=False)
         consumer.assign([self.partition])
         await consumer.start()
@@ -150,23 +150,23 @@ class CommitTopic:
             await consumer.stop()
 
     @asynccontextmanager
-    async def reading(self, take: HandleMessage, **changes: Any) -> AsyncIterator[asyncio.Task[None]]:
-        """An intake at work; at the end of the block it is stopped, and what ended it is raised."""
+    async def run_intake(self, handle: HandleMessage, **changes: Any) -> AsyncIterator[asyncio.Task[None]]:
+        """Run an intake for the duration of the block, and raise any error that ended it."""
         stop = asyncio.Event()
-        task = asyncio.create_task(Intake(self.intake_settings(**changes), take).run_until(stop))
+        task = asyncio.create_task(Intake(self.intake_settings(**changes), handle).run_until(stop))
         try:
             yield task
         finally:
             stop.set()
             await task
 
-    async def read_to_the_end(self, take: HandleMessage, **changes: Any) -> None:
-        """Run an intake until its group has committed everything that is there."""
-        end = await self.end()
+    async def consume_all(self, handle: HandleMessage, **changes: Any) -> None:
+        """Run an intake until its group has committed the end offset."""
+        end = await self.get_end_offset()
         group = self.intake_settings(**changes).group
 
         async def is_committed() -> bool:
-            return task.done() or await self.committed(group) == end
+            return task.done() or await self.get_committed_offset(group) == end
 
-        async with self.reading(take, **changes) as task:
+        async with self.run_intake(handle, **changes) as task:
             await until_true(is_committed)

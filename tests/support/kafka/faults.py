@@ -1,4 +1,4 @@
-"""Commits published while something breaks, and the accounts at the end: what went in against what is recorded."""
+"""Helpers that publish commits during faults and inspect what the ledger received."""
 
 from __future__ import annotations
 
@@ -13,76 +13,76 @@ from producers.runs.publish import BrokerNotReachedError, CommitPublisher, Publi
 from tests.support.ledgers.store import BINDING, connection_to, make_commit
 from tests.support.waiting import until
 
-AGAIN = (PublishUnknownError, BrokerNotReachedError)
-"""What a committer answers with the same commit again."""
+RETRYABLE = (PublishUnknownError, BrokerNotReachedError)
+"""Errors after which a committer publishes again."""
 
 
-def commits(count: int) -> list[PlanCommit]:
-    """Distinct commits, each of a run of its own."""
+def make_commits(count: int) -> list[PlanCommit]:
+    """Build commits for ``count`` different runs."""
     return [make_commit(f"20261129T1900-{number:08x}", f"{number:064x}") for number in range(count)]
 
 
-async def publish_until_all_are(settings: PublishSettings, wanted: Sequence[PlanCommit], *, at_once: int = 4) -> int:
-    """Publish each commit, again where the answer is unknown; returns how often one had to be repeated."""
-    repeated = await asyncio.gather(*(_publish(settings, wanted[lane::at_once]) for lane in range(at_once)))
+async def publish_all(settings: PublishSettings, pending: Sequence[PlanCommit], *, concurrency: int = 4) -> int:
+    """Publish every commit, with retries, and return the number of retries."""
+    repeated = await asyncio.gather(*(_publish(settings, pending[lane::concurrency]) for lane in range(concurrency)))
     return sum(repeated)
 
 
-async def _publish(settings: PublishSettings, wanted: Sequence[PlanCommit]) -> int:
+async def _publish(settings: PublishSettings, pending: Sequence[PlanCommit]) -> int:
     repeated = 0
     async with CommitPublisher(settings) as publisher:
-        for commit in wanted:
+        for commit in pending:
             while True:
                 try:
                     await publisher.publish(commit)
                     break
-                except AGAIN:
+                except RETRYABLE:
                     repeated += 1
     return repeated
 
 
-async def last(seconds: float) -> None:
-    """Let a fault last so long: its length is what is tested, not a wait for something."""
+async def hold_fault(seconds: float) -> None:
+    """Keep a fault active. Its duration is part of the scenario."""
     end = time.monotonic() + seconds
     await until(lambda: time.monotonic() >= end)
 
 
 @dataclass(frozen=True)
-class Accounts:
-    """A ledger, looked at behind the back of the program."""
+class LedgerProbe:
+    """Direct read access to a ledger's tables."""
 
     ledger: Ledger
     admin_dsn: str
 
     async def inbox(self) -> tuple[int, int]:
-        """Rows of the inbox, and distinct commits among them."""
+        """Return the number of inbox rows and of distinct commits."""
         async with connection_to(self.admin_dsn) as admin:
             row = await admin.fetchrow("select count(*) as rows, count(distinct commit_id) as ids from ledger.inbox")
         return row["rows"], row["ids"]
 
     async def refusals(self, topic: str) -> int:
-        """Recorded refusals of messages of one topic."""
+        """Count the refused messages of a topic."""
         async with connection_to(self.admin_dsn) as admin:
             found: int = await admin.fetchval("select count(*) from ledger.intake_refusal where topic = $1", topic)
         return found
 
     async def committed(self) -> list[str]:
-        """Runs in the log, in order."""
+        """Return the committed run ids in log order."""
         binding_id = await self.ledger.register_binding(BINDING)
         return [e.run_id or "" async for e in self.ledger.iter_events(binding_id) if e.kind == "plan.committed"]
 
     def has_taken(self, count: int) -> Callable[[], Awaitable[bool]]:
-        """Whether the inbox has so many rows."""
+        """Return a condition that the inbox has at least ``count`` rows."""
 
-        async def is_so() -> bool:
+        async def condition() -> bool:
             return (await self.inbox())[0] >= count
 
-        return is_so
+        return condition
 
     def has_relayed(self, topic: str, position: int) -> Callable[[], Awaitable[bool]]:
-        """Whether the topic is known to hold everything up to ``position``."""
+        """Return a condition that the relay has reached ``position``."""
 
-        async def is_so() -> bool:
+        async def condition() -> bool:
             return any(each.relayed_position >= position for each in await self.ledger.list_relay_cursors(topic))
 
-        return is_so
+        return condition

@@ -1,7 +1,7 @@
-"""One member of an intake's group in a process of its own, to be frozen while it holds messages that it has read.
+"""An intake process that a test can freeze while it holds fetched messages.
 
-It tells on its output what it does: ``holds N`` before it takes the messages from offset N on, and waits there for a
-line; ``took N first|again`` for each message; ``commits N``; ``done`` at the end of what one poll gave it.
+It prints ``holds N`` and waits for a line of input before it handles offset N. It also prints ``took N first|again``
+for each message, ``commits N`` for each offset commit and ``done`` after each poll's records.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from tests.support.ledgers.store import BINDING
 
 AT_ONCE = 5
 FIRST, SECOND = "a-member", "b-member"
-"""Names that the brokers know members by; of a group's members the first by name has the one partition."""
+"""Client ids. The member that sorts first is assigned the only partition."""
 
 
-class ToldIntake(Intake):
-    """Says when it commits an offset, and when it has done with what it had read."""
+class ReportingIntake(Intake):
+    """Prints its offset commits and the end of each batch."""
 
     async def _process_records(self, *arguments: Any) -> None:
         await super()._process_records(*arguments)
-        _tell("done")
+        _report("done")
 
     async def _commit(self, consumer: Any, offsets: dict[Any, int]) -> None:
-        _tell(f"commits {max(offsets.values())}")
+        _report(f"commits {max(offsets.values())}")
         await super()._commit(consumer, offsets)
 
 
-def _tell(what: str) -> None:
+def _report(what: str) -> None:
     print(what, flush=True)
 
 
@@ -47,26 +47,26 @@ async def serve(topic: CommitTopic, dsn: str, hold_at: int) -> None:
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         taker = MessageHandler(ledger, [BINDING])
 
-        async def take_together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
+        async def store_batch(messages: Sequence[ReceivedMessage], heartbeat: Heartbeat) -> None:
             if messages[0].place.offset == hold_at:
-                _tell(f"holds {hold_at}")
+                _report(f"holds {hold_at}")
                 await asyncio.to_thread(sys.stdin.readline)
-            receipts = await taker.handle_batch(messages, heartbeat=alive)
+            receipts = await taker.handle_batch(messages, heartbeat=heartbeat)
             for message, receipt in zip(messages, receipts, strict=True):
-                _tell(f"took {message.place.offset} {'first' if receipt is not None and receipt.first else 'again'}")
+                _report(f"took {message.place.offset} {'first' if receipt is not None and receipt.first else 'again'}")
 
         settings = topic.intake_settings(batch_size=AT_ONCE, client_id=FIRST)
-        await ToldIntake(settings, taker.handle, handle_batch=take_together).run_until(stop)
+        await ReportingIntake(settings, taker.handle, handle_batch=store_batch).run_until(stop)
 
 
 def main() -> None:
-    """The process."""
+    """Parse the arguments and run the intake."""
     parser = argparse.ArgumentParser(description=__doc__)
     for name in ("brokers", "topic", "dsn"):
         parser.add_argument(name)
     parser.add_argument("hold_at", type=int)
-    given = parser.parse_args()
-    asyncio.run(serve(CommitTopic(given.brokers, given.topic), given.dsn, given.hold_at))
+    args = parser.parse_args()
+    asyncio.run(serve(CommitTopic(args.brokers, args.topic), args.dsn, args.hold_at))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Fresh topics on a broker, as the program itself makes them."""
+"""Creation of uniquely named topics with the production settings."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consumers.service.topics import TopicSettings, create_topics
 
 
 async def new_topics(brokers: str) -> TopicSettings:
-    """A topic of commits and one of events that nobody else has, with one partition each."""
+    """Create a commit topic and an event topic with one partition each."""
     name = uuid.uuid4().hex[:8]
     settings = TopicSettings(
         brokers=brokers, commits_topic=f"commits-{name}", events_topic=f"events-{name}", partitions=1

@@ -1,4 +1,4 @@
-"""The writer's bench: a fresh ledger in memory, a fresh destination, an empty artifact root."""
+"""A writer with an in-memory ledger, a scripted destination and an empty artifact root."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Bench:
-    return Bench(root=tmp_path)
+def bench(tmp_path: Path) -> WriterHarness:
+    return WriterHarness(root=tmp_path)

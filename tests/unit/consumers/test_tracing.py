@@ -1,4 +1,4 @@
-"""Spans inside one process: what is below what, what they say, and that nothing depends on them."""
+"""The hierarchy and content of spans, and isolation from tracing failures."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from ledger.runtime.tracing import export_spans, is_tracing_configured
 from ledger.store.queries.records import MessageLocation
 from tests.support.fakes.scripted_destination import refused
 from tests.support.fakes.scripted_infrahub import URL, Guard, ScriptedInfrahub, graphql, lab_settings
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import BINDING, tag
 
 _COMMIT = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
@@ -41,11 +41,11 @@ def exporter() -> Iterator[InMemorySpanExporter]:
     provider.shutdown()
 
 
-def _named(exporter: InMemorySpanExporter, name: str) -> list[ReadableSpan]:
+def _find_spans(exporter: InMemorySpanExporter, name: str) -> list[ReadableSpan]:
     return [span for span in exporter.get_finished_spans() if span.name == name]
 
 
-def _above(span: ReadableSpan) -> int | None:
+def _get_parent_id(span: ReadableSpan) -> int | None:
     return None if span.parent is None else span.parent.span_id
 
 
@@ -59,49 +59,45 @@ def _trace_ids(found: Sequence[ReadableSpan]) -> set[str]:
     return {f"{_context(span).trace_id:032x}" for span in found}
 
 
-async def test_a_run_is_below_its_commit_and_each_operation_below_the_run(
-    bench: Bench, exporter: InMemorySpanExporter
-) -> None:
+async def test_spans_nest_commit_run_operation(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
     bench.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
     assert (await bench.drain()).ending == "run.applied"
-    (run,) = _named(exporter, "apply")
-    operations = _named(exporter, "create")
-    assert _above(run) == int("b" * 16, 16)
-    assert [_above(span) for span in operations] == [_context(run).span_id] * 2
+    (run,) = _find_spans(exporter, "apply")
+    operations = _find_spans(exporter, "create")
+    assert _get_parent_id(run) == int("b" * 16, 16)
+    assert [_get_parent_id(span) for span in operations] == [_context(run).span_id] * 2
     assert _trace_ids(exporter.get_finished_spans()) == {"a" * 32}
     assert all(span.end_time is not None and span.status.is_unset for span in (run, *operations))
 
 
-async def test_what_fails_is_marked_by_name_and_says_nothing_of_the_answer(
-    bench: Bench, exporter: InMemorySpanExporter
-) -> None:
+async def test_failed_span_has_error_code_but_no_response(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
     operations = bench.commit([tag("a")], commit={"traceparent": _COMMIT})
     bench.destination.answers[operations[0].operation_id] = [refused()]
     assert (await bench.drain()).ending == "run.failed"
-    (run,), (operation,) = _named(exporter, "apply"), _named(exporter, "create")
+    (run,), (operation,) = _find_spans(exporter, "apply"), _find_spans(exporter, "create")
     assert (run.status.description, operation.events) == ("run.failed", ())
     assert operation.status.description == type(refused()).__name__
     assert refused().next_action not in run.to_json() + operation.to_json()
 
 
-async def test_a_resumed_run_is_in_the_trace_of_its_commit(bench: Bench, exporter: InMemorySpanExporter) -> None:
+async def test_resumed_run_joins_commit_trace(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
     operations = bench.commit([tag("a")], commit={"traceparent": _COMMIT})
     bench.destination.answers[operations[0].operation_id] = [refused()]
     await bench.drain()
     bench.ledger.resume("run-1", by="grace", reason="fixed")
     assert (await bench.drain()).ending == "run.applied"
-    assert len(_named(exporter, "apply")) == 2
+    assert len(_find_spans(exporter, "apply")) == 2
     assert _trace_ids(exporter.get_finished_spans()) == {"a" * 32}
 
 
 @pytest.mark.parametrize("parent", [None, "", "00-zz", "00-" + "0" * 32 + "-" + "b" * 16 + "-01", "x" * 100_000])
-async def test_a_commit_without_a_usable_trace_context_begins_a_trace(
-    bench: Bench, exporter: InMemorySpanExporter, parent: str | None
+async def test_invalid_trace_context_starts_new_trace(
+    bench: WriterHarness, exporter: InMemorySpanExporter, parent: str | None
 ) -> None:
     bench.commit([tag("a")], commit={"traceparent": parent})
     assert (await bench.drain()).ending == "run.applied"
-    (run,) = _named(exporter, "apply")
-    assert _above(run) is None
+    (run,) = _find_spans(exporter, "apply")
+    assert _get_parent_id(run) is None
     assert len(_trace_ids(exporter.get_finished_spans())) == 1
 
 
@@ -117,24 +113,22 @@ class _Inbox:
             return list(commits)
 
 
-def _received(bench: Bench, run_id: str) -> ReceivedMessage:
-    message = encode_commit(bench.commit_of(run_id))
+def _received(bench: WriterHarness, run_id: str) -> ReceivedMessage:
+    message = encode_commit(bench.get_commit(run_id))
     return ReceivedMessage(MessageLocation("plan-commits", 0, 0), message.key, message.value, message.headers)
 
 
-async def test_the_intake_is_below_the_commit_that_it_takes(bench: Bench, exporter: InMemorySpanExporter) -> None:
+async def test_intake_span_is_child_of_commit(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
     bench.commit([tag("a")], commit={"traceparent": _COMMIT})
     inbox: Any = _Inbox()
     assert await MessageHandler(inbox, [BINDING]).handle(_received(bench, "run-1")) is not None
-    (intake,) = _named(exporter, "intake")
-    assert (_above(intake), _trace_ids([intake])) == (int("b" * 16, 16), {"a" * 32})
+    (intake,) = _find_spans(exporter, "intake")
+    assert (_get_parent_id(intake), _trace_ids([intake])) == (int("b" * 16, 16), {"a" * 32})
     assert intake.attributes == {"apply_ledger.run_id": "run-1"}
 
 
-async def test_commits_that_are_taken_together_stay_in_their_own_traces(
-    bench: Bench, exporter: InMemorySpanExporter
-) -> None:
-    """The second and the fourth say nothing of a trace, and are not below the first for that."""
+async def test_batched_commits_keep_separate_traces(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
+    """The second and fourth commits have no trace context and must not inherit the first one's."""
     parents = {"run-1": _COMMIT, "run-2": None, "run-3": _COMMIT.replace("a", "c"), "run-4": "no trace context"}
     for run_id, parent in parents.items():
         bench.commit([tag("a")], run_id=run_id, commit={"traceparent": parent})
@@ -142,18 +136,18 @@ async def test_commits_that_are_taken_together_stay_in_their_own_traces(
     with spans.span("outer"):
         received = await MessageHandler(inbox, [BINDING]).handle_batch([_received(bench, run_id) for run_id in parents])
     assert len(received) == 4
-    by_run = {str((span.attributes or {})["apply_ledger.run_id"]): span for span in _named(exporter, "intake")}
-    above = {run_id: _above(span) for run_id, span in by_run.items()}
+    by_run = {str((span.attributes or {})["apply_ledger.run_id"]): span for span in _find_spans(exporter, "intake")}
+    above = {run_id: _get_parent_id(span) for run_id, span in by_run.items()}
     assert above == {"run-1": int("b" * 16, 16), "run-2": None, "run-3": int("b" * 16, 16), "run-4": None}
-    (outer,), (inside,) = _named(exporter, "outer"), _named(exporter, "inside")
+    (outer,), (inside,) = _find_spans(exporter, "outer"), _find_spans(exporter, "inside")
     traces = [_trace_ids([span]).pop() for span in (*by_run.values(), outer)]
     assert len(set(traces)) == 5
     assert {"a" * 32, "c" * 32} < set(traces)
-    assert _above(inside) == _context(outer).span_id
+    assert _get_parent_id(inside) == _context(outer).span_id
 
 
-async def _sent(answer: httpx.Response) -> str | None:
-    """The header of one request that is answered so."""
+async def _capture_traceparent(answer: httpx.Response) -> str | None:
+    """Send a request that receives this response, and return its trace header."""
     server = ScriptedInfrahub()
     server.enqueue(answer)
     transport = PooledTransport(lab_settings(), guard=Guard(), deadline=5, factory=server.new_transport)
@@ -166,25 +160,25 @@ async def _sent(answer: httpx.Response) -> str | None:
     return header
 
 
-async def test_a_request_carries_its_own_span_and_no_header_without_one(exporter: InMemorySpanExporter) -> None:
+async def test_request_has_trace_header_only_with_span(exporter: InMemorySpanExporter) -> None:
     with spans.span("outer"):
-        header = await _sent(graphql({"data": {}}))
-    (request,), (outer,) = _named(exporter, "request"), _named(exporter, "outer")
+        header = await _capture_traceparent(graphql({"data": {}}))
+    (request,), (outer,) = _find_spans(exporter, "request"), _find_spans(exporter, "outer")
     context = _context(request)
     assert header == f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
-    assert _above(request) == _context(outer).span_id
+    assert _get_parent_id(request) == _context(outer).span_id
     spans.set_tracer(None)
-    assert await _sent(graphql({"data": {}})) is None
+    assert await _capture_traceparent(graphql({"data": {}})) is None
 
 
-async def test_a_failed_request_leaves_its_span_ended_and_marked(exporter: InMemorySpanExporter) -> None:
+async def test_failed_request_ends_span_with_error(exporter: InMemorySpanExporter) -> None:
     with pytest.raises(FailedExchange):
-        await _sent(graphql({"errors": []}, status=500))
-    (request,) = _named(exporter, "request")
+        await _capture_traceparent(graphql({"errors": []}, status=500))
+    (request,) = _find_spans(exporter, "request")
     assert request.status.description == "FailedExchange"
 
 
-def test_a_tracer_that_makes_nothing_adds_nothing_to_a_request() -> None:
+def test_noop_tracer_adds_no_header() -> None:
     spans.set_tracer(NoOpTracer())
     try:
         with spans.span("one") as span:
@@ -193,7 +187,7 @@ def test_a_tracer_that_makes_nothing_adds_nothing_to_a_request() -> None:
         spans.set_tracer(None)
 
 
-async def test_code_of_others_that_breaks_a_span_breaks_nothing_else(bench: Bench) -> None:
+async def test_failing_sampler_does_not_affect_run(bench: WriterHarness) -> None:
     class Broken(Sampler):
         def should_sample(self, *_: object, **__: object) -> NoReturn:
             raise OSError("a sampler of somebody's")
@@ -211,8 +205,8 @@ async def test_code_of_others_that_breaks_a_span_breaks_nothing_else(bench: Benc
         provider.shutdown()
 
 
-class _Breaking(SpanProcessor):
-    """A processor of somebody's that raises where spans begin or end."""
+class _FailingProcessor(SpanProcessor):
+    """A span processor that raises when a span starts or ends."""
 
     def __init__(self, where: str) -> None:
         self.raised = 0
@@ -232,8 +226,8 @@ class _Breaking(SpanProcessor):
 
 @pytest.mark.parametrize("where", ["start", "end"])
 @pytest.mark.rules("G4")
-async def test_g04_a_processor_that_raises_ends_no_run(bench: Bench, where: str) -> None:
-    breaking = _Breaking(where)
+async def test_g04_failing_processor_does_not_affect_run(bench: WriterHarness, where: str) -> None:
+    breaking = _FailingProcessor(where)
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(breaking)
     spans.set_tracer(provider.get_tracer("tests"))
@@ -249,7 +243,7 @@ async def test_g04_a_processor_that_raises_ends_no_run(bench: Bench, where: str)
 
 
 @pytest.mark.parametrize("broken", ["set_attribute", "set_status", "get_span_context"])
-async def test_a_span_that_cannot_be_told_or_asked_breaks_nothing(
+async def test_failing_span_methods_are_ignored(
     exporter: InMemorySpanExporter, monkeypatch: pytest.MonkeyPatch, broken: str
 ) -> None:
     def breaks(*_: object) -> NoReturn:
@@ -260,7 +254,7 @@ async def test_a_span_that_cannot_be_told_or_asked_breaks_nothing(
         span.set_attribute("number", 1)
         assert (span.headers() == {}) is (broken == "get_span_context")
         raise LookupError("what is to be told")
-    assert broken == "get_span_context" or len(_named(exporter, "one")) == 1
+    assert broken == "get_span_context" or len(_find_spans(exporter, "one")) == 1
 
 
 @pytest.mark.parametrize(
@@ -274,19 +268,17 @@ async def test_a_span_that_cannot_be_told_or_asked_breaks_nothing(
         ({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://collector:4318", "OTEL_TRACES_EXPORTER": "none"}, False),
     ],
 )
-def test_spans_are_made_where_a_collector_is_named_and_not_switched_off(
-    variables: dict[str, str], wanted: bool
-) -> None:
+def test_tracing_requires_enabled_collector(variables: dict[str, str], wanted: bool) -> None:
     assert is_tracing_configured(variables) is wanted
 
 
-def test_variables_that_name_code_are_taken_away_and_nothing_is_on_without_a_collector() -> None:
+def test_plugin_variables_are_removed() -> None:
     environ = {"OTEL_PROPAGATORS": "no such thing", "OTEL_PYTHON_CONTEXT": "none", "PATH": "/bin"}
     with export_spans(environ):
         assert (environ, spans.is_enabled()) == ({"PATH": "/bin"}, False)
 
 
-def test_a_span_costs_no_object_where_none_is_made() -> None:
+def test_disabled_tracing_allocates_no_span() -> None:
     assert spans.span("one") is spans.span("other", attributes={"number": 1})
     with spans.span("one") as span:
         span.set_attribute("number", 1)

@@ -1,4 +1,4 @@
-"""A commit as a message, there and back."""
+"""Encoding and decoding of commit messages."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), max_size=5
 
 
 @given(reason=TEXT, actor=TEXT.filter(bool), position=st.none() | st.integers(0, 2**63 - 1))
-def test_a_commit_comes_back_as_it_was(reason: str, actor: str, position: int | None) -> None:
+def test_commit_round_trip(reason: str, actor: str, position: int | None) -> None:
     commit = make_commit(reason=reason, actor=actor, ledger_position=position)
     message = encode_commit(commit)
     assert decode_commit(message.key, message.value, message.headers) == commit
     assert message.value == commit.canonical_bytes()
 
 
-def test_headers_are_the_attributes_of_cloud_events() -> None:
+def test_headers_are_cloudevents_attributes() -> None:
     commit = make_commit(traceparent="00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
     assert dict(encode_commit(commit).headers) == {
         "ce_specversion": b"1.0",
@@ -45,7 +45,7 @@ def test_headers_are_the_attributes_of_cloud_events() -> None:
     }
 
 
-def test_two_spellings_of_a_destination_have_one_key_so_that_their_commits_stay_in_order() -> None:
+def test_key_is_normalised() -> None:
     spelled = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
     assert encode_message_key(spelled) == encode_message_key(BINDING) == b'["http://infrahub.example:8000","main"]'
     other = DestinationBinding(url=BINDING.url, branch="other")
@@ -54,7 +54,7 @@ def test_two_spellings_of_a_destination_have_one_key_so_that_their_commits_stay_
 
 @pytest.mark.rules("G10", "G11")
 @given(data=st.binary(max_size=200))
-def test_g10_bytes_that_are_no_commit_are_a_named_refusal(data: bytes) -> None:
+def test_g10_arbitrary_bytes_are_refused(data: bytes) -> None:
     base = encode_commit(make_commit())
     with pytest.raises(MessageRefusedError) as refused:
         decode_commit(base.key, data, base.headers)
@@ -64,8 +64,8 @@ def test_g10_bytes_that_are_no_commit_are_a_named_refusal(data: bytes) -> None:
 
 @pytest.mark.rules("G10")
 @given(position=st.integers(0), bit=st.integers(0, 7))
-def test_g10_one_flipped_bit_is_a_refusal_or_a_commit_that_says_all_it_said(position: int, bit: int) -> None:
-    """Free texts carry no check of their own; everything that decides what is applied does, here or at the gate."""
+def test_g10_bit_flip_is_refused_or_harmless(position: int, bit: int) -> None:
+    """Free text has no checksum. Every field that affects what is applied is checked here or in admission."""
     base = encode_commit(make_commit(reason="a reason"))
     changed = bytearray(base.value)
     changed[position % len(changed)] ^= 1 << bit
@@ -94,7 +94,7 @@ def test_g10_one_flipped_bit_is_a_refusal_or_a_commit_that_says_all_it_said(posi
         "file:///run",
     ],
 )
-def test_a_location_that_leads_elsewhere_is_never_followed(artifact: str) -> None:
+def test_location_outside_root_is_refused(artifact: str) -> None:
     message = encode_commit(make_commit(artifact="sync/run"))
     document = json.loads(message.value) | {"artifact": artifact}
     with pytest.raises(MessageRefusedError) as refused:

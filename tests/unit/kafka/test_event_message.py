@@ -1,4 +1,4 @@
-"""An event as a message: nothing that the hash covers is lost on the way, and the topic alone shows every change."""
+"""Event messages contain everything needed to verify the hash chain."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def audited(events: list[StoredEvent], *, change: Callable[[Message], Message] =
     return audit
 
 
-def test_g08_the_hash_of_an_event_can_be_computed_from_its_message_alone() -> None:
+def test_g08_hash_can_be_computed_from_message() -> None:
     for event in EVENTS:
         message = encode_event(event)
         assert message.value == event.body
@@ -60,7 +60,7 @@ def test_g08_the_hash_of_an_event_can_be_computed_from_its_message_alone() -> No
         assert len(names) == len(set(names))
 
 
-def test_g08_repeats_and_a_late_relay_change_nothing() -> None:
+def test_g08_duplicates_are_ignored() -> None:
     audit = audited([*EVENTS[:4], *EVENTS[1:], *EVENTS[:2]])
     assert audit.is_intact
     (found,) = [binding.to_dict() for binding in audit.bindings.values()]
@@ -86,7 +86,7 @@ def test_g08_repeats_and_a_late_relay_change_nothing() -> None:
         ([*EVENTS, EVENTS[0]._replace(schema_version=10**18)], 1, "repetition"),
     ],
 )
-def test_g08_a_break_is_told_with_its_position_and_kind(events: list[StoredEvent], position: int, kind: str) -> None:
+def test_g08_break_reports_position_and_kind(events: list[StoredEvent], position: int, kind: str) -> None:
     audit = audited(events)
     (found,) = [binding.to_dict() for binding in audit.bindings.values()]
     assert (found["holds"], found["first_break_position"], found["first_break_kind"]) == (False, position, kind)
@@ -122,7 +122,7 @@ def _with(name: str, value: bytes) -> Callable[[Message], Message]:
         lambda message: replace(message, key=b"{"),
     ],
 )
-def test_g10_a_message_that_is_no_event_is_a_finding_and_the_next_one_is_read(
+def test_g10_invalid_message_is_reported_and_skipped(
     change: Callable[[Message], Message],
 ) -> None:
     with pytest.raises(UnreadableEventMessageError):
@@ -135,7 +135,7 @@ def test_g10_a_message_that_is_no_event_is_a_finding_and_the_next_one_is_read(
 
 
 @given(st.binary() | st.none(), st.binary() | st.none(), st.lists(st.tuples(st.sampled_from([*HEADERS]), st.binary())))
-def test_g10_no_bytes_at_all_bring_the_reader_down(
+def test_g10_arbitrary_bytes_do_not_crash_reader(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes]]
 ) -> None:
     audit = TopicAudit()

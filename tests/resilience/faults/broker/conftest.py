@@ -1,4 +1,4 @@
-"""Brokers and databases that are killed, and a ledger for each test."""
+"""Kafka clusters that tests may kill, and a ledger for each test."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import pytest
 
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
-from tests.support.kafka.faults import Accounts
+from tests.support.kafka.faults import LedgerProbe
 
 
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
-    """One broker that the tests of a module kill, freeze and start again."""
+    """Start one broker for a module's tests to kill, freeze and restart."""
     with KafkaCluster(broker_jars(), tmp_path_factory.mktemp("kafka")) as running:
         yield running
 
@@ -25,6 +25,6 @@ def three_brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaClu
 
 
 @pytest.fixture
-async def accounts(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Accounts]:
+async def probe(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[LedgerProbe]:
     async with await Ledger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-        yield Accounts(ledger, postgres18_ledger_dsns["admin"])
+        yield LedgerProbe(ledger, postgres18_ledger_dsns["admin"])

@@ -1,4 +1,4 @@
-"""A whole worker, with its writer and its intake, frozen past its lease and its membership while another takes over."""
+"""A worker is frozen past its lease and its Kafka session while another takes over."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def until(condition: Callable[[], bool], what: str) -> None:
         assert time.monotonic() < deadline, what
 
 
-def asked(port: int, page: str) -> httpx.Response | None:
+def get_page(port: int, page: str) -> httpx.Response | None:
     try:
         return httpx.get(f"http://127.0.0.1:{port}/{page}", trust_env=False, timeout=1.0)
     except httpx.TransportError:
@@ -63,17 +63,17 @@ def asked(port: int, page: str) -> httpx.Response | None:
 
 
 def is_ready(port: int) -> bool:
-    answer = asked(port, "readyz")
+    answer = get_page(port, "readyz")
     return answer is not None and answer.status_code == 200
 
 
-def holds(cli: CommandLine, port: int) -> bool:
-    answer = asked(port, "metrics")
+def holds_lease(cli: CommandLine, port: int) -> bool:
+    answer = get_page(port, "metrics")
     wanted = f'apply_ledger_lease_held{{branch="{cli.branch}",url="{cli.sandbox.url}"}} 1.0'
     return answer is not None and wanted in answer.text
 
 
-def committed(cli: CommandLine, prefix: str) -> dict[str, Any]:
+def commit_plan(cli: CommandLine, prefix: str) -> dict[str, Any]:
     cli.source(*({"name": f"{prefix}-{number}"} for number in range(6)))
     planned = cli.plan()
     done = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--allow-stale")
@@ -85,7 +85,7 @@ def until_applied(cli: CommandLine, *plans: dict[str, Any]) -> None:
     def are_applied() -> bool:
         listed = json.loads(cli.run("runs", "--output", "json").stdout)
         states = {run["run"]: "running" if run["running"] else run["state"] for run in listed}
-        # between the end of a frozen writer's lease and the other's first event its run reads as interrupted, and it is
+        # The run briefly shows as interrupted between the lease's expiry and the takeover.
         assert not {"failed", "refused"} & {states.get(planned["run_id"]) for planned in plans}
         return all(states.get(planned["run_id"]) == "applied" for planned in plans)
 
@@ -98,31 +98,29 @@ def head(cli: CommandLine) -> int:
 
 
 @pytest.mark.rules("G2", "G4", "G7", "G10")
-def test_g02_a_worker_frozen_past_lease_and_session_and_thawed_appends_nothing_and_begins_no_request(
-    cli: CommandLine, workers: Workers
-) -> None:
+def test_g02_thawed_worker_appends_and_sends_nothing(cli: CommandLine, workers: Workers) -> None:
     for port in workers:
         until(lambda port=port: is_ready(port), "a worker is not ready")  # type: ignore[misc]  # a default is not typed
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, delay_before_write=0.5, count=None))
-    first = committed(cli, "first")
+    first = commit_plan(cli, "first")
     until(lambda: cli.mutations() >= 2, "nothing is written")
-    (frozen,) = (port for port in workers if holds(cli, port))
+    (frozen,) = (port for port in workers if holds_lease(cli, port))
     seen = cli.mutations()
     until(lambda: cli.mutations() > seen, "nothing more is written")
-    os.kill(workers[frozen].pid, signal.SIGSTOP)  # its request has just arrived, and will be answered in half a second
-    second = committed(cli, "second")
+    os.kill(workers[frozen].pid, signal.SIGSTOP)  # Its request has arrived and is answered in half a second.
+    second = commit_plan(cli, "second")
     (other,) = (port for port in workers if port != frozen)
     until_applied(cli, first, second)
-    assert holds(cli, other)
+    assert holds_lease(cli, other)
     before = head(cli), cli.mutations()
     assert before[1] <= 6 + 1 + 6, "only the operation in flight may be sent twice"
 
     os.kill(workers[frozen].pid, signal.SIGCONT)
     until(lambda: is_ready(frozen), "the thawed worker does not come back")
-    third = committed(cli, "third")
+    third = commit_plan(cli, "third")
     until_applied(cli, third)
     assert cli.mutations() == before[1] + 6
-    assert holds(cli, other)
+    assert holds_lease(cli, other)
     events = json.loads(cli.run("replay", "--run", third["run_id"], "--output", "json").stdout)
     assert head(cli) == before[0] + len(events), "something was appended beside the run that was committed"
     assert cli.run("verify").returncode == 0

@@ -1,4 +1,4 @@
-"""Two members of one group and one partition: one is frozen past its session with messages in hand, and wakes up."""
+"""A group member that holds fetched messages is frozen past its session and then thawed."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from aiokafka.admin import AIOKafkaAdminClient
 
 from consumers.intake.handler import MessageHandler
 from scripts.servers.kafka_broker import KafkaCluster
-from tests.resilience.faults.broker.test_broker_faults import new_topic, require_each_once
+from tests.resilience.faults.broker.test_broker_faults import assert_each_stored_once, new_topic
 from tests.support.kafka.commit_topic import CommitTopic
-from tests.support.kafka.faults import Accounts, commits
+from tests.support.kafka.faults import LedgerProbe, make_commits
 from tests.support.kafka.intake_member import AT_ONCE, SECOND
 from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until, until_true
@@ -29,12 +29,12 @@ _READ, _HELD, _LATER, _LAST = 40, 20, 60, 70
 
 @dataclass
 class Member:
-    """A process that is a member of the group, and what it has said."""
+    """A group member's process and its output."""
 
     process: asyncio.subprocess.Process
     lines: list[str] = field(default_factory=list)
 
-    def has_said(self, line: str, *, after: int = 0) -> Callable[[], bool]:
+    def has_printed(self, line: str, *, after: int = 0) -> Callable[[], bool]:
         return lambda: line in self.lines[after:]
 
     async def listen(self) -> None:
@@ -42,7 +42,7 @@ class Member:
         async for line in self.process.stdout:
             self.lines.append(line.decode().strip())
 
-    async def go_on(self) -> None:
+    async def proceed(self) -> None:
         assert self.process.stdin is not None
         self.process.stdin.write(b"\n")
         await self.process.stdin.drain()
@@ -50,7 +50,7 @@ class Member:
 
 @asynccontextmanager
 async def member(topic: CommitTopic, dsn: str) -> AsyncIterator[Member]:
-    """A member in a process of its own that stops before it takes the message at ``_HELD``; it has to end well."""
+    """Run a member that pauses before offset ``_HELD``, and check that it exits cleanly."""
     pipe = asyncio.subprocess.PIPE
     arguments = ("-m", "tests.support.kafka.intake_member", topic.brokers, topic.name, dsn, str(_HELD))
     process = await asyncio.create_subprocess_exec(
@@ -72,8 +72,8 @@ async def member(topic: CommitTopic, dsn: str) -> AsyncIterator[Member]:
         await asyncio.gather(listening, return_exceptions=True)
 
 
-async def members_of(topic: CommitTopic) -> int | None:
-    """How many members the topic's group has; None while it shares its partitions out."""
+async def count_members(topic: CommitTopic) -> int | None:
+    """Return the size of the group, or None during a rebalance."""
     admin = AIOKafkaAdminClient(bootstrap_servers=topic.brokers)
     await admin.start()
     try:
@@ -86,46 +86,48 @@ async def members_of(topic: CommitTopic) -> int | None:
 
 @pytest.mark.rules("G2", "G7", "G10")
 @pytest.mark.parametrize("is_member_again", [False, True], ids=["at once", "when it has its partition again"])
-async def test_g07_a_member_that_wakes_up_after_its_partition_moved_doubles_no_order_and_sets_no_offset_back(
-    kafka: KafkaCluster, accounts: Accounts, postgres18_ledger_dsns: dict[str, str], is_member_again: bool
+async def test_g07_thawed_member_neither_duplicates_nor_rewinds(
+    kafka: KafkaCluster, probe: LedgerProbe, postgres18_ledger_dsns: dict[str, str], is_member_again: bool
 ) -> None:
-    topic, wanted = await new_topic(kafka), commits(_LAST)
+    topic, wanted = await new_topic(kafka), make_commits(_LAST)
     await topic.put_commits(wanted[:_READ])
     async with member(topic, postgres18_ledger_dsns["writer"]) as zombie:
-        await until(zombie.has_said(f"holds {_HELD}"))
-        assert await accounts.inbox() == (_HELD, _HELD)
+        await until(zombie.has_printed(f"holds {_HELD}"))
+        assert await probe.inbox() == (_HELD, _HELD)
         os.kill(zombie.process.pid, signal.SIGSTOP)
         try:
-            async with topic.reading(MessageHandler(accounts.ledger, [BINDING]).handle, client_id=SECOND):
-                await until_true(accounts.has_taken(_READ))  # its session had to end for this
+            async with topic.run_intake(MessageHandler(probe.ledger, [BINDING]).handle, client_id=SECOND):
+                await until_true(probe.has_taken(_READ))  # Requires the frozen member's session to expire.
                 await topic.put_commits(wanted[_READ:_LATER])
                 await until_true(lambda: _is_committed(topic, _LATER))
                 thawed = len(zombie.lines)
 
                 os.kill(zombie.process.pid, signal.SIGCONT)
                 if is_member_again:
-                    # Now the brokers would take its offset: it has the partition, because it is the first by name.
+                    # The member has its partition back, so the broker would accept its stale offset.
                     await until_true(lambda: _has_members(topic, 2))
-                await zombie.go_on()
-                await until(zombie.has_said("done", after=thawed))
+                await zombie.proceed()
+                await until(zombie.has_printed("done", after=thawed))
                 told = zombie.lines[thawed:]
                 assert told[:AT_ONCE] == [f"took {_HELD + number} again" for number in range(AT_ONCE)], told
-                assert await topic.committed() == _LATER, told
-                assert await accounts.inbox() == (_LATER, _LATER)
+                assert await topic.get_committed_offset() == _LATER, told
+                assert await probe.inbox() == (_LATER, _LATER)
 
                 await until_true(lambda: _has_members(topic, 2))
-                assert await topic.committed() == _LATER, "who has the partition now begins where the other one ended"
+                assert await topic.get_committed_offset() == _LATER, (
+                    "who has the partition now begins where the other one ended"
+                )
                 await topic.put_commits(wanted[_LATER:])
                 await until_true(lambda: _is_committed(topic, _LAST))
         finally:
             os.kill(zombie.process.pid, signal.SIGCONT)
-    await require_each_once(accounts, topic, _LAST)
-    assert await accounts.committed() == [commit.run_id for commit in wanted]
+    await assert_each_stored_once(probe, topic, _LAST)
+    assert await probe.committed() == [commit.run_id for commit in wanted]
 
 
 async def _is_committed(topic: CommitTopic, offset: int) -> bool:
-    return await topic.committed() == offset
+    return await topic.get_committed_offset() == offset
 
 
 async def _has_members(topic: CommitTopic, count: int) -> bool:
-    return await members_of(topic) == count
+    return await count_members(topic) == count

@@ -1,4 +1,4 @@
-"""Run the crash campaign: ``python -m tests.resilience.faults.campaign --count N --seed S``; one episode: ``--episode K``."""
+"""Run the crash campaign with ``--count N --seed S``, or repeat one episode with ``--episode K``."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import tempfile
 from pathlib import Path
 
 from tests.resilience.faults.campaign.runner import run_campaign
-from tests.resilience.faults.campaign.script import script_of
+from tests.resilience.faults.campaign.script import generate_script
 
 
 def main() -> int:
-    """0 when every guarantee held in every episode."""
+    """Return 0 if no episode violated a guarantee."""
     parser = argparse.ArgumentParser(prog="python -m tests.resilience.faults.campaign")
     parser.add_argument("--count", type=int, default=100, help="episodes to run")
     parser.add_argument("--seed", type=int, default=1, help="decides everything but the timing")
@@ -26,7 +26,7 @@ def main() -> int:
     folder = options.folder or Path(tempfile.mkdtemp(prefix="apply-ledger-campaign-"))
     numbers = range(options.count) if options.episode is None else [options.episode]
     if options.episode is not None:
-        print(script_of(options.seed, options.episode, ("from-devicetype-library", "from-netbox-demo")))
+        print(generate_script(options.seed, options.episode, ("from-devicetype-library", "from-netbox-demo")))
     report = asyncio.run(
         run_campaign(
             numbers,
@@ -34,7 +34,7 @@ def main() -> int:
             lanes=min(options.lanes, len(numbers)),
             folder=folder,
             keep=options.episode is not None,
-            tell=lambda text: print(text, flush=True),
+            notify=lambda text: print(text, flush=True),
         )
     )
     print("\n".join(report.lines()))

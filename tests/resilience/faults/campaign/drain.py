@@ -1,4 +1,4 @@
-"""The system comes to rest: nothing is disturbed any more, and one healthy writer carries out what is left."""
+"""The final phase of an episode, in which one healthy writer finishes the remaining runs."""
 
 from __future__ import annotations
 
@@ -16,53 +16,51 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import Policy
 from ledger.store.db.errors import LeaseHeldError, RunFinishedError, RunStillOpenError
 from ledger.store.ledger import Ledger
-from tests.resilience.faults.campaign.operator_process import give
-from tests.resilience.faults.campaign.runs import Committed
+from tests.resilience.faults.campaign.operator_process import submit
+from tests.resilience.faults.campaign.runs import SavedRun
 from tests.resilience.faults.campaign.trail import Trail
-from tests.resilience.faults.campaign.writer_process import NamedTransport, Stand, noting_connector
+from tests.resilience.faults.campaign.writer_process import TaggingTransport, WriterState, logging_connector
 from tests.support.harness.real_writer import TOKEN
 
 _WITHIN = 40.0
 
 
-async def come_to_rest(
-    dsn: str, url: str, folder: Path, runs: Sequence[Committed], times: dict[str, float]
-) -> list[str]:
-    """Commit everything once more, and resume each run until it is applied or it is certain that it cannot be."""
+async def finish_runs(dsn: str, url: str, folder: Path, runs: Sequence[SavedRun], times: dict[str, float]) -> list[str]:
+    """Commit every run again and resume it until it is applied or fails permanently."""
     patient = {**times, "request_timeout": 5.0, "lease_ttl": 8.0}
     settings = WriterSettings(artifact_root=folder / "runs", **patient)
     trail, wrong = Trail(folder / "last.trail"), []
     async with await Ledger.open(dsn) as ledger:
         for run in runs:
-            await give(ledger, run.commit.binding, "commit", run.commit, run.commit.policy)
+            await submit(ledger, run.commit.binding, "commit", run.commit, run.commit.policy)
         for run in runs:
-            writer = _writer(dsn, url, Stand("last", run.branch, trail), settings)
+            writer = _writer(dsn, url, WriterState("last", run.branch, trail), settings)
             try:
                 async with asyncio.timeout(_WITHIN):
-                    await _carry_out(ledger, writer, run)
+                    await _finish_run(ledger, writer, run)
             except TimeoutError:
                 wrong.append(f"run {run.files.run_id} did not come to rest within {_WITHIN:g} s")
-            except Exception:  # noqa: BLE001 - a defect of the product or of the campaign: reported with its traceback
+            except Exception:  # noqa: BLE001 - reported with its traceback
                 wrong.append(f"run {run.files.run_id} at rest: {traceback.format_exc()}")
     return wrong
 
 
-async def _carry_out(ledger: Ledger, writer: BindingWriter, run: Committed) -> None:
+async def _finish_run(ledger: Ledger, writer: BindingWriter, run: SavedRun) -> None:
     policy = Policy(on_unknown="converge", allow_stale=run.script.resume_stale)
     before = ""
-    while (ending := await _drained(writer, run.files.run_id)) not in ("run.applied", before):
-        # the same end twice over: it stays so
+    while (ending := await _drain(writer, run.files.run_id)) not in ("run.applied", before):
+        # The same ending twice is permanent.
         stays = ending in ("run.failed", "plan.refused") or run.files.doomed is not None
         before = ending if stays else ""
         try:
-            await give(ledger, run.commit.binding, "resume", run.commit, policy)
+            await submit(ledger, run.commit.binding, "resume", run.commit, policy)
         except RunFinishedError:
             return
         except RunStillOpenError:
             continue
 
 
-async def _drained(writer: BindingWriter, run_id: str) -> str:
+async def _drain(writer: BindingWriter, run_id: str) -> str:
     while True:
         try:
             return (await writer.drain(run_id, by="the campaign")).ending
@@ -70,15 +68,15 @@ async def _drained(writer: BindingWriter, run_id: str) -> str:
             await asyncio.sleep(max(0.01, float(held.facts.get("seconds", 0.05))))
 
 
-def _writer(dsn: str, url: str, stand: Stand, settings: WriterSettings) -> BindingWriter:
+def _writer(dsn: str, url: str, stand: WriterState, settings: WriterSettings) -> BindingWriter:
     infrahub = InfrahubSettings(
         url=url, branch=stand.branch, token=SecretStr(TOKEN), request_timeout=settings.request_timeout
     )
     return BindingWriter(
         dsn,
         DestinationBinding(url=url, branch=stand.branch),
-        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(stand)),
         settings,
-        connect=noting_connector(settings, stand),
+        connect=logging_connector(settings, stand),
         failpoints=stand,
     )

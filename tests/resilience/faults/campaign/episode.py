@@ -1,4 +1,4 @@
-"""One episode: real plans, writers killed and frozen, a database and a destination that fail; then the check."""
+"""One episode: apply real plans while writers, database and destination fail, then check the guarantees."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, Any
 
 import asyncpg
 
-from tests.resilience.faults.campaign.drain import come_to_rest
-from tests.resilience.faults.campaign.findings import Findings, nodes_of
+from tests.resilience.faults.campaign.drain import finish_runs
+from tests.resilience.faults.campaign.findings import Findings, read_nodes
 from tests.resilience.faults.campaign.operator_process import OperatorTask
 from tests.resilience.faults.campaign.operator_process import run as run_operator
-from tests.resilience.faults.campaign.runs import Committed, make_runs
-from tests.resilience.faults.campaign.script import Script, Timed, WriterScript
+from tests.resilience.faults.campaign.runs import SavedRun, make_runs
+from tests.resilience.faults.campaign.script import ScheduledAction, Script, WriterScript
 from tests.resilience.faults.campaign.writer_process import WriterTask
-from tests.resilience.faults.campaign.writers import Writers, writers_of
+from tests.resilience.faults.campaign.writers import Writers, create_writers
 from tests.support.harness.processes import RealProcess
 
 if TYPE_CHECKING:
     from tests.resilience.faults.campaign.lane import Database, Lane
 
-_LONGEST = 25.0
-"""Seconds for which an episode may be disturbed at most, where the machine is slow."""
+_MAX_FAULT_SECONDS = 25.0
+"""The maximum duration of the fault phase in seconds."""
 
 _LOOK_EVERY = 0.25
 _THROUGH = (
@@ -41,7 +41,7 @@ _AWAY = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.Interna
 
 
 class Episode:
-    """Runs one script on a lane. One object, one call of :meth:`run`."""
+    """Runs one script on a lane. Call :meth:`run` only once."""
 
     def __init__(self, lane: Lane, script: Script, *, keep: bool) -> None:
         self._lane = lane
@@ -57,22 +57,22 @@ class Episode:
         self._findings = Findings(script, lane.sandbox, self._folder)
 
     async def run(self) -> dict[str, Any]:
-        """The whole episode; returns what the report needs, violations among it."""
+        """Run the episode and return its statistics and violations."""
         began = time.monotonic()
         self._folder.mkdir()
         database = await self._lane.database(self._script.version)
         for branch in self._branches:
             self._sandbox.store.create_branch(branch)
-        before = {branch: nodes_of(self._sandbox.store.branches[branch]) for branch in self._branches}
+        before = {branch: read_nodes(self._sandbox.store.branches[branch]) for branch in self._branches}
         runs = make_runs(
             self._lane.pool, self._script, url=self._url, branches=self._branches, root=self._folder / "runs"
         )
         writers, found = self._make_writers(database), self._findings
         try:
-            operator = await self._disturb(database, writers, runs)
-            found.wrong += await writers.rest()
+            operator = await self._inject_faults(database, writers, runs)
+            found.wrong += await writers.stop_all()
             operator.clean_up()
-            found.wrong += await come_to_rest(database.direct, self._url, self._folder, runs, self._script.times)
+            found.wrong += await finish_runs(database.direct, self._url, self._folder, runs, self._script.times)
         finally:
             writers.clean_up()
             self._sandbox.faults.clear()
@@ -87,8 +87,8 @@ class Episode:
                 stops=self._stops,
             )
         found.check_logs()
-        self._leave()
-        return self._told(writers, began)
+        self._clean_up()
+        return self._summarise(writers, began)
 
     def _make_writers(self, database: Database) -> Writers:
         def task(name: str, script: WriterScript) -> WriterTask:
@@ -104,10 +104,10 @@ class Episode:
                 strike=script.strike,
             )
 
-        return Writers(writers_of(self._script.writers, task), together=self._script.together)
+        return Writers(create_writers(self._script.writers, task), together=self._script.together)
 
-    async def _disturb(self, database: Database, writers: Writers, runs: list[Committed]) -> RealProcess:
-        """Everything at once, until the runs are through or the time is up; then the faults are taken away."""
+    async def _inject_faults(self, database: Database, writers: Writers, runs: list[SavedRun]) -> RealProcess:
+        """Inject all faults concurrently until the runs finish or time runs out."""
         script = self._script
         for rule in script.faults:
             self._sandbox.faults.add(rule)
@@ -128,33 +128,33 @@ class Episode:
         await writers.first_started()
         disturbances = [
             asyncio.create_task(self._disturb_database(database)),
-            asyncio.create_task(self._take_sandbox_away()),
+            asyncio.create_task(self._interrupt_sandbox()),
             asyncio.create_task(self._kill_operator(operator)),
         ]
         try:
-            await self._until_enough(database, writers, operator, runs)
+            await self._wait_until_done(database, writers, operator, runs)
         finally:
             disturbances[2].cancel()
-            await asyncio.gather(*disturbances[:2])  # what was killed or taken away is there again
+            await asyncio.gather(*disturbances[:2])  # Wait for the database and the sandbox to come back.
         database.relay.disarm()
         for active in self._sandbox.faults.active():
             self._done[f"answer {active.rule.answer}"] += active.fired if active.rule.count is not None else 0
         self._sandbox.faults.clear()
         if operator.is_alive:
             operator.send_signal(signal.SIGKILL)
-        status, _ = await operator.ended()
+        status, _ = await operator.wait_for_exit()
         if status not in (0, -signal.SIGKILL):
             self._findings.wrong.append(f"the operator ended with status {status}")
         return operator
 
-    async def _until_enough(
-        self, database: Database, writers: Writers, operator: RealProcess, runs: list[Committed]
+    async def _wait_until_done(
+        self, database: Database, writers: Writers, operator: RealProcess, runs: list[SavedRun]
     ) -> None:
-        """Until all runs are through, or nothing more is to happen: no writer to strike, or nobody who orders."""
+        """Wait until all runs have finished, or no writer faults or commands remain."""
         began = time.monotonic()
         doomed = [run.files.run_id for run in runs if run.files.doomed is not None]
-        while (passed := time.monotonic() - began) < _LONGEST:
-            if passed > self._script.lasts and (writers.are_through or not operator.is_alive):
+        while (passed := time.monotonic() - began) < _MAX_FAULT_SECONDS:
+            if passed > self._script.lasts and (writers.are_exhausted or not operator.is_alive):
                 return
             try:
                 if await _value(database.admin, _THROUGH, list(self._branches), doomed) == len(runs):
@@ -170,10 +170,10 @@ class Episode:
             await self._strike_database(database, timed)
             self._done[f"database: {timed.what}"] += 1
 
-    async def _strike_database(self, database: Database, timed: Timed) -> None:
+    async def _strike_database(self, database: Database, timed: ScheduledAction) -> None:
         match timed.what:
             case "kill postmaster" | "kill all":
-                await self._look(database)
+                await self._record_heads(database)
                 await asyncio.to_thread(database.kill, all_processes=timed.what == "kill all")
             case "restart":
                 await asyncio.to_thread(database.restart)
@@ -188,8 +188,8 @@ class Episode:
             case _:
                 database.relay.arm("lose request", after=timed.number)
 
-    async def _look(self, database: Database) -> None:
-        """What anybody can have read before the database is killed has to be there afterwards."""
+    async def _record_heads(self, database: Database) -> None:
+        """Record the current heads, which must survive the database crash."""
         connection = await asyncpg.connect(database.admin)
         try:
             for row in await connection.fetch(_SEEN, list(self._branches)):
@@ -197,7 +197,7 @@ class Episode:
         finally:
             await connection.close()
 
-    async def _take_sandbox_away(self) -> None:
+    async def _interrupt_sandbox(self) -> None:
         began = time.monotonic()
         for at, away in self._script.sandbox_away:
             await asyncio.sleep(max(0.0, began + at - time.monotonic()))
@@ -217,8 +217,8 @@ class Episode:
                 operator.send_signal(signal.SIGKILL)
                 self._done["operator killed"] += 1
 
-    def _told(self, writers: Writers, began: float) -> dict[str, Any]:
-        """What the report needs of this episode."""
+    def _summarise(self, writers: Writers, began: float) -> dict[str, Any]:
+        """Summarise the episode for the report."""
         counts = self._done + self._findings.counts
         counts["writers"] += sum(writer.process is not None for writer in writers.all)
         counts["ended by SIGTERM"] += sum(
@@ -234,8 +234,8 @@ class Episode:
             "counts": dict(counts),
         }
 
-    def _leave(self) -> None:
-        """Keep what is needed to look at a violation; else leave nothing."""
+    def _clean_up(self) -> None:
+        """Delete the episode's files unless they are needed to investigate a violation."""
         self._sandbox.journal.clear()
         for branch in self._branches:
             self._sandbox.store.delete_branch(branch)

@@ -1,4 +1,4 @@
-"""What an episode left behind: the facts for the checker, what is told of it, and what is kept of a violation."""
+"""Collection and checking of an episode's results."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from typing import Any
 
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.model.branch import BranchStore
-from tests.resilience.faults.campaign.runs import Committed
+from tests.resilience.faults.campaign.runs import SavedRun
 from tests.resilience.faults.campaign.script import Script, describe
 from tests.resilience.faults.campaign.trail import read_trail
 from tests.resilience.faults.campaign.writers import Writer
 from tests.resilience.faults.checker import starved, strays, violations
-from tests.resilience.faults.facts import Facts, Node, request_of, rows_of
+from tests.resilience.faults.facts import Facts, Node, fetch_rows, parse_request
 
 _DEFECT = "a writer ended by a defect or an alarm"
 Seen = Mapping[str, Sequence[tuple[int, str]]]
 
 
 class Findings:
-    """Gathers and checks, branch by branch. ``wrong`` are violations, ``counts`` what happened."""
+    """Collects violations and statistics for each branch."""
 
     def __init__(self, script: Script, sandbox: RunningSandbox, folder: Path) -> None:
         self._script = script
@@ -37,18 +37,18 @@ class Findings:
         branch: str,
         *,
         dsn: str,
-        runs: Sequence[Committed],
+        runs: Sequence[SavedRun],
         before: Mapping[str, Node],
         writers: Sequence[Writer],
         seen: Seen,
         stops: Sequence[float],
     ) -> None:
         """Read everything about one binding and run the checker over it."""
-        rows = await rows_of(dsn, self._sandbox.url, branch)
+        rows = await fetch_rows(dsn, self._sandbox.url, branch)
         entries = [entry for entry in self._sandbox.journal.as_json() if entry["branch"] == branch]
         self._kept[branch] = {"rows": rows, "journal": entries}
         try:
-            requests = [request_of(entry) for entry in entries]
+            requests = [parse_request(entry) for entry in entries]
         except ValueError as unnamed:
             self.wrong.append(f"{branch}: G4: {unnamed}")
             return
@@ -63,7 +63,7 @@ class Findings:
             runs={run.files.run_id: run.files for run in runs if run.branch == branch},
             requests=requests,
             before=before,
-            after=nodes_of(self._sandbox.store.branches[branch]),
+            after=read_nodes(self._sandbox.store.branches[branch]),
             seen=[*((s["position"], s["hash"]) for s in steps if s["step"] == "acknowledged"), *seen[branch]],
             freezes=[freeze for writer in writers for freeze in writer.freezes],
             stops=stops,
@@ -74,7 +74,7 @@ class Findings:
         self.counts += tally(facts)
 
     def check_logs(self) -> None:
-        """No writer and no operator may end by a defect, whatever is done to it."""
+        """Report any internal error in the logs of the writers and the operator."""
         for path in sorted(self._folder.glob("*.log")):
             text = path.read_text(encoding="utf-8", errors="replace")
             if _DEFECT in text or "Traceback" in text:
@@ -84,13 +84,13 @@ class Findings:
                 self.wrong.append(f"operator: {step['error']}")
 
     def keep(self) -> None:
-        """Leave what is needed to look at a violation: script, rows, journal; trails and logs are there."""
+        """Save the script, rows and journal for investigation."""
         document = {"script": describe(self._script), "violations": self.wrong, "branches": self._kept}
         (self._folder / "episode.json").write_text(json.dumps(document, indent=1, default=str), encoding="utf-8")
 
 
-def nodes_of(branch: BranchStore) -> dict[str, Node]:
-    """The objects of a branch, as the checker reads them."""
+def read_nodes(branch: BranchStore) -> dict[str, Node]:
+    """Return the objects of a branch in the checker's format."""
     return {
         node.id: Node(
             kind=node.kind.name,
@@ -102,7 +102,7 @@ def nodes_of(branch: BranchStore) -> dict[str, Node]:
 
 
 def tally(facts: Facts) -> Counter[str]:
-    """What happened on one binding, for the report."""
+    """Count what happened on one binding."""
     counts: Counter[str] = Counter()
     for event in facts.events:
         counts["events"] += 1

@@ -1,6 +1,6 @@
-"""A lane: one sandbox and one durable PostgreSQL of each version, on which episodes run one after the other.
+"""A lane: a process that runs episodes in sequence on its own sandbox and PostgreSQL servers.
 
-A process of its own. It reads the numbers of episodes from its standard input and writes a result for each, as JSON.
+It reads episode numbers from standard input and writes one JSON result for each.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import structlog
 from consumers.sandbox import RunningSandbox
 from tests.resilience.faults.campaign.episode import Episode
 from tests.resilience.faults.campaign.plans import Pool, prepare
-from tests.resilience.faults.campaign.script import script_of
+from tests.resilience.faults.campaign.script import generate_script
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 from tests.support.proxies.postgres import PostgresRelay, relay_to
 from tests.support.servers.postgres import ROLES, PostgresServer, Version, migrate_fully
@@ -31,7 +31,7 @@ from tests.support.servers.postgres import ROLES, PostgresServer, Version, migra
 
 @dataclass
 class Database:
-    """The ledger of a lane on one version: its server may be killed at any time."""
+    """A ledger on a PostgreSQL server that can be killed."""
 
     server: PostgresServer
     name: str
@@ -40,27 +40,27 @@ class Database:
 
     @property
     def admin(self) -> str:
-        """The superuser's way in, past the relay."""
+        """The superuser's DSN, which bypasses the proxy."""
         return self.server.dsn(self.name)
 
     @property
     def direct(self) -> str:
-        """The writer's way in."""
+        """The writer's DSN, which bypasses the proxy."""
         return self.server.dsn(self.name, user=ROLES["writer"])
 
     def kill(self, *, all_processes: bool) -> None:
-        """kill -9 of the postmaster, or of every process of the server at once, and start it again."""
+        """Kill the postmaster or all server processes, then restart the server."""
         self.server.crash(all_processes=all_processes)
 
     def restart(self) -> None:
-        """An administrator's restart."""
+        """Restart the server cleanly."""
         self.server.cluster.stop(mode="fast")
         self.server.cluster.start()
 
 
 @dataclass
 class Lane:
-    """What the episodes of a lane share."""
+    """The resources that a lane's episodes share."""
 
     folder: Path
     sandbox: RunningSandbox
@@ -69,7 +69,7 @@ class Lane:
     _databases: dict[Version, Database] = field(default_factory=dict)
 
     async def database(self, version: Version) -> Database:
-        """The ledger on that version, made when the first episode asks for it."""
+        """Return the ledger for a PostgreSQL version, creating it on first use."""
         if version not in self._databases:
             server = await asyncio.to_thread(PostgresServer.start, version, durable=True)
             self._stack.callback(server.stop)
@@ -91,29 +91,29 @@ async def open_lane(folder: Path, seed: str) -> AsyncIterator[Lane]:
 
 
 async def serve(folder: Path, seed: int, *, keep: bool) -> None:
-    """Run the episodes whose numbers come in; an empty line or the end of the input ends it."""
+    """Run the requested episodes until an empty line or the end of input."""
     async with open_lane(folder, f"seed {seed}") as lane:
         while number := (await asyncio.to_thread(sys.stdin.readline)).strip():
             print(json.dumps(await run_episode(lane, seed, int(number), keep=keep)), flush=True)
 
 
 async def run_episode(lane: Lane, seed: int, number: int, *, keep: bool) -> dict[str, Any]:
-    """One episode; a failure of the campaign itself is told like a violation."""
-    script = script_of(seed, number, sorted(lane.pool.plans))
+    """Run one episode and report a failure of the harness as a violation."""
+    script = generate_script(seed, number, sorted(lane.pool.plans))
     try:
         return await Episode(lane, script, keep=keep).run()
-    except Exception:  # noqa: BLE001 - whatever it is, the other episodes go on and this one is reported
+    except Exception:  # noqa: BLE001 - report it and continue with the other episodes
         return {"episode": number, "violations": [f"the campaign itself failed: {traceback.format_exc()}"]}
 
 
 def _free_port() -> int:
-    """A port that stays the sandbox's own through its restarts."""
+    """Choose a port that stays free while the sandbox restarts."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return int(listener.getsockname()[1])
 
 
 def main() -> None:
-    """``python -m tests.resilience.faults.campaign.lane --folder F --seed S``."""
+    """Run a lane with ``--folder F --seed S``."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--folder", type=Path, required=True)
     parser.add_argument("--seed", type=int, required=True)

@@ -1,4 +1,4 @@
-"""The operator of an episode: commits, again and again, stops and resumes, in a process that is killed at some time."""
+"""A process that submits commit, stop and resume commands until it is killed."""
 
 from __future__ import annotations
 
@@ -27,30 +27,30 @@ from ledger.store.db.errors import (
 )
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import Receipt
-from tests.resilience.faults.campaign.script import Timed
+from tests.resilience.faults.campaign.script import ScheduledAction
 from tests.resilience.faults.campaign.trail import Trail
 
 _OPEN_AGAIN_AFTER = 0.1
-_REFUSALS = (PolicyConflictError, UnknownRunError, RunFinishedError, RunStillOpenError, CommandConflictError)
-"""What an order may be answered with that comes at the wrong moment."""
+_EXPECTED_ERRORS = (PolicyConflictError, UnknownRunError, RunFinishedError, RunStillOpenError, CommandConflictError)
+"""The expected errors for a badly timed command."""
 
 
 @dataclass(frozen=True)
 class OperatorTask:
-    """What the operator does, and when. ``seed`` decides the policies of its resumes."""
+    """The operator's schedule. ``seed`` determines the policies of its resume commands."""
 
     dsn: str
     url: str
     branches: tuple[str, ...]
     commits: tuple[tuple[int, PlanCommit], ...]
-    orders: tuple[Timed, ...]
+    orders: tuple[ScheduledAction, ...]
     trail: Path
     log: Path
     seed: str
 
 
 def run(task: OperatorTask, _connection: Connection) -> None:
-    """The process: works until it is killed."""
+    """Submit commands until the process is killed."""
     sys.stderr = task.log.open("a", buffering=1, encoding="utf-8")
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     asyncio.run(_work(task))
@@ -60,7 +60,7 @@ async def _work(task: OperatorTask) -> None:
     trail, rng, began = Trail(task.trail), random.Random(task.seed), time.monotonic()
     trail.step("started")
     ledger = await _open(task.dsn)
-    for order in _orders(task, rng):
+    for order in _iter_commands(task, rng):
         await asyncio.sleep(max(0.0, began + order.at - time.monotonic()))
         place, commit = task.commits[order.number]
         branch = task.branches[place]
@@ -68,8 +68,8 @@ async def _work(task: OperatorTask) -> None:
         trail.step(order.what, branch, run_id=commit.run_id)
         try:
             binding = DestinationBinding(url=task.url, branch=branch)
-            receipt = await give(ledger, binding, order.what, commit, policy)
-        except (*_REFUSALS, LedgerUnavailableError, LedgerBusyError) as refusal:
+            receipt = await submit(ledger, binding, order.what, commit, policy)
+        except (*_EXPECTED_ERRORS, LedgerUnavailableError, LedgerBusyError) as refusal:
             trail.step("refused", branch, error=type(refusal).__name__)
         except StoreError as wrong:
             trail.step("wrong", branch, error=f"{type(wrong).__name__}: {wrong}")
@@ -78,7 +78,7 @@ async def _work(task: OperatorTask) -> None:
 
 
 async def _open(dsn: str) -> Ledger:
-    """The ledger, when its database takes connections."""
+    """Open the ledger as soon as it accepts connections."""
     while True:
         try:
             return await Ledger.open(dsn, retry_for=1.0)
@@ -86,21 +86,17 @@ async def _open(dsn: str) -> Ledger:
             await asyncio.sleep(_OPEN_AGAIN_AFTER)
 
 
-def _orders(task: OperatorTask, rng: random.Random) -> Iterator[Timed]:
-    """The list; when it is at its end, resumes of any run until somebody ends this process."""
+def _iter_commands(task: OperatorTask, rng: random.Random) -> Iterator[ScheduledAction]:
+    """Yield the scheduled commands, then random resume commands indefinitely."""
     yield from task.orders
     at = task.orders[-1].at
     while True:
         at += rng.uniform(0.05, 0.25)
-        yield Timed(at, "resume", rng.randrange(len(task.commits)))
+        yield ScheduledAction(at, "resume", rng.randrange(len(task.commits)))
 
 
-async def give(ledger: Ledger, binding: DestinationBinding, what: str, commit: PlanCommit, policy: Policy) -> Receipt:
-    """Give one order.
-
-    Raises:
-        StoreError: it was refused, or may be recorded or not.
-    """
+async def submit(ledger: Ledger, binding: DestinationBinding, what: str, commit: PlanCommit, policy: Policy) -> Receipt:
+    """Submit one command. A ``StoreError`` means that it was refused or that its result is unknown."""
     binding_id = await ledger.register_binding(binding)
     if what == "commit":
         later = commit.model_copy(update={"committed_at": f"2026-11-29T18:05:00.{time.time_ns() % 10**6:06d}+00:00"})

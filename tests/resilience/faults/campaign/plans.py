@@ -1,9 +1,8 @@
-"""Plans for the campaign: slices of what the plan maker makes of the two real inventories.
+"""The campaign's plans, which are slices of real plans for the two example inventories.
 
-Once for each sandbox: some rows of both inventories, an older state of them written to its main branch, a few objects
-changed by another hand, and then one plan of each source against that. Every branch of an episode is forked from main,
-so the plans fit every branch; each run gets a slice of one, closed under its references, with texts of its own, so that
-it can be told who wrote last.
+Each sandbox is seeded with an older, partly modified state of both inventories, and each source is planned once against
+it. Episodes fork their branches from main, so these plans fit every branch. A run is a slice that includes everything
+it refers to, with unique text values that identify the last writer.
 """
 
 from __future__ import annotations
@@ -63,12 +62,12 @@ class Pool:
     plans: Mapping[str, tuple[PlannedOperation, ...]]
 
 
-class _SetupNeedsNoLease:
+class _NoGuard:
     async def ready(self) -> None:
-        """Go."""
+        """Return immediately."""
 
     def before_send(self, *, write: bool = True) -> None:
-        """The main branch is written before any binding exists."""
+        """Allow every request, because seeding happens before any binding exists."""
 
 
 async def prepare(sandbox: RunningSandbox, folder: Path, seed: str) -> Pool:
@@ -76,7 +75,7 @@ async def prepare(sandbox: RunningSandbox, folder: Path, seed: str) -> Pool:
     rng = random.Random(f"pool {seed}")
     day0, day1, library = _netbox(folder / "day0", "day0"), _netbox(folder / "day1", "day1"), _library(folder / "types")
     earlier = [*await _plan(sandbox, day0, folder), *await _plan(sandbox, library, folder)]
-    await _write(sandbox, _closed(rng.sample(earlier, len(earlier) // 3), earlier))
+    await _write(sandbox, _add_dependencies(rng.sample(earlier, len(earlier) // 3), earlier))
     _change_some(sandbox, rng)
     options = {"allow_rowcount_drop": True}
     return Pool(
@@ -84,14 +83,14 @@ async def prepare(sandbox: RunningSandbox, folder: Path, seed: str) -> Pool:
     )
 
 
-def slice_of(
+def select_slice(
     operations: Operations, rng: random.Random, *, size: int, text: str, without: set[bytes]
 ) -> list[PlannedOperation]:
-    """About ``size`` operations of a plan, every shape that it has among them, closed under references, in its order.
+    """Select about ``size`` operations of all shapes, with their dependencies, in plan order.
 
-    ``without`` are objects that no operation may create: a kind keyed by a constraint alone is created once.
+    ``without`` lists objects that must not be created, because a kind keyed only by a constraint cannot be upserted.
     """
-    allowed = [o for o in operations if o.action != "create" or key_of(o) not in without]
+    allowed = [o for o in operations if o.action != "create" or get_object_key(o) not in without]
     by_shape: dict[tuple[str, str], list[PlannedOperation]] = {}
     for operation in allowed:
         by_shape.setdefault((operation.action, operation.kind), []).append(operation)
@@ -101,17 +100,17 @@ def slice_of(
     while len(chosen) < size:
         for shape in shapes:
             if len(chosen) < size:
-                chosen = _closed([*chosen, rng.choice(by_shape[shape])], allowed)
+                chosen = _add_dependencies([*chosen, rng.choice(by_shape[shape])], allowed)
     return [_with_text(operation, text) for operation in chosen]
 
 
-def key_of(operation: PlannedOperation) -> bytes:
-    """What names the object of an operation."""
+def get_object_key(operation: PlannedOperation) -> bytes:
+    """Return the key of an operation's object."""
     return object_key(operation.kind, operation.identity)
 
 
 def keyed_by_constraint_alone(operation: PlannedOperation) -> bool:
-    """Whether a create of this goes out under an id of ours."""
+    """Return whether a create of this kind uses a client-generated id."""
     return operation.action == "create" and real_schema().kinds[operation.kind].keyed_by_constraint_alone
 
 
@@ -122,20 +121,20 @@ def _with_text(operation: PlannedOperation, text: str) -> PlannedOperation:
     return operation.model_copy(update={"payload": {**operation.payload, "description": text}})
 
 
-def _closed(chosen: Iterable[PlannedOperation], operations: Operations) -> list[PlannedOperation]:
-    """With the creates of everything that is referred to, in stored order."""
-    creates = {key_of(operation): operation for operation in operations if operation.action == "create"}
+def _add_dependencies(chosen: Iterable[PlannedOperation], operations: Operations) -> list[PlannedOperation]:
+    """Add the creates of all referenced objects, in stored order."""
+    creates = {get_object_key(operation): operation for operation in operations if operation.action == "create"}
     wanted: dict[str, PlannedOperation] = {}
     left = list(chosen)
     while left:
         operation = left.pop()
         if operation.operation_id not in wanted:
             wanted[operation.operation_id] = operation
-            left += [creates[key] for key in _referred(operation) if key in creates]
+            left += [creates[key] for key in _list_references(operation) if key in creates]
     return sorted(wanted.values(), key=lambda operation: (operation.tier, operation.operation_id))
 
 
-def _referred(operation: PlannedOperation) -> list[bytes]:
+def _list_references(operation: PlannedOperation) -> list[bytes]:
     return [
         object_key(reference.peer_kind, peer) for reference in operation.relationships or () for peer in reference.peers
     ]
@@ -154,7 +153,7 @@ async def _plan(
 
 async def _write(sandbox: RunningSandbox, operations: Operations) -> None:
     binding = DestinationBinding(url=sandbox.url, branch="main")
-    opening = opener_for(sandbox.url, "main", TOKEN, _SECONDS)(binding, run_id="setup", guard=_SetupNeedsNoLease())
+    opening = opener_for(sandbox.url, "main", TOKEN, _SECONDS)(binding, run_id="setup", guard=_NoGuard())
     async with opening as opened:
         writes = opened.writes
         if not isinstance(writes, PlannedWriteDestination):
@@ -165,7 +164,7 @@ async def _write(sandbox: RunningSandbox, operations: Operations) -> None:
 
 
 def _change_some(sandbox: RunningSandbox, rng: random.Random) -> None:
-    """What somebody else did at the destination since: these become updates."""
+    """Modify some objects at the destination, so that the plans contain updates."""
     nodes = sandbox.store.default_branch.nodes
     named = [node_id for node_id, node in nodes.items() if "description" in node.kind.attributes]
     for node_id in rng.sample(named, len(named) // 2):
@@ -174,8 +173,8 @@ def _change_some(sandbox: RunningSandbox, rng: random.Random) -> None:
 
 def _netbox(folder: Path, day: str) -> LoadedConfiguration:
     rows = _rows(f"netbox-demo-data/{day}")
-    rows["dcim.interface-templates"] = _some_of_each(rows["dcim.interface-templates"])
-    return _cut(NETBOX, folder, rows, _NETBOX_KINDS)
+    rows["dcim.interface-templates"] = _sample_ports(rows["dcim.interface-templates"])
+    return _load_subset(NETBOX, folder, rows, _NETBOX_KINDS)
 
 
 def _library(folder: Path) -> LoadedConfiguration:
@@ -193,8 +192,8 @@ def _library(folder: Path) -> LoadedConfiguration:
     cut["dcim.manufacturers"] = [row for row in rows["dcim.manufacturers"] if row["name"] in makers]
     for endpoint in ("interface", "console-port", "power-port"):
         name = f"dcim.{endpoint}-templates"
-        cut[name] = _some_of_each([row for row in rows[name] if row["device_type"]["id"] in ids])
-    return _cut(LIBRARY, folder, cut, _LIBRARY_KINDS)
+        cut[name] = _sample_ports([row for row in rows[name] if row["device_type"]["id"] in ids])
+    return _load_subset(LIBRARY, folder, cut, _LIBRARY_KINDS)
 
 
 def _rows(directory: str) -> dict[str, list[dict[str, Any]]]:
@@ -204,7 +203,7 @@ def _rows(directory: str) -> dict[str, list[dict[str, Any]]]:
     }
 
 
-def _some_of_each(ports: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _sample_ports(ports: list[dict[str, Any]]) -> list[dict[str, Any]]:
     kept: dict[Any, int] = {}
     some = []
     for port in ports:
@@ -215,10 +214,10 @@ def _some_of_each(ports: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return some
 
 
-def _cut(
+def _load_subset(
     config: Path, folder: Path, rows: dict[str, list[dict[str, Any]]], kinds: Sequence[str]
 ) -> LoadedConfiguration:
-    """The real configuration, of these kinds only, over these rows."""
+    """Load the example configuration, limited to these kinds and rows."""
     folder.mkdir(parents=True)
     for endpoint, items in rows.items():
         lines = [json.dumps(item, ensure_ascii=False) for item in items]

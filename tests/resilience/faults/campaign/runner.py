@@ -1,4 +1,4 @@
-"""Several lanes at once, each a process of its own that takes the next episode when it has done one."""
+"""Distribution of episodes over parallel lane processes."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ async def run_campaign(
     lanes: int,
     folder: Path,
     keep: bool = False,
-    tell: Callable[[str], None] = lambda _text: None,
+    notify: Callable[[str], None] = lambda _text: None,
 ) -> Report:
-    """Run these episodes of a seed. ``tell`` hears of each violation at once, with the command that repeats it."""
+    """Run the episodes. ``notify`` immediately receives each violation and a command that reproduces it."""
     folder.mkdir(parents=True, exist_ok=True)
     report, left, began = Report(seed), iter(list(numbers)), time.monotonic()
 
@@ -35,11 +35,11 @@ async def run_campaign(
         with (folder / "results.ndjson").open("a", encoding="utf-8") as results:
             results.write(json.dumps(result) + "\n")
         for violation in result["violations"]:
-            tell(f"VIOLATION in episode {result['episode']}: {violation}")
+            notify(f"VIOLATION in episode {result['episode']}: {violation}")
         if result["violations"]:
-            tell(f"  again: python -m tests.resilience.faults.campaign --seed {seed} --episode {result['episode']}")
+            notify(f"  again: python -m tests.resilience.faults.campaign --seed {seed} --episode {result['episode']}")
         if len(report.episodes) % 25 == 0:
-            tell(f"{len(report.episodes)} episodes, {len(report.violations)} violations, {_since(began)} s")
+            notify(f"{len(report.episodes)} episodes, {len(report.violations)} violations, {_since(began)} s")
 
     async with asyncio.TaskGroup() as group:
         for number in range(lanes):
@@ -55,7 +55,7 @@ def _since(began: float) -> int:
 async def _lane(
     folder: Path, seed: int, left: Iterator[int], take: Callable[[dict[str, Any]], None], *, keep: bool
 ) -> None:
-    """One lane's process; one that ends or hangs is reported as a violation of the episode that it ran."""
+    """Drive one lane. A crash or hang counts as a violation of its current episode."""
     log = folder.with_suffix(".log").open("wb")
     process = await asyncio.create_subprocess_exec(
         sys.executable,

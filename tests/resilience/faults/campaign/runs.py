@@ -1,4 +1,4 @@
-"""The runs of an episode: each a slice of a real plan, saved for its branch, with the commit that names it."""
+"""The saved plans and commits of an episode's runs."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from pathlib import Path
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
-from tests.resilience.faults.campaign.plans import Pool, key_of, keyed_by_constraint_alone, slice_of
+from tests.resilience.faults.campaign.plans import Pool, get_object_key, keyed_by_constraint_alone, select_slice
 from tests.resilience.faults.campaign.script import RunScript, Script
 from tests.resilience.faults.facts import PlannedRun, planned_run
 from tests.support.plans.committed import commit_of, save
 
 
 @dataclass(frozen=True)
-class Committed:
+class SavedRun:
     """A run of the episode with its files and its commit."""
 
     script: RunScript
@@ -27,38 +27,38 @@ class Committed:
     commit: PlanCommit
 
 
-def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], root: Path) -> list[Committed]:
+def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], root: Path) -> list[SavedRun]:
     """Save every run of an episode below ``root``."""
     rng = random.Random(f"slices {script.number} {script.times}")
-    made: list[Committed] = []
+    made: list[SavedRun] = []
     once: dict[int, set[bytes]] = {}
     for run in script.runs:
         taken = once.setdefault(run.branch, set())
         plan = pool.plans[run.source]
-        operations = slice_of(plan, rng, size=run.size, text=f"written by {run.run_id}", without=taken)
-        taken |= {key_of(operation) for operation in operations if keyed_by_constraint_alone(operation)}
-        operations, doomed = doom(operations, run, rng)
+        operations = select_slice(plan, rng, size=run.size, text=f"written by {run.run_id}", without=taken)
+        taken |= {get_object_key(operation) for operation in operations if keyed_by_constraint_alone(operation)}
+        operations, doomed = inject_failure(operations, run, rng)
         binding = DestinationBinding(url=url, branch=branches[run.branch])
         run_dir = save(root, run.run_id, operations, source=run.source, binding=binding)
         commit = commit_of(root, run_dir, binding=binding, policy=run.policy, source=run.source)
-        made.append(Committed(run, branches[run.branch], planned_run(run_dir, doomed=doomed), commit))
+        made.append(SavedRun(run, branches[run.branch], planned_run(run_dir, doomed=doomed), commit))
     return made
 
 
-def doom(
+def inject_failure(
     operations: list[PlannedOperation], run: RunScript, rng: random.Random
 ) -> tuple[list[PlannedOperation], str | None]:
-    """Change one operation so that it must be proven unwritten: an id that nobody has, or a peer that is not there."""
+    """Make one operation fail with certainty, through an unknown node id or a missing peer."""
     if run.doom is None:
         return operations, None
-    found = [(number, changed) for number, o in enumerate(operations) if (changed := _doomed(o, run)) is not None]
+    found = [(number, changed) for number, o in enumerate(operations) if (changed := _make_failing(o, run)) is not None]
     if not found:
         return operations, None
     number, changed = rng.choice(found)
     return [*operations[:number], changed, *operations[number + 1 :]], changed.operation_id
 
 
-def _doomed(operation: PlannedOperation, run: RunScript) -> PlannedOperation | None:
+def _make_failing(operation: PlannedOperation, run: RunScript) -> PlannedOperation | None:
     if run.doom == "stale id":
         nobody = str(uuid.uuid5(uuid.NAMESPACE_OID, run.run_id))
         return operation.model_copy(update={"destination_id": nobody}) if operation.action == "update" else None

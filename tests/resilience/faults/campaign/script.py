@@ -1,4 +1,4 @@
-"""What happens in an episode: every decision, drawn from its seed before it begins. Only the timing is real."""
+"""The script of an episode. Every decision derives from the seed, and only the timing varies."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any, Literal
 from consumers.sandbox import FaultAnswer, FaultRule
 from consumers.writer.state.failpoints import Failpoint
 from ledger.events.commit import Policy
-from tests.resilience.faults.campaign.trail import Action, Strike
+from tests.resilience.faults.campaign.trail import Action, SelfFault
 from tests.support.servers.postgres import Version
 
 Doom = Literal["stale id", "missing peer"]
 OnDatabase = Literal["kill postmaster", "kill all", "restart", "lose answer", "lose request", "hold", "cut"]
 
-_NAMED: Sequence[tuple[str, int]] = (
+_WEIGHTED_STEPS: Sequence[tuple[str, int]] = (
     *((str(point), 2) for point in Failpoint),
     ("claimed", 1),
     ("read sent", 2),
@@ -28,7 +28,7 @@ _NAMED: Sequence[tuple[str, int]] = (
     (Failpoint.AFTER_GUARD, 4),
     (Failpoint.INSIDE_APPEND, 4),
 )
-"""Steps of a trail at which a writer may be struck, with their weight: where a write is under way is where it hurts."""
+"""The steps at which a fault can hit a writer, weighted towards writes in flight."""
 
 _ERRORS = (
     FaultAnswer.DROP,
@@ -43,12 +43,12 @@ _ERRORS = (
     FaultAnswer.UNAVAILABLE_503,
     FaultAnswer.UNAUTHORISED_401,
 )
-"""Answers that are no success, whatever was written. A destination that lies about a success is no part of this."""
+"""Error responses. False success responses are out of scope."""
 
 
 @dataclass(frozen=True)
 class RunScript:
-    """One run: of which source, on which of the episode's branches, how large, under which policy."""
+    """The source, branch, size and policy of one run."""
 
     run_id: str
     branch: int
@@ -60,8 +60,8 @@ class RunScript:
 
 
 @dataclass(frozen=True)
-class Timed:
-    """Something at a moment: seconds after the start (of the episode, or of a writer)."""
+class ScheduledAction:
+    """An action scheduled in seconds after the start of the episode or writer."""
 
     at: float
     what: str
@@ -70,10 +70,10 @@ class Timed:
 
 @dataclass(frozen=True)
 class WriterScript:
-    """A writer: what it does to itself, or what is done to it from outside (``kill``, ``freeze``, ``term``)."""
+    """A writer's fault: self-inflicted, or an external ``kill``, ``freeze`` or ``term``."""
 
-    strike: Strike | None
-    outside: Timed | None
+    strike: SelfFault | None
+    outside: ScheduledAction | None
     frozen_for: float
 
 
@@ -89,20 +89,22 @@ class Script:
     together: int
     writers: tuple[WriterScript, ...]
     by_relay: bool
-    on_database: tuple[Timed, ...]
+    on_database: tuple[ScheduledAction, ...]
     faults: tuple[FaultRule, ...]
     sandbox_away: tuple[tuple[float, float], ...]
-    orders: tuple[Timed, ...]
+    orders: tuple[ScheduledAction, ...]
     operator_dies_at: float | None
     lasts: float
 
 
-def script_of(seed: int, number: int, sources: Sequence[str]) -> Script:
-    """The episode of that number in the campaign of that seed."""
+def generate_script(seed: int, number: int, sources: Sequence[str]) -> Script:
+    """Generate the script for an episode number and seed."""
     rng = random.Random(f"campaign {seed} episode {number}")
-    times = _times(rng)
+    times = _draw_timeouts(rng)
     branches = rng.choice((1, 1, 2))
-    runs = tuple(_run(rng, number, place, branches, sources) for place in range(rng.choice((1, 2, 2, 3)) * branches))
+    runs = tuple(
+        _draw_run(rng, number, place, branches, sources) for place in range(rng.choice((1, 2, 2, 3)) * branches)
+    )
     operations = sum(run.size for run in runs)
     lasts = rng.uniform(0.8, 1.6)
     by_relay = rng.random() < 0.4
@@ -113,18 +115,18 @@ def script_of(seed: int, number: int, sources: Sequence[str]) -> Script:
         branches=branches,
         runs=runs,
         together=rng.choice((1, 2, 2, 3)),
-        writers=tuple(_writer(rng, operations, lasts, times) for _ in range(rng.randint(2, 5))),
+        writers=tuple(_draw_writer(rng, operations, lasts, times) for _ in range(rng.randint(2, 5))),
         by_relay=by_relay,
-        on_database=_on_database(rng, lasts, by_relay=by_relay),
-        faults=_faults(rng, operations, times),
+        on_database=_draw_database_faults(rng, lasts, by_relay=by_relay),
+        faults=_draw_faults(rng, operations, times),
         sandbox_away=tuple((rng.uniform(0.1, lasts), rng.uniform(0.02, 0.4)) for _ in range(int(rng.random() < 0.2))),
-        orders=_orders(rng, len(runs), lasts),
+        orders=_draw_commands(rng, len(runs), lasts),
         operator_dies_at=rng.uniform(0, lasts) if rng.random() < 0.25 else None,
         lasts=lasts,
     )
 
 
-def _times(rng: random.Random) -> dict[str, float]:
+def _draw_timeouts(rng: random.Random) -> dict[str, float]:
     request_timeout, margin = rng.uniform(0.35, 0.5), rng.uniform(0.05, 0.1)
     return {
         "request_timeout": request_timeout,
@@ -139,7 +141,7 @@ def _times(rng: random.Random) -> dict[str, float]:
     }
 
 
-def _run(rng: random.Random, number: int, place: int, branches: int, sources: Sequence[str]) -> RunScript:
+def _draw_run(rng: random.Random, number: int, place: int, branches: int, sources: Sequence[str]) -> RunScript:
     return RunScript(
         run_id=f"e{number}-run-{place}",
         branch=place % branches,
@@ -156,16 +158,16 @@ def _run(rng: random.Random, number: int, place: int, branches: int, sources: Se
     )
 
 
-def _writer(rng: random.Random, operations: int, lasts: float, times: dict[str, float]) -> WriterScript:
+def _draw_writer(rng: random.Random, operations: int, lasts: float, times: dict[str, float]) -> WriterScript:
     frozen_for = times["lease_ttl"] * rng.uniform(0.6, 3.0)
     how = rng.random()
     if how < 0.2:
         what = rng.choice(("kill", "freeze", "term"))
-        return WriterScript(None, Timed(rng.uniform(0.05, lasts), what), frozen_for)
+        return WriterScript(None, ScheduledAction(rng.uniform(0.05, lasts), what), frozen_for)
     action: Action = rng.choice(("kill", "freeze"))
     if how < 0.45:
-        return WriterScript(Strike(action, nth=rng.randint(1, 8 * operations)), None, frozen_for)
-    names, weights = zip(*_NAMED, strict=True)
+        return WriterScript(SelfFault(action, nth=rng.randint(1, 8 * operations)), None, frozen_for)
+    names, weights = zip(*_WEIGHTED_STEPS, strict=True)
     (at,) = rng.choices(names, weights)
     often = at not in (
         "before_claim",
@@ -177,31 +179,31 @@ def _writer(rng: random.Random, operations: int, lasts: float, times: dict[str, 
     )
     delay = rng.uniform(0, 0.012) if at.endswith("sent") or at == Failpoint.INSIDE_APPEND else 0.0
     nth = rng.randint(1, max(2, operations // 3)) if often and rng.random() < 0.7 else 1
-    strike = Strike(action, at=at, nth=nth, delay=delay)
+    strike = SelfFault(action, at=at, nth=nth, delay=delay)
     return WriterScript(strike, None, frozen_for)
 
 
-def _on_database(rng: random.Random, lasts: float, *, by_relay: bool) -> tuple[Timed, ...]:
+def _draw_database_faults(rng: random.Random, lasts: float, *, by_relay: bool) -> tuple[ScheduledAction, ...]:
     happens = []
     if rng.random() < 0.3:
         what: OnDatabase = rng.choice(("kill postmaster", "kill all", "kill all", "restart"))
-        happens.append(Timed(rng.uniform(0.1, lasts), what))
+        happens.append(ScheduledAction(rng.uniform(0.1, lasts), what))
     if by_relay:
         for _ in range(rng.randint(1, 4)):
             what = rng.choice(("lose answer", "lose answer", "lose request", "hold", "cut"))
-            happens.append(Timed(rng.uniform(0.0, lasts), what, rng.randint(0, 20)))
+            happens.append(ScheduledAction(rng.uniform(0.0, lasts), what, rng.randint(0, 20)))
     return tuple(sorted(happens, key=lambda timed: timed.at))
 
 
-def _faults(rng: random.Random, operations: int, times: dict[str, float]) -> tuple[FaultRule, ...]:
-    rules = [_fault(rng, operations, times) for _ in range(rng.choice((0, 1, 1, 2, 3)))]
+def _draw_faults(rng: random.Random, operations: int, times: dict[str, float]) -> tuple[FaultRule, ...]:
+    rules = [_draw_fault(rng, operations, times) for _ in range(rng.choice((0, 1, 1, 2, 3)))]
     everything = FaultRule(
         delay_before_write=rng.uniform(0, 0.006), delay_before_answer=rng.uniform(0.002, 0.012), count=None
     )
     return (*rules, everything)
 
 
-def _fault(rng: random.Random, operations: int, times: dict[str, float]) -> FaultRule:
+def _draw_fault(rng: random.Random, operations: int, times: dict[str, float]) -> FaultRule:
     nth = rng.randint(1, max(2, operations // 2))
     how = rng.random()
     if how < 0.1:
@@ -213,23 +215,23 @@ def _fault(rng: random.Random, operations: int, times: dict[str, float]) -> Faul
         late = times["request_timeout"] * rng.uniform(1.05, 2.0)
         return FaultRule(delay_before_answer=late, nth=nth)
     if how < 0.7:
-        # written after the writer gave up, and before the destination is quiet again: what settling is for
+        # The write lands after the writer's timeout but within the settle period.
         late = times["request_timeout"] + times["settle_seconds"] * rng.uniform(0.1, 0.6)
         return FaultRule(answer=FaultAnswer.DROP, delay_before_write=late, nth=nth)
     return FaultRule(answer=rng.choice(_ERRORS), write=rng.choice((True, False)), nth=nth, count=rng.choice((1, 1, 2)))
 
 
-def _orders(rng: random.Random, runs: int, lasts: float) -> tuple[Timed, ...]:
-    orders = [Timed(0.0, "commit", number) for number in range(runs)]
+def _draw_commands(rng: random.Random, runs: int, lasts: float) -> tuple[ScheduledAction, ...]:
+    orders = [ScheduledAction(0.0, "commit", number) for number in range(runs)]
     for number in range(runs):
-        orders += [Timed(rng.uniform(0, lasts), "commit", number) for _ in range(rng.randint(0, 2))]
-        orders += [Timed(rng.uniform(0.1, lasts), "stop", number) for _ in range(int(rng.random() < 0.3))]
-        orders += [Timed(rng.uniform(0.2, lasts), "resume", number) for _ in range(rng.choice((0, 0, 1, 2)))]
+        orders += [ScheduledAction(rng.uniform(0, lasts), "commit", number) for _ in range(rng.randint(0, 2))]
+        orders += [ScheduledAction(rng.uniform(0.1, lasts), "stop", number) for _ in range(int(rng.random() < 0.3))]
+        orders += [ScheduledAction(rng.uniform(0.2, lasts), "resume", number) for _ in range(rng.choice((0, 0, 1, 2)))]
     return tuple(sorted(orders, key=lambda order: order.at))
 
 
 def describe(script: Script) -> dict[str, Any]:
-    """The script as a document, for the log of its episode."""
+    """Convert the script to JSON data for the episode's log."""
     return {
         "number": script.number,
         "version": script.version,

@@ -1,7 +1,7 @@
-"""What a process of the campaign leaves behind: one line for each step, written before the step is taken.
+"""A process's trail: a log with one line per step, written before the step.
 
-A line is one ``write`` to a file opened for appending, so it survives a kill -9 of its process. Times are seconds since
-1970 by this machine's clock, which is also the database's and the sandbox's.
+Each line is a single appending ``write``, so it survives SIGKILL. Timestamps are Unix times from the clock that the
+database and the sandbox also use.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ Action = Literal["kill", "freeze"]
 
 
 @dataclass(frozen=True)
-class Strike:
-    """What a process does to itself: at the ``nth`` step called ``at`` (empty: any step), ``delay`` seconds later."""
+class SelfFault:
+    """A self-inflicted fault, ``delay`` seconds after the ``nth`` step named ``at`` (any step if empty)."""
 
     action: Action
     at: str = ""
@@ -30,36 +30,36 @@ class Strike:
 
 @dataclass
 class Trail:
-    """The file of one process, and what is to happen to that process on its way."""
+    """Writes the trail of one process and triggers its fault."""
 
     path: Path
-    strike: Strike | None = None
+    strike: SelfFault | None = None
     _passed: int = field(default=0, init=False)
 
     def __post_init__(self) -> None:
         self._file = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
     def step(self, name: str, branch: str = "", **facts: Any) -> None:
-        """Write a step down; strike where it is the one."""
+        """Log a step and trigger the fault if it is due."""
         line = json.dumps({"t": time.time(), "step": name, "branch": branch, **facts}, separators=(",", ":"))
         os.write(self._file, line.encode() + b"\n")
         if self.strike is not None and self.strike.at in ("", name):
             self._passed += 1
             if self._passed == self.strike.nth:
-                self._strike(self.strike)
+                self._schedule_fault(self.strike)
 
-    def _strike(self, strike: Strike) -> None:
+    def _schedule_fault(self, strike: SelfFault) -> None:
         if strike.delay:
-            asyncio.get_running_loop().call_later(strike.delay, self._now, strike.action)
+            asyncio.get_running_loop().call_later(strike.delay, self._trigger, strike.action)
         else:
-            self._now(strike.action)
+            self._trigger(strike.action)
 
-    def _now(self, action: Action) -> None:
+    def _trigger(self, action: Action) -> None:
         os.kill(os.getpid(), signal.SIGKILL if action == "kill" else signal.SIGSTOP)
 
 
 def read_trail(path: Path) -> list[dict[str, Any]]:
-    """The steps of a process; a last line that its death cut is left out."""
+    """Read the steps of a process, ignoring a truncated last line."""
     if not path.exists():
         return []
     lines = path.read_bytes().split(b"\n")

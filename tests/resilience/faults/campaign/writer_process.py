@@ -1,7 +1,7 @@
-"""A writer process of the campaign: what `apply-ledger work` runs, with a trail and a strike.
+"""The production writer, instrumented with a trail and a fault.
 
-Nothing of the writer is replaced. The three seams that it has anyway are used: the pause hook, the connector of the
-ledger (to note what was acknowledged) and the layer below httpx (to name the sender of each request).
+The instrumentation uses only existing extension points: the failpoint hook, the ledger connector to log
+acknowledgements, and the HTTP transport to identify the sender of each request.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease
-from tests.resilience.faults.campaign.trail import Strike, Trail
+from tests.resilience.faults.campaign.trail import SelfFault, Trail
 from tests.support.harness.real_writer import TOKEN
 
 
 @dataclass(frozen=True)
 class WriterTask:
-    """What a writer process serves, and what happens to it. ``times`` are the writer's settings."""
+    """The bindings, settings and fault of a writer process."""
 
     name: str
     dsn: str
@@ -49,12 +49,12 @@ class WriterTask:
     trail: Path
     log: Path
     times: dict[str, float]
-    strike: Strike | None = None
+    strike: SelfFault | None = None
 
 
 @dataclass
-class Stand:
-    """Where a writer stands on one binding: goes with each of its requests, so that the journal names the sender."""
+class WriterState:
+    """A writer's epoch and in-flight marker, sent with each request to identify it in the journal."""
 
     name: str
     branch: str
@@ -64,16 +64,16 @@ class Stand:
     guarded_at: float = 0.0
 
     async def reached(self, point: Failpoint) -> None:
-        """The pause hook."""
+        """Log a failpoint."""
         self.trail.step(point, self.branch)
 
     def reached_guard(self) -> None:
-        """The pause hook between the last check and the request."""
+        """Log the failpoint between the lease check and the request."""
         self.guarded_at = time.time()
         self.trail.step(Failpoint.AFTER_GUARD, self.branch)
 
     def sender(self) -> str:
-        """The header of a request."""
+        """The header value that identifies the sender."""
         mark = self.mark
         document = {
             "writer": self.name,
@@ -84,44 +84,42 @@ class Stand:
         return json.dumps(document, separators=(",", ":"))
 
 
-class NamedTransport(httpx.AsyncBaseTransport):
-    """The transport of the product with the sender's name on each request."""
+class TaggingTransport(httpx.AsyncBaseTransport):
+    """The production transport, with a sender header on each request."""
 
-    def __init__(self, stand: Stand) -> None:
+    def __init__(self, stand: WriterState) -> None:
         self._stand = stand
         limits = httpx.Limits(max_connections=4, keepalive_expiry=KEEPALIVE_SECONDS)
         self._inner = httpx.AsyncHTTPTransport(verify=False, limits=limits, trust_env=False)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        """Send it, and note both ends."""
+        """Send the request and log its start and end."""
         stand = self._stand
         request.headers[SENDER_HEADER] = stand.sender()
         what = "mutation" if b'"mutation ' in request.content else "read"
         stand.trail.step(f"{what} sent", stand.branch)
         try:
             response = await self._inner.handle_async_request(request)
-        except BaseException as exc:  # a cancellation is an answer that did not come
+        except BaseException as exc:  # A cancellation counts as a lost response.
             stand.trail.step(f"{what} unanswered", stand.branch, error=type(exc).__name__)
             raise
         stand.trail.step(f"{what} answered", stand.branch, status=response.status_code)
         return response
 
     async def aclose(self) -> None:
-        """Close its connections."""
         await self._inner.aclose()
 
 
-class NotingStore:
-    """The writer's side of the store; what the database acknowledged is noted after it did."""
+class LoggingStore:
+    """A writer store that logs what the database has acknowledged."""
 
-    def __init__(self, store: WriterStorePort, stand: Stand) -> None:
+    def __init__(self, store: WriterStorePort, stand: WriterState) -> None:
         self._store = store
         self._stand = stand
 
     async def claim(
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
     ) -> Lease:
-        """See :class:`ledger.store.writer.WriterStore`."""
         lease = await self._store.claim(
             binding_id, owner=owner, ttl=ttl, settle=settle, body_host=body_host, body_process_id=body_process_id
         )
@@ -130,11 +128,9 @@ class NotingStore:
         return lease
 
     async def renew(self, lease: Lease) -> None:
-        """See :class:`ledger.store.writer.WriterStore`."""
         await self._store.renew(lease)
 
     async def release(self, lease: Lease) -> None:
-        """See :class:`ledger.store.writer.WriterStore`."""
         await self._store.release(lease)
         self._stand.trail.step("released", self._stand.branch, epoch=lease.epoch)
 
@@ -148,7 +144,6 @@ class NotingStore:
         close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
     ) -> AppendResult:
-        """See :class:`ledger.store.writer.WriterStore`."""
         self._stand.trail.step("append sent", self._stand.branch, events=len(events))
         appended = await self._store.append(
             lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
@@ -165,12 +160,11 @@ class NotingStore:
         return appended
 
     async def close_command(self, lease: Lease, inbox_id: int, state: CommandState) -> None:
-        """See :class:`ledger.store.writer.WriterStore`."""
         await self._store.close_command(lease, inbox_id, state)
 
 
 def run(task: WriterTask, connection: Connection) -> None:
-    """The process: serves until SIGTERM."""
+    """Serve until SIGTERM."""
     sys.stderr = task.log.open("a", buffering=1, encoding="utf-8")
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     asyncio.run(_serve(task))
@@ -182,12 +176,12 @@ async def _serve(task: WriterTask) -> None:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     trail.step("started")
-    writers = [_writer(task, Stand(task.name, branch, trail)) for branch in task.branches]
+    writers = [_writer(task, WriterState(task.name, branch, trail)) for branch in task.branches]
     await Worker(writers, restart_delay=0.2).run_until(stop)
     trail.step("ended")
 
 
-def _writer(task: WriterTask, stand: Stand) -> BindingWriter:
+def _writer(task: WriterTask, stand: WriterState) -> BindingWriter:
     settings = WriterSettings(artifact_root=task.root, **task.times)
     infrahub = InfrahubSettings(
         url=task.url,
@@ -200,21 +194,21 @@ def _writer(task: WriterTask, stand: Stand) -> BindingWriter:
     return BindingWriter(
         task.dsn,
         DestinationBinding(url=task.url, branch=stand.branch),
-        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: NamedTransport(stand)),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(stand)),
         settings,
-        connect=noting_connector(settings, stand),
+        connect=logging_connector(settings, stand),
         failpoints=stand,
     )
 
 
-def noting_connector(settings: WriterSettings, stand: Stand) -> StoreConnector:
-    """The product's connector with a note of each acknowledgement."""
+def logging_connector(settings: WriterSettings, stand: WriterState) -> StoreConnector:
+    """Wrap the production connector to log acknowledgements."""
     plain = postgres_connector(settings)
 
     @asynccontextmanager
     async def connected(dsn: str) -> AsyncIterator[StorePorts]:
         async with plain(dsn) as ports:
-            yield StorePorts(ledger=ports.ledger, writer=NotingStore(ports.writer, stand))
+            yield StorePorts(ledger=ports.ledger, writer=LoggingStore(ports.writer, stand))
 
     def connect(dsn: str) -> AbstractAsyncContextManager[StorePorts]:
         return connected(dsn)

@@ -1,4 +1,4 @@
-"""The writers of an episode seen from outside: started one after the other, killed, frozen, thawed, told to end."""
+"""Supervision of an episode's writer processes."""
 
 from __future__ import annotations
 
@@ -35,22 +35,22 @@ class Writer:
 
     @property
     def name(self) -> str:
-        """As in its requests."""
+        """The name that the writer sends with its requests."""
         return self.task.name
 
     def last_step(self) -> str:
-        """Where it stands."""
+        """Return the last step in its trail."""
         steps = read_trail(self.task.trail)
         return str(steps[-1]["step"]) if steps else "starting"
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal, where it still lives."""
+        """Send a signal if the process is alive."""
         if self.process is not None and self.process.is_alive:
             self.process.send_signal(number)
 
 
 class Writers:
-    """Keeps ``together`` writers running until the list is at its end; a frozen one makes room for the next."""
+    """Keeps ``together`` writers running until all have been used. Frozen writers do not count."""
 
     def __init__(self, writers: list[Writer], *, together: int) -> None:
         self.all = writers
@@ -59,21 +59,21 @@ class Writers:
         self._resting = asyncio.Event()
 
     def start(self) -> None:
-        """Begin to start them, in the order of the list."""
+        """Start the writers in order, in the background."""
         self._group.append(asyncio.create_task(self._start_all()))
 
     async def first_started(self) -> None:
-        """Wait until the first of them runs."""
+        """Wait until the first writer is running."""
         first = self.all[0]
         await until(lambda: bool(read_trail(first.task.trail)) or bool(first.ended))
 
     @property
-    def are_through(self) -> bool:
-        """Whether every one has been started and has died, ended or been frozen: nothing more is to happen to any."""
+    def are_exhausted(self) -> bool:
+        """Whether every writer has started and then died, exited or frozen."""
         return all(writer.ended or writer.freezes for writer in self.all)
 
-    async def rest(self) -> list[str]:
-        """Thaw what is frozen, tell everybody to end, and wait for it; what did not end as it should is told."""
+    async def stop_all(self) -> list[str]:
+        """Thaw and stop all writers, and return a description of each unclean exit."""
         self._resting.set()
         self._group[0].cancel()
         wrong = []
@@ -90,7 +90,7 @@ class Writers:
                     writer.send(signal.SIGKILL)
         for writer in self.all:
             if writer.process is not None:
-                status, _ = await writer.process.ended()
+                status, _ = await writer.process.wait_for_exit()
                 was_starting = status == -signal.SIGTERM and not read_trail(writer.task.trail)
                 if status not in (0, -signal.SIGKILL) and not was_starting:
                     wrong.append(f"writer {writer.name} ended with status {status}")
@@ -98,7 +98,7 @@ class Writers:
         return wrong
 
     def clean_up(self) -> None:
-        """Leave none behind, whatever happened."""
+        """Kill any remaining processes."""
         for task in self._group:
             task.cancel()
         for writer in self.all:
@@ -109,9 +109,9 @@ class Writers:
         for writer in self.all:
             await self._room.acquire()
             writer.process = RealProcess(run, writer.task)
-            self._group.append(asyncio.create_task(self._look_after(writer)))
+            self._group.append(asyncio.create_task(self._supervise(writer)))
 
-    async def _look_after(self, writer: Writer) -> None:
+    async def _supervise(self, writer: Writer) -> None:
         process, made_room = _started(writer), False
         outside = writer.script.outside
         await until(lambda: bool(read_trail(writer.task.trail)) or not process.is_alive)
@@ -126,7 +126,7 @@ class Writers:
                     self._room.release()
                 await self._thaw(writer)
             await asyncio.sleep(_LOOK_EVERY)
-        status, _ = await process.ended()
+        status, _ = await process.wait_for_exit()
         writer.ended = "killed" if status == -signal.SIGKILL else "ended"
         writer.killed_at = time.time()
         writer.phase = writer.last_step()
@@ -134,7 +134,7 @@ class Writers:
             self._room.release()
 
     async def _thaw(self, writer: Writer) -> None:
-        """Let it stand still for its time; at the end of the episode no longer."""
+        """Thaw the writer when its freeze or the episode ends."""
         since = time.time()
         writer.frozen_in.append(writer.last_step())
         with suppress(TimeoutError):
@@ -154,6 +154,6 @@ def _started(writer: Writer) -> RealProcess:
     return writer.process
 
 
-def writers_of(scripts: tuple[WriterScript, ...], task: Callable[[str, WriterScript], WriterTask]) -> list[Writer]:
-    """The writers of an episode, not started yet."""
+def create_writers(scripts: tuple[WriterScript, ...], task: Callable[[str, WriterScript], WriterTask]) -> list[Writer]:
+    """Create the writers of an episode without starting them."""
     return [Writer(script, task(f"writer-{number}", script)) for number, script in enumerate(scripts)]

@@ -1,4 +1,4 @@
-"""Run a soak: ``python -m tests.resilience.faults.soak --seconds 600 --seed 1``; exit code 1 where a guarantee gave way."""
+"""Run a soak test with ``--seconds N --seed S``."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.resilience.faults.soak.script import script_of
+from tests.resilience.faults.soak.script import generate_script
 from tests.resilience.faults.soak.soak import Report, Soak
 
 
 def main() -> int:
-    """0 when every guarantee held."""
+    """Return 0 if no guarantee was violated."""
     parser = argparse.ArgumentParser(prog="python -m tests.resilience.faults.soak")
     parser.add_argument("--seconds", type=float, default=600.0, help="for how long it is disturbed")
     parser.add_argument("--seed", type=int, default=1, help="decides everything but the timing")
@@ -24,8 +24,8 @@ def main() -> int:
     options = parser.parse_args()
     folder = options.folder or Path(tempfile.mkdtemp(prefix="apply-ledger-soak-"))
     folder.mkdir(parents=True, exist_ok=True)
-    logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # brokers that are away are what this is about
-    script = script_of(options.seed, options.seconds)
+    logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # Broker outages are expected.
+    script = generate_script(options.seed, options.seconds)
     report = asyncio.run(_run(Soak(script, folder.resolve(), lambda text: print(text, flush=True))))
     for violation in report.wrong:
         print(f"VIOLATION: {violation}")
@@ -38,7 +38,7 @@ def main() -> int:
 
 
 async def _run(soak: Soak) -> Report:
-    """Whoever ends the soak early by a signal leaves no broker, database or worker behind."""
+    """Run the soak test and clean up its processes even after a signal."""
     task = asyncio.ensure_future(soak.run())
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)

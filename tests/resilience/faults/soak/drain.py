@@ -1,4 +1,4 @@
-"""Somebody who has failed runs resumed while it is disturbed, and the wait until everything has come to rest."""
+"""Resumption of failed runs during a soak test, and the wait for all work to finish."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _LEFT = (
 )
 _AWAY = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 _LOOK_EVERY = 1.0
-_STANDSTILL = 120.0
-"""Seconds without any progress after which it will not come to rest any more."""
+_STALL_TIMEOUT = 120.0
+"""Seconds without progress after which the system is considered stuck."""
 
 
 @dataclass(frozen=True)
-class Place:
-    """Where a soak happens."""
+class Deployment:
+    """The services that a soak test uses."""
 
     admin: str
     writer: str
@@ -48,23 +48,23 @@ class Place:
     group: str
 
 
-async def resume_what_failed(place: Place) -> None:
-    """As an operator would, until this is cancelled."""
+async def resume_failed_runs(deployment: Deployment) -> None:
+    """Resume failed runs, as an operator would, until cancelled."""
     while True:
         with suppress(*_AWAY, StoreError):
-            await _resume(place)
+            await _resume(deployment)
         await asyncio.sleep(_LOOK_EVERY)
 
 
-async def _resume(place: Place) -> None:
-    connection = await asyncpg.connect(place.admin, timeout=5)
+async def _resume(deployment: Deployment) -> None:
+    connection = await asyncpg.connect(deployment.admin, timeout=5)
     try:
         ended = await connection.fetch(_ENDED)
     finally:
         await connection.close()
     if not ended:
         return
-    async with await Ledger.open(place.writer) as ledger:
+    async with await Ledger.open(deployment.writer) as ledger:
         for row in ended:
             binding_id = await ledger.register_binding(DestinationBinding(url=row["url"], branch=row["branch"]))
             with suppress(RunFinishedError, RunStillOpenError):
@@ -73,12 +73,12 @@ async def _resume(place: Place) -> None:
                 )
 
 
-async def come_to_rest(place: Place, runs: int) -> str:
-    """Wait until all runs are applied, all messages are handled and all events are relayed; else what is missing."""
+async def wait_until_idle(deployment: Deployment, runs: int) -> str:
+    """Wait until all runs, messages and events are processed. Return what remains if progress stops."""
     moved_at, last = time.monotonic(), ""
-    while time.monotonic() - moved_at < _STANDSTILL:
+    while time.monotonic() - moved_at < _STALL_TIMEOUT:
         try:
-            left, state = await _left(place, runs)
+            left, state = await _describe_remaining(deployment, runs)
         except _AWAY as exc:
             left, state = f"the database or the broker is away ({type(exc).__name__})", last
         if not left:
@@ -89,29 +89,31 @@ async def come_to_rest(place: Place, runs: int) -> str:
     return f"it did not come to rest: {left}"
 
 
-async def _left(place: Place, runs: int) -> tuple[str, str]:
-    """What is missing, empty where nothing is; and a text that changes with any progress."""
-    connection = await asyncpg.connect(place.admin, timeout=5)
+async def _describe_remaining(deployment: Deployment, runs: int) -> tuple[str, str]:
+    """Return a description of the remaining work, and a value that changes with any progress."""
+    connection = await asyncpg.connect(deployment.admin, timeout=5)
     try:
         row = await connection.fetchrow(_LEFT)
     finally:
         await connection.close()
-    async with await Ledger.open(place.writer) as ledger:
-        cursors = await ledger.list_relay_cursors(place.events_topic)
+    async with await Ledger.open(deployment.writer) as ledger:
+        cursors = await ledger.list_relay_cursors(deployment.events_topic)
     behind = sum(cursor.head_position - cursor.relayed_position for cursor in cursors)
-    unread = await _unread(place)
+    unread = await _get_lag(deployment)
     state = f"{dict(row)}, {behind} events to relay, {unread} messages to read, {runs} runs in all"
     is_done = (row["orders"], row["applied"], behind, unread) == (0, runs, 0, 0)
     return "" if is_done else state, state
 
 
-async def _unread(place: Place) -> int:
-    """Messages of the topic of commits behind the offsets that the group has committed."""
-    consumer = AIOKafkaConsumer(bootstrap_servers=place.brokers, group_id=place.group, enable_auto_commit=False)
+async def _get_lag(deployment: Deployment) -> int:
+    """Return the consumer group's lag on the commit topic."""
+    consumer = AIOKafkaConsumer(
+        bootstrap_servers=deployment.brokers, group_id=deployment.group, enable_auto_commit=False
+    )
     async with asyncio.timeout(15):
         await consumer.start()
         try:
-            partitions = await _partitions(consumer, place.commits_topic)
+            partitions = await _partitions(consumer, deployment.commits_topic)
             ends: Mapping[TopicPartition, int] = await consumer.end_offsets(partitions)
             return sum([ends[each] - (await consumer.committed(each) or 0) for each in partitions])
         finally:
@@ -119,7 +121,7 @@ async def _unread(place: Place) -> int:
 
 
 async def _partitions(consumer: AIOKafkaConsumer, topic: str) -> list[TopicPartition]:
-    await consumer._client.force_metadata_update()  # no group assigns them here
+    await consumer._client.force_metadata_update()  # There is no group to assign partitions.
     found = consumer.partitions_for_topic(topic) or set()
     if not found:
         await consumer._client.add_topic(topic)
@@ -129,8 +131,8 @@ async def _partitions(consumer: AIOKafkaConsumer, topic: str) -> list[TopicParti
     return partitions
 
 
-async def messages_of(brokers: str, topic: str) -> list[Message]:
-    """Every message of a topic, each partition in order, by a reader of no group."""
+async def read_messages(brokers: str, topic: str) -> list[Message]:
+    """Read all messages of a topic without joining a group."""
     consumer = AIOKafkaConsumer(bootstrap_servers=brokers, enable_auto_commit=False, auto_offset_reset="earliest")
     await consumer.start()
     try:

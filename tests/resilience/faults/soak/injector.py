@@ -1,4 +1,4 @@
-"""Breaks things at their times, and lets each come back."""
+"""Injection of a soak test's scheduled faults."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import asyncpg
 
 from consumers.sandbox import RunningSandbox
 from scripts.servers.kafka_broker import KafkaCluster
-from tests.resilience.faults.soak.script import Strike
+from tests.resilience.faults.soak.script import ScheduledFault
 from tests.resilience.faults.soak.workers import WorkerProcess
 from tests.support.servers.postgres import PostgresServer
 
@@ -21,8 +21,8 @@ _SEEN = "select branch, head_position, encode(head_hash, 'hex') as hash from led
 
 
 @dataclass
-class Breaker:
-    """Everything that can be broken. ``seen`` are heads that anybody could read before the database was killed."""
+class FaultInjector:
+    """Breaks and restores services. ``seen`` holds the heads that were readable before each database crash."""
 
     workers: Sequence[WorkerProcess]
     kafka: KafkaCluster
@@ -34,29 +34,29 @@ class Breaker:
     _broker: asyncio.Lock = field(default_factory=asyncio.Lock)
     _database: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def carry_out(self, strikes: Sequence[Strike], *, began: float) -> None:
-        """All strikes at their times; returns when everything is there again."""
+    async def inject_all(self, strikes: Sequence[ScheduledFault], *, began: float) -> None:
+        """Inject all faults on schedule and return when every service is back."""
         async with asyncio.TaskGroup() as group:
             for number, strike in enumerate(strikes):
                 await asyncio.sleep(max(0.0, began + strike.at - time.monotonic()))
-                group.create_task(self._strike(strike, random.Random(f"strike {number}")))
+                group.create_task(self._inject(strike, random.Random(f"strike {number}")))
 
-    async def _strike(self, strike: Strike, rng: random.Random) -> None:
+    async def _inject(self, strike: ScheduledFault, rng: random.Random) -> None:
         match strike.what:
             case "broker kill" | "broker freeze":
                 async with self._broker:
-                    await self._strike_broker(strike)
+                    await self._break_broker(strike)
             case "database kill" | "database kill all" | "database restart":
                 async with self._database:
-                    await self._strike_database(strike)
+                    await self._break_database(strike)
             case "answer":
                 self.sandbox.faults.add(strike.answer)
             case _:
-                await self.workers[strike.worker].strike(strike, rng)
+                await self.workers[strike.worker].inject(strike, rng)
                 return
         self.counts[strike.what] += 1
 
-    async def _strike_broker(self, strike: Strike) -> None:
+    async def _break_broker(self, strike: ScheduledFault) -> None:
         (broker,) = self.kafka.brokers
         if strike.what == "broker freeze":
             broker.pause()
@@ -68,16 +68,16 @@ class Breaker:
         broker.start()
         await asyncio.to_thread(self.kafka.wait_ready)
 
-    async def _strike_database(self, strike: Strike) -> None:
-        await self.look()
+    async def _break_database(self, strike: ScheduledFault) -> None:
+        await self.record_heads()
         if strike.what == "database restart":
             await asyncio.to_thread(self.server.cluster.stop, mode="fast")
             await asyncio.to_thread(self.server.cluster.start)
         else:
             await asyncio.to_thread(self.server.crash, all_processes=strike.what == "database kill all")
 
-    async def look(self) -> None:
-        """Note the heads: what was seen has to be there at the end."""
+    async def record_heads(self) -> None:
+        """Record the current heads, which must still exist at the end."""
         connection = await asyncpg.connect(self.dsn)
         try:
             for row in await connection.fetch(_SEEN):

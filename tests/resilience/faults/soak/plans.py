@@ -1,7 +1,6 @@
-"""The runs of a soak: sources that write the same makers and device types, and ports of their own.
+"""The soak test's plans, in which sources share manufacturers and device types but own their ports.
 
-Each operation that is sent carries its run and its ordinal in a text, so that the destination alone tells what a
-request was.
+Each operation writes its run id and ordinal into a text field, which identifies its request at the destination.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.resilience.faults.facts import PlannedRun, planned_run
-from tests.resilience.faults.soak.script import Order
+from tests.resilience.faults.soak.script import ScheduledRun
 from tests.support.plans.committed import commit_of, in_order, save
 from tests.support.plans.inventory_operations import (
     changed_manufacturer,
@@ -28,7 +27,7 @@ from tests.support.plans.inventory_operations import (
 )
 
 KNOWN = tuple(f"Known {number}" for number in range(6))
-"""Makers that are there before anything is committed."""
+"""The seeded manufacturers."""
 
 POLICY = Policy(on_unknown="converge", on_crash="resume", allow_stale=True)
 _MAKERS, _MODELS = 4, 6
@@ -36,24 +35,24 @@ _MARK = re.compile(r"(s\d+-run-\d+) #(\d+)")
 
 
 @dataclass(frozen=True)
-class Committed:
+class SavedRun:
     """A run with its files and its commit."""
 
-    order: Order
+    order: ScheduledRun
     files: PlannedRun
     commit: PlanCommit
 
 
-def make_run(order: Order, *, known: dict[str, str], url: str, branch: str, root: Path) -> Committed:
-    """Save the run of an order below ``root``. ``known`` are the ids of the makers that were there before."""
+def make_run(order: ScheduledRun, *, known: dict[str, str], url: str, branch: str, root: Path) -> SavedRun:
+    """Save a scheduled run below ``root``. ``known`` holds the ids of the seeded manufacturers."""
     rng = random.Random(order.seed)
     binding = DestinationBinding(url=url, branch=branch)
     run_dir = save(root, order.run_id, _operations(order, rng, known), source=f"source-{order.source}", binding=binding)
     commit = commit_of(root, run_dir, binding=binding, policy=POLICY, source=f"source-{order.source}")
-    return Committed(order, planned_run(run_dir), commit)
+    return SavedRun(order, planned_run(run_dir), commit)
 
 
-def _operations(order: Order, rng: random.Random, known: dict[str, str]) -> list[PlannedOperation]:
+def _operations(order: ScheduledRun, rng: random.Random, known: dict[str, str]) -> list[PlannedOperation]:
     maker, model = f"Maker {rng.randrange(_MAKERS)}", f"Model {rng.randrange(_MODELS)}"
     marks = (f"{order.run_id} #{ordinal}" for ordinal in range(order.size + 3))
     slug = f"{maker}-{model}".lower().replace(" ", "-")
@@ -73,8 +72,8 @@ def _operations(order: Order, rng: random.Random, known: dict[str, str]) -> list
     return in_order(chosen)
 
 
-def place_of(sent: dict[str, Any]) -> tuple[str, int] | None:
-    """The run and the ordinal that a request names; None where it names none."""
+def identify_operation(sent: dict[str, Any]) -> tuple[str, int] | None:
+    """Return the run id and ordinal in a request, or None."""
     for name in ("description", "comments"):
         text = str((sent.get(name) or {}).get("value"))
         if found := _MARK.fullmatch(text):
@@ -82,7 +81,7 @@ def place_of(sent: dict[str, Any]) -> tuple[str, int] | None:
     return None
 
 
-def add_known(sandbox: RunningSandbox) -> dict[str, str]:
-    """Put the makers that are to be there before into the main branch; returns their ids."""
+def seed_manufacturers(sandbox: RunningSandbox) -> dict[str, str]:
+    """Seed the main branch with manufacturers and return their ids."""
     fields = {"description": "before"}
     return {name: sandbox.store.create("OrganizationManufacturer", {"name": name, **fields}) for name in KNOWN}

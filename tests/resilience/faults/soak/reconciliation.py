@@ -1,8 +1,7 @@
-"""Whether the guarantees held in a soak: from the ledger's rows, the destination, the topics, and what was published.
+"""An independent check of a soak test, from the ledger's rows, the destination and the topics.
 
-Nothing of the service is asked. The requests of a real worker carry no mark that only a test would send; which
-operation one belongs to stands in what it writes, and under which attempt it came follows from the times of the log:
-between the record before that attempt and its outcome there is room for one request, and outside there is none.
+Production workers send no sender header. A request's operation is identified by the values that it writes, and its
+attempt by time: exactly one request fits between the previous event and the attempt's outcome.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ _CHECKS = (
     g8_append_only,
     at_rest,
 )
-_SOON = 5.0
-"""Seconds after a thaw within which a request that a frozen writer had begun can still arrive on a busy machine."""
+_THAW_TOLERANCE = 5.0
+"""Seconds after a thaw within which a frozen writer's request can still arrive."""
 
 _CLOCK = 0.05
 
@@ -56,7 +55,7 @@ class Message:
 
 @dataclass(frozen=True)
 class Window:
-    """The time of one attempt: from the record before it to its outcome, or to the moment its writer was replaced."""
+    """The interval of one attempt, from the previous event to its outcome or to a takeover."""
 
     attempt: int
     epoch: int
@@ -65,8 +64,8 @@ class Window:
 
 
 def check_binding(facts: Facts) -> tuple[list[Violation], Counter[str]]:
-    """Everything that does not hold on one binding, and what happened there."""
-    requests, strays, found = attributed(facts)
+    """Return the violations and statistics of one binding."""
+    requests, strays, found = attribute_requests(facts)
     known = replace(facts, requests=requests)
     found += [violation for check in _CHECKS for violation in check(known)]
     found += one_writer(known, strays)
@@ -79,7 +78,7 @@ def check_binding(facts: Facts) -> tuple[list[Violation], Counter[str]]:
 
 
 def windows(facts: Facts) -> dict[tuple[str, int], list[Window]]:
-    """For each operation the times in which it may be sent, from the log alone."""
+    """Derive from the log the intervals in which each operation may be sent."""
     found: dict[tuple[str, int], list[Window]] = {}
     opened: dict[int, float] = {}
     last: tuple[int, float] = (0, 0.0)
@@ -100,8 +99,8 @@ def windows(facts: Facts) -> dict[tuple[str, int], list[Window]]:
     return found
 
 
-def attributed(facts: Facts) -> tuple[list[Request], list[Request], list[Violation]]:
-    """The requests with attempt and epoch; those that a frozen worker had begun; and those that nothing explains."""
+def attribute_requests(facts: Facts) -> tuple[list[Request], list[Request], list[Violation]]:
+    """Match requests to attempts. Return the matches, the strays of frozen workers and the violations."""
     times, taken = windows(facts), Counter[tuple[tuple[str, int], int]]()
     requests, strays, wrong = [], [], []
     thaws = sorted(freeze.until for freeze in facts.freezes)
@@ -113,7 +112,7 @@ def attributed(facts: Facts) -> tuple[list[Request], list[Request], list[Violati
                 taken[request.place, window.attempt] += 1
             requests.append(replace(request, attempt=window.attempt, epoch=window.epoch))
             continue
-        thaw = next((t for t in thaws if t - _CLOCK <= at <= t + _SOON), None)
+        thaw = next((t for t in thaws if t - _CLOCK <= at <= t + _THAW_TOLERANCE), None)
         if thaw is None:
             wrong.append(Violation("G2", f"{request.place} came at {at:.3f}, outside of every attempt at it"))
         else:
@@ -129,7 +128,7 @@ def attributed(facts: Facts) -> tuple[list[Request], list[Request], list[Violati
 
 
 def one_writer(facts: Facts, strays: Sequence[Request]) -> Violations:
-    """Epochs never go back in the log, and no request came while another one was being decided."""
+    """Check that epochs never decrease and that requests never overlap."""
     epoch = 0
     for event in facts.events:
         if event["kind"] == "writer.opened":
@@ -156,9 +155,9 @@ def one_writer(facts: Facts, strays: Sequence[Request]) -> Violations:
 def check_commits(
     messages: Sequence[Message], bodies: Mapping[bytes, str], inbox: Sequence[Row], refusals: Sequence[Row]
 ) -> Violations:
-    """Each message is a commit of the list, which is in the inbox once, or has a recorded refusal of its very bytes.
+    """Check that each message is in the inbox once or is recorded as refused.
 
-    ``bodies`` are the canonical bytes of what was published, with the id of each commit.
+    ``bodies`` maps the canonical bytes of each published commit to its id.
     """
     expected: dict[tuple[str, int, int], bytes] = {}
     seen: set[str] = set()
@@ -184,9 +183,9 @@ def check_commits(
 
 
 def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row, Sequence[Row]]]) -> Violations:
-    """The topic alone gives every event, in order, with a chain that follows, up to the ledger's own head.
+    """Check that the topic has every event, in order and correctly chained.
 
-    ``bindings`` are, by key of their messages, the row of each binding and its events.
+    ``bindings`` maps each message key to the binding's row and events.
     """
     heads: dict[bytes, tuple[int, bytes]] = {key: (0, bytes(32)) for key in bindings}
     bodies: dict[tuple[bytes, int], tuple[bytes | None, bytes]] = {}
@@ -204,7 +203,7 @@ def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row
             if bodies.get((key, position)) != (message.value, hash_):
                 yield Violation("G8", f"offset {message.offset}: position {position} came again as another event")
             continue
-        event = _event_of(message)
+        event = _parse_event(message)
         if position != head[0] + 1 or event["prev_hash"] != head[1]:
             yield Violation("G10", f"offset {message.offset}: position {position} behind {head[0]}")
         if chain_hash(bindings[key][0], event) != hash_:
@@ -218,8 +217,8 @@ def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row
                 yield Violation("G8", f"{row['branch']}: position {event['position']} is another one on the topic")
 
 
-def _event_of(message: Message) -> Row:
-    """What is hashed, from key, headers and body, by the names of the log's columns."""
+def _parse_event(message: Message) -> Row:
+    """Extract the hashed fields of a message, by column name."""
     numbers = {"schema_version": "schema_version", "position": "position", "microseconds": "recorded_at"}
     numbers |= {"writer_epoch": "epoch", "ordinal": "ordinal", "attempt": "attempt"}
     headers = {name: value.decode() for name, value in message.headers.items()}
@@ -238,6 +237,6 @@ def _event_of(message: Message) -> Row:
 
 @dataclass(frozen=True)
 class _Uuid:
-    """As the checker reads one."""
+    """The part of the UUID interface that the checker uses."""
 
     bytes: bytes

@@ -1,4 +1,4 @@
-"""What happens in a soak: every decision, drawn from its seed before it begins. Only the timing is real."""
+"""The script of a soak test. Every decision derives from the seed, and only the timing varies."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consumers.sandbox import FaultAnswer, FaultRule
 
 BINDINGS, SOURCES, WORKERS = 4, 3, 3
 LEASE, REQUEST_TIMEOUT, SESSION = 6.0, 2.0, 6.0
-"""Seconds: of the workers' leases, of a request to the destination, of the intakes' membership."""
+"""The lease TTL, request timeout and Kafka session timeout in seconds."""
 
 What = Literal[
     "worker kill",
@@ -39,16 +39,16 @@ _WEIGHTS: dict[What, int] = {
     "answer": 5,
 }
 _ALWAYS: Sequence[What] = ("worker kill", "worker freeze", "broker kill", "database kill all", "answer")
-"""What even the shortest soak has, in an order of its own."""
+"""The faults that every soak test includes, in random order."""
 
 _LOST = (FaultAnswer.DROP, FaultAnswer.TEXT_500, FaultAnswer.TRUNCATED, FaultAnswer.UNAVAILABLE_503)
 _PAUSE = 3.0
-"""Seconds between two strikes, on average."""
+"""The mean number of seconds between faults."""
 
 
 @dataclass(frozen=True)
-class Strike:
-    """Something that is broken at a moment, in seconds after the start, and for how long it stays so."""
+class ScheduledFault:
+    """A fault with its start time and duration in seconds."""
 
     at: float
     what: What
@@ -58,8 +58,8 @@ class Strike:
 
 
 @dataclass(frozen=True)
-class Order:
-    """A run that a source commits at a moment; ``times`` is how often it says so, ``poison`` what it sends behind."""
+class ScheduledRun:
+    """A run that is published ``times`` times, optionally followed by a ``poison`` message."""
 
     at: float
     source: int
@@ -71,7 +71,7 @@ class Order:
 
     @property
     def seed(self) -> str:
-        """Decides what the plan holds."""
+        """The seed of the plan's content."""
         return f"plan {self.run_id}"
 
 
@@ -81,46 +81,46 @@ class Script:
 
     seed: int
     seconds: float
-    strikes: tuple[Strike, ...]
-    orders: tuple[Order, ...]
+    strikes: tuple[ScheduledFault, ...]
+    orders: tuple[ScheduledRun, ...]
 
 
-def script_of(seed: int, seconds: float, *, between: float = 4.0) -> Script:
-    """The soak of that seed; ``between`` is how many seconds a source waits between two runs, on average."""
+def generate_script(seed: int, seconds: float, *, between: float = 4.0) -> Script:
+    """Generate the script for a seed. ``between`` is the mean number of seconds between a source's runs."""
     rng = random.Random(f"soak {seed}")
-    orders = [order for source in range(SOURCES) for order in _orders(rng, source, seconds, between)]
-    return Script(seed, seconds, tuple(_strikes(rng, seconds)), tuple(sorted(orders, key=lambda order: order.at)))
+    orders = [order for source in range(SOURCES) for order in _draw_runs(rng, source, seconds, between)]
+    return Script(seed, seconds, tuple(_draw_faults(rng, seconds)), tuple(sorted(orders, key=lambda order: order.at)))
 
 
-def _strikes(rng: random.Random, seconds: float) -> Iterator[Strike]:
+def _draw_faults(rng: random.Random, seconds: float) -> Iterator[ScheduledFault]:
     first = rng.sample(_ALWAYS, len(_ALWAYS))
     at, pause = seconds * 0.05, min(_PAUSE, seconds * 0.9 / (len(first) + 1))
     while at < seconds * 0.95:
         what = first.pop() if first else rng.choices(tuple(_WEIGHTS), tuple(_WEIGHTS.values()))[0]
-        yield Strike(at, what, rng.randrange(WORKERS), _lasts(rng, what), _answer(rng))
+        yield ScheduledFault(at, what, rng.randrange(WORKERS), _draw_duration(rng, what), _draw_response_fault(rng))
         at += pause * rng.uniform(0.5, 1.5) if first else rng.expovariate(1 / pause)
 
 
-def _lasts(rng: random.Random, what: What) -> float:
+def _draw_duration(rng: random.Random, what: What) -> float:
     if what == "worker freeze":
-        # half of them beyond lease and membership
+        # Half of the freezes exceed the lease and the session.
         return rng.choice((rng.uniform(0.2, LEASE), max(LEASE, SESSION) + rng.uniform(1.0, 4.0)))
     if what == "broker freeze":
         return rng.uniform(1.0, SESSION * 1.5)
     return rng.uniform(0.1, 2.0)
 
 
-def _answer(rng: random.Random) -> FaultRule:
-    """One or a few lost answers in a row; or one that comes after the writer gave up, the write happening meanwhile."""
+def _draw_response_fault(rng: random.Random) -> FaultRule:
+    """Choose between a few lost responses and a write that responds after the timeout."""
     if rng.random() < 0.3:
         return FaultRule(answer=FaultAnswer.DROP, delay_before_write=REQUEST_TIMEOUT * rng.uniform(0.5, 1.1))
     return FaultRule(answer=rng.choice(_LOST), write=rng.choice((True, False)), count=rng.choice((1, 1, 2)))
 
 
-def _orders(rng: random.Random, source: int, seconds: float, between: float) -> Iterator[Order]:
+def _draw_runs(rng: random.Random, source: int, seconds: float, between: float) -> Iterator[ScheduledRun]:
     at, number = rng.uniform(0.0, 1.0), 0
     while at < seconds * 0.9:
-        yield Order(
+        yield ScheduledRun(
             at=at,
             source=source,
             binding=rng.randrange(BINDINGS),

@@ -1,4 +1,4 @@
-"""The sources of a soak: each commits its runs in order, through the product's own publisher, until it is told."""
+"""The soak test's sources, which publish their runs in order with the production publisher."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from aiokafka.errors import KafkaError
 
 from ledger.kafka.commit_message import Message, encode_commit
 from producers.runs.publish import CommitPublisher, PublishSettings
-from tests.resilience.faults.soak.plans import Committed
+from tests.resilience.faults.soak.plans import SavedRun
 from tests.resilience.faults.soak.script import Poison
-from tests.support.kafka.faults import AGAIN
+from tests.support.kafka.faults import RETRYABLE
 
 _POISON_WITHIN = 15.0
 
 
 @dataclass
 class Published:
-    """What was said to be committed: the list against which the end is checked."""
+    """The commits that were published, for the final check."""
 
-    runs: list[Committed] = field(default_factory=list)
+    runs: list[SavedRun] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
 
 
 async def commit_all(
-    runs: Sequence[Committed], settings: PublishSettings, published: Published, *, began: float
+    runs: Sequence[SavedRun], settings: PublishSettings, published: Published, *, began: float
 ) -> None:
-    """Commit the runs of one source at their times, or as soon after as the brokers take them."""
+    """Publish the runs of one source on schedule, waiting for the brokers if necessary."""
     async with CommitPublisher(settings) as publisher:
         for run in runs:
             await asyncio.sleep(max(0.0, began + run.order.at - time.monotonic()))
@@ -42,11 +42,11 @@ async def commit_all(
                 await _poison(settings, run, run.order.poison, published)
 
 
-async def _publish(publisher: CommitPublisher, run: Committed, published: Published) -> None:
+async def _publish(publisher: CommitPublisher, run: SavedRun, published: Published) -> None:
     while True:
         try:
             await publisher.publish(run.commit)
-        except AGAIN:
+        except RETRYABLE:
             published.counts["publications repeated because of an unknown answer"] += 1
             await asyncio.sleep(0.1)
         else:
@@ -54,8 +54,8 @@ async def _publish(publisher: CommitPublisher, run: Committed, published: Publis
             return
 
 
-async def _poison(settings: PublishSettings, run: Committed, poison: Poison, published: Published) -> None:
-    """Send what is no commit, until a broker has it; how often it got onto the topic is asked of the topic."""
+async def _poison(settings: PublishSettings, run: SavedRun, poison: Poison, published: Published) -> None:
+    """Publish an invalid message at least once."""
     key, value, headers = poisoned(encode_commit(run.commit), poison)
     while True:
         producer = AIOKafkaProducer(bootstrap_servers=settings.brokers, request_timeout_ms=5000)
@@ -72,7 +72,7 @@ async def _poison(settings: PublishSettings, run: Committed, poison: Poison, pub
 
 
 def poisoned(message: Message, poison: Poison) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes]]]:
-    """A message that was made no commit."""
+    """Corrupt a commit message."""
     headers = list(message.headers)
     match poison:
         case "not json":

@@ -1,4 +1,4 @@
-"""The worker processes of a soak: ``apply-ledger work``, killed, frozen and stopped from outside, and started again."""
+"""The soak test's ``apply-ledger work`` processes."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from pathlib import Path
 
 from scripts.paths import ROOT
 from tests.resilience.faults.facts import Freeze
-from tests.resilience.faults.soak.script import Strike
+from tests.resilience.faults.soak.script import ScheduledFault
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _STOPS_WITHIN = 60.0
 
 
 class WorkerProcess:
-    """One place for a worker: there is a process in it, or soon will be again."""
+    """A worker that is restarted whenever it exits."""
 
     def __init__(self, name: str, environment: Mapping[str, str], folder: Path) -> None:
         self.name = name
@@ -36,7 +36,7 @@ class WorkerProcess:
         self._began_at = 0
 
     def start(self) -> None:
-        """Start the program; what it says goes to the end of its log."""
+        """Start the worker, appending its output to its log."""
         with self.log.open("ab") as log:
             self._began_at = log.tell()
             self._process = subprocess.Popen(
@@ -50,10 +50,10 @@ class WorkerProcess:
             )
         self.counts["workers started"] += 1
 
-    async def strike(self, strike: Strike, rng: random.Random) -> None:
-        """Carry a strike out; two that meet come one after the other."""
+    async def inject(self, strike: ScheduledFault, rng: random.Random) -> None:
+        """Inject a fault. Concurrent faults are serialised."""
         async with self._busy:
-            self.look()
+            self.restart_if_exited()
             match strike.what:
                 case "worker freeze":
                     await self._freeze(strike.lasts)
@@ -66,22 +66,22 @@ class WorkerProcess:
                     self.start()
             self.counts[strike.what] += 1
 
-    def look(self) -> None:
-        """Start it again where it ended by itself, as a supervisor would."""
+    def restart_if_exited(self) -> None:
+        """Restart the worker if it has exited, as a supervisor would."""
         process = self._process
         if process is not None and process.poll() is not None:
             self.counts["workers that ended by themselves"] += 1
             self.start()
 
     async def watch(self) -> None:
-        """Look now and then, until this is cancelled."""
+        """Supervise the worker until cancelled."""
         while True:
             if not self._busy.locked():
-                self.look()
+                self.restart_if_exited()
             await asyncio.sleep(1.0)
 
     async def stop(self) -> None:
-        """SIGTERM; it must end by itself, in a bounded time, with 0."""
+        """Send SIGTERM and check that the worker exits with status 0 in time."""
         process = self._running()
         process.terminate()
         try:
@@ -90,12 +90,12 @@ class WorkerProcess:
             self.wrong.append(f"{self.name} did not end within {_STOPS_WITHIN:g} s of its SIGTERM")
             await self._kill()
             return
-        # a process that was only starting has nothing to hand over, and may die of the signal
-        if status != 0 and not (status == -signal.SIGTERM and not self._serves()):
+        # A process that is still starting may die from the signal.
+        if status != 0 and not (status == -signal.SIGTERM and not self._is_serving()):
             self.wrong.append(f"{self.name} ended with {status} after its SIGTERM")
 
     def clean_up(self) -> None:
-        """Leave no process behind, and no defect in the log unseen."""
+        """Kill the process and check its log for internal errors."""
         if self._process is not None and self._process.poll() is None:
             self._process.kill()
             self._process.wait()
@@ -118,8 +118,8 @@ class WorkerProcess:
         process.kill()
         await asyncio.to_thread(process.wait)
 
-    def _serves(self) -> bool:
-        """Whether the process that was started last has said that it serves."""
+    def _is_serving(self) -> bool:
+        """Return whether the current process has logged that it is serving."""
         with self.log.open("rb") as log:
             log.seek(self._began_at)
             return b"serving " in log.read()

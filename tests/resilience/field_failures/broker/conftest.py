@@ -1,4 +1,4 @@
-"""A topic of the real broker for each test, and a ledger to take commits into."""
+"""A new Kafka topic and ledger for each test."""
 
 from __future__ import annotations
 

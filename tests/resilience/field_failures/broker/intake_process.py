@@ -1,4 +1,4 @@
-"""An intake in a process of its own that is killed behind its Nth message: ``SETTINGS DSN N``."""
+"""An intake process that kills itself after N messages, or never if N is 0. Arguments: ``SETTINGS DSN N``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""FF27: a message that is no commit is recorded with where it came from, and the next one is taken."""
+"""FF27: an invalid message is recorded with its location and does not block the topic."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ pytestmark = [pytest.mark.integration, pytest.mark.broker]
 MARK = "a-word-of-the-payload"
 
 
-def good(number: int) -> PlanCommit:
+def valid_commit(number: int) -> PlanCommit:
     return make_commit(f"20261129T1900-{number:08x}", f"{number:064x}")
 
 
 def raw(commit: PlanCommit, **fields: Any) -> RawMessage:
-    """The message of a commit, with fields of its body replaced; None takes one away."""
+    """Encode a commit with some body fields replaced. None removes a field."""
     message = encode_commit(commit)
     document = json.loads(message.value) | fields
     document = {name: value for name, value in document.items() if value is not None or name == "ledger_position"}
     return (message.key, json.dumps(document, sort_keys=True, separators=(",", ":")).encode(), message.headers)
 
 
-def other_headers(message: Message, **headers: str | None) -> RawMessage:
-    """The same message; a header with another text, or without it where that is None."""
+def replace_headers(message: Message, **headers: str | None) -> RawMessage:
+    """Copy a message with some headers replaced. None removes a header."""
     kept = [(name, value) for name, value in message.headers if name not in headers]
     return (message.key, message.value, [*kept, *((name, text.encode()) for name, text in headers.items() if text)])
 
 
-BASE = encode_commit(good(99))
+BASE = encode_commit(valid_commit(99))
 BAD: dict[str, tuple[str, RawMessage]] = {
     "no JSON": ("MessageNotJsonError", (BASE.key, f"{MARK}{{".encode(), BASE.headers)),
     "invalid UTF-8": ("MessageNotJsonError", (BASE.key, b'{"\xff":1}', BASE.headers)),
@@ -54,27 +54,27 @@ BAD: dict[str, tuple[str, RawMessage]] = {
     "no body": ("TombstoneMessageError", (BASE.key, None, BASE.headers)),
     "an empty body": ("MessageNotJsonError", (BASE.key, b"", BASE.headers)),
     "too long": ("MessageTooLargeError", (BASE.key, b" " * 300_000, BASE.headers)),
-    "an unknown version": ("UnknownMessageVersionError", other_headers(BASE, ce_type="apply-ledger.plan-commit.v2")),
-    "other CloudEvents": ("UnknownMessageVersionError", other_headers(BASE, ce_specversion="2.0")),
-    "no version": ("MissingHeaderError", other_headers(BASE, ce_type=None)),
+    "an unknown version": ("UnknownMessageVersionError", replace_headers(BASE, ce_type="apply-ledger.plan-commit.v2")),
+    "other CloudEvents": ("UnknownMessageVersionError", replace_headers(BASE, ce_specversion="2.0")),
+    "no version": ("MissingHeaderError", replace_headers(BASE, ce_type=None)),
     "two versions": ("MissingHeaderError", (BASE.key, BASE.value, [*BASE.headers, ("ce_type", b"x")])),
-    "no run id": ("InvalidCommitError", raw(good(99), run_id=None)),
-    "a count as text": ("InvalidCommitError", raw(good(99), operations_count="3")),
-    "a field too many": ("InvalidCommitError", raw(good(99), **{MARK: MARK})),
-    "another run's checksum": ("ContradictoryMessageError", raw(good(99), plan_checksum="e" * 64)),
-    "another id": ("ContradictoryMessageError", other_headers(BASE, ce_id="00000000-0000-4000-8000-000000000000")),
+    "no run id": ("InvalidCommitError", raw(valid_commit(99), run_id=None)),
+    "a count as text": ("InvalidCommitError", raw(valid_commit(99), operations_count="3")),
+    "a field too many": ("InvalidCommitError", raw(valid_commit(99), **{MARK: MARK})),
+    "another run's checksum": ("ContradictoryMessageError", raw(valid_commit(99), plan_checksum="e" * 64)),
+    "another id": ("ContradictoryMessageError", replace_headers(BASE, ce_id="00000000-0000-4000-8000-000000000000")),
     "another key": ("ContradictoryMessageError", (b'["http://elsewhere:8000","main"]', BASE.value, BASE.headers)),
     "no key": ("ContradictoryMessageError", (None, BASE.value, BASE.headers)),
-    "a path that leads out": ("CommitLocationError", raw(good(99), artifact="../netbox/run")),
-    "an absolute path": ("CommitLocationError", raw(good(99), artifact="/etc")),
-    "a URL": ("CommitLocationError", raw(good(99), artifact="https://elsewhere/plan")),
-    "a position that no ledger has reached": ("UnknownPositionError", raw(good(99), ledger_position=10_000)),
+    "a path that leads out": ("CommitLocationError", raw(valid_commit(99), artifact="../netbox/run")),
+    "an absolute path": ("CommitLocationError", raw(valid_commit(99), artifact="/etc")),
+    "a URL": ("CommitLocationError", raw(valid_commit(99), artifact="https://elsewhere/plan")),
+    "a position that no ledger has reached": ("UnknownPositionError", raw(valid_commit(99), ledger_position=10_000)),
 }
 
 
-def elsewhere() -> RawMessage:
+def undeclared_message() -> RawMessage:
     binding = DestinationBinding(url="http://elsewhere.example:8000", branch="main")
-    message = encode_commit(good(99).model_copy(update={"binding": binding}))
+    message = encode_commit(valid_commit(99).model_copy(update={"binding": binding}))
     return (message.key, message.value, message.headers)
 
 
@@ -88,20 +88,20 @@ async def refusals(dsns: dict[str, str]) -> list[Any]:
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_ff27_each_message_that_is_no_commit_is_recorded_and_the_next_one_is_taken(
+async def test_ff27_invalid_messages_are_recorded_and_skipped(
     topic: CommitTopic,
     inbox: Ledger,
     postgres18_ledger_dsns: dict[str, str],
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    bad = [*BAD.values(), ("UndeclaredBindingError", elsewhere())]
+    bad = [*BAD.values(), ("UndeclaredBindingError", undeclared_message())]
     messages: list[Message | RawMessage] = []
     for number, (_, message) in enumerate(bad):
-        messages += [message, encode_commit(good(number))]
+        messages += [message, encode_commit(valid_commit(number))]
     await topic.put(messages)
     taker = MessageHandler(inbox, [BINDING])
 
-    await topic.read_to_the_end(taker.handle)
+    await topic.consume_all(taker.handle)
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [row["offset"] for row in rows] == [2 * number for number in range(len(bad))]
@@ -110,21 +110,21 @@ async def test_ff27_each_message_that_is_no_commit_is_recorded_and_the_next_one_
     assert {(row["topic"], row["partition"]) for row in rows} == {(topic.name, 0)}
     binding_id = await inbox.register_binding(BINDING)
     assert [order.run_id for order in await inbox.list_open_commands(binding_id)] == [
-        good(n).run_id for n in range(len(bad))
+        valid_commit(n).run_id for n in range(len(bad))
     ]
     assert MARK not in capsys.readouterr().out + "".join(row["reason"] for row in rows)
 
 
 @pytest.mark.rules("G7", "G10")
-async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run_of_its_binding_ends(
+async def test_ff27_redelivered_invalid_message_is_recorded_once(
     topic: CommitTopic, inbox: Ledger, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    taken = good(1)
+    taken = valid_commit(1)
     await topic.put([encode_commit(taken), raw(taken, plan_checksum="e" * 64), BAD["no JSON"][1]])
     taker = MessageHandler(inbox, [BINDING])
 
     for group in ("first", "second", "third"):
-        await topic.read_to_the_end(taker.handle, group=group)
+        await topic.consume_all(taker.handle, group=group)
 
     assert [row["offset"] for row in await refusals(postgres18_ledger_dsns)] == [1, 2]
     binding_id = await inbox.register_binding(BINDING)
@@ -140,15 +140,15 @@ async def test_ff27_a_refused_message_that_comes_again_is_one_refusal_and_no_run
 
 
 @pytest.mark.rules("G7", "G10")
-async def test_ff27_a_commit_that_contradicts_what_is_recorded_is_refused_and_one_of_a_finished_run_is_no_news(
+async def test_ff27_conflicting_commit_is_refused_and_duplicate_ignored(
     topic: CommitTopic, inbox: Ledger, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    taken = good(1)
+    taken = valid_commit(1)
     other_policy = taken.model_copy(update={"policy": Policy(on_unknown="converge")})
     other_plan = make_commit(taken.run_id, "e" * 64)
     await topic.put_commits([taken, other_policy, other_plan, taken])
 
-    await topic.read_to_the_end(MessageHandler(inbox, [BINDING]).handle)
+    await topic.consume_all(MessageHandler(inbox, [BINDING]).handle)
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [(row["offset"], parse_refusal_code(row["reason"])) for row in rows] == [
@@ -159,7 +159,7 @@ async def test_ff27_a_commit_that_contradicts_what_is_recorded_is_refused_and_on
 
 
 class Broken(Ledger):
-    """A ledger behind a program that fails at one commit."""
+    """A ledger that raises an unexpected error for one commit."""
 
     def __init__(self, whole: Ledger, at: str) -> None:
         super().__init__(whole._session)
@@ -172,22 +172,22 @@ class Broken(Ledger):
 
 
 @pytest.mark.rules("G10")
-async def test_ff27_a_defect_at_one_message_is_recorded_without_its_text_and_the_next_one_is_taken(
+async def test_ff27_internal_error_is_recorded_without_its_text(
     topic: CommitTopic, inbox: Ledger, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    await topic.put_commits([good(1), good(2), good(3)])
+    await topic.put_commits([valid_commit(1), valid_commit(2), valid_commit(3)])
 
-    await topic.read_to_the_end(MessageHandler(Broken(inbox, good(2).run_id), [BINDING]).handle)
+    await topic.consume_all(MessageHandler(Broken(inbox, valid_commit(2).run_id), [BINDING]).handle)
 
     (row,) = await refusals(postgres18_ledger_dsns)
     assert (row["offset"], parse_refusal_code(row["reason"])) == (1, "IntakeDefectError")
     assert MARK not in row["reason"]
     runs = [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
-    assert runs == [good(1).run_id, good(3).run_id]
+    assert runs == [valid_commit(1).run_id, valid_commit(3).run_id]
 
 
 @pytest.mark.rules("G8", "G10")
-async def test_ff27_another_message_in_the_place_of_a_refused_one_is_an_alarm(inbox: Ledger) -> None:
+async def test_ff27_reused_offset_records_each_distinct_message(inbox: Ledger) -> None:
     taker = MessageHandler(inbox, [BINDING])
     place = MessageLocation("plan-commits", 0, 2**31 + 1)
 
@@ -199,10 +199,10 @@ async def test_ff27_another_message_in_the_place_of_a_refused_one_is_an_alarm(in
         assert await taker.handle(message(body)) is None
         assert hashlib.sha256(body).hexdigest() in (await inbox.get_message_refusal(place, body) or "")
     assert [event.kind async for event in inbox.iter_events(binding_id)] == ["plan.refused"] * 2
-    assert await inbox.get_message_refusal(place, good(1).canonical_bytes()) is None
+    assert await inbox.get_message_refusal(place, valid_commit(1).canonical_bytes()) is None
 
 
-def test_ff27_every_class_of_refused_message_is_among_these_cases() -> None:
+def test_ff27_cases_cover_every_message_error() -> None:
     from consumers.intake import errors
     from ledger.kafka import commit_message
 

@@ -1,4 +1,4 @@
-"""FF30: an apply that outlasts every limit of the group, with rebalances in the middle: each operation is sent once."""
+"""FF30: rebalances and consumer group timeouts do not affect a long apply."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def publish(topic: CommitTopic, writer: RealWriter, names: int) -> None:
 
 
 @pytest.mark.rules("G2", "G7")
-async def test_ff30_rebalances_in_the_middle_of_a_long_apply_change_nothing(
+async def test_ff30_rebalance_during_apply_repeats_nothing(
     topic: CommitTopic, writer: RealWriter, sandbox: RunningSandbox
 ) -> None:
     sandbox.faults.add(FaultRule(delay_before_write=0.1, branch=writer.branch, count=None))
@@ -48,12 +48,12 @@ async def test_ff30_rebalances_in_the_middle_of_a_long_apply_change_nothing(
     stop = asyncio.Event()
     applying = asyncio.create_task(writer.writer().run_until(stop))
 
-    async with topic.reading(taker.handle):
+    async with topic.run_intake(taker.handle):
         await publish(topic, writer, 30)
         await until(lambda: len(writer.sent()) >= 3)
-        for _ in range(2):  # each comes and goes: two rebalances while the apply runs
+        for _ in range(2):  # Each member causes a rebalance when it joins and when it leaves.
             before = len(writer.sent())
-            async with topic.reading(taker.handle):
+            async with topic.run_intake(taker.handle):
                 await until(lambda before=before: len(writer.sent()) >= before + 5)  # type: ignore[misc]  # bound early
 
         async def ended() -> bool:
@@ -69,7 +69,7 @@ async def test_ff30_rebalances_in_the_middle_of_a_long_apply_change_nothing(
 
 @pytest.mark.rules("G2", "G7")
 @pytest.mark.parametrize("error", [CommitFailedError, IllegalStateError, TimeoutError])
-async def test_ff30_an_offset_that_cannot_be_committed_neither_ends_the_intake_nor_repeats_applied_work(
+async def test_ff30_failed_offset_commit_repeats_no_work(
     error: type[Exception], topic: CommitTopic, writer: RealWriter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole = AIOKafkaConsumer.commit
@@ -84,12 +84,12 @@ async def test_ff30_an_offset_that_cannot_be_committed_neither_ends_the_intake_n
     monkeypatch.setattr(AIOKafkaConsumer, "commit", failing)
     taker = MessageHandler(writer.ledger, [writer.binding])
     await publish(topic, writer, 3)
-    async with topic.reading(taker.handle):
+    async with topic.run_intake(taker.handle):
         await until(lambda: bool(failed))
     await writer.writer().drain(RUN, by="grace")
 
-    await topic.read_to_the_end(taker.handle)  # the same message again, of a run that is finished by now
-    assert await topic.committed() == 1
+    await topic.consume_all(taker.handle)  # Redeliver the commit of the finished run.
+    assert await topic.get_committed_offset() == 1
 
     assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 0
     assert await writer.outcomes(RUN) == [(ordinal, "applied", 1) for ordinal in range(3)]
@@ -97,13 +97,11 @@ async def test_ff30_an_offset_that_cannot_be_committed_neither_ends_the_intake_n
 
 
 @pytest.mark.rules("G7")
-async def test_ff30_two_groups_on_one_topic_make_one_order_of_each_commit(
-    topic: CommitTopic, writer: RealWriter
-) -> None:
+async def test_ff30_two_groups_create_one_command_per_commit(topic: CommitTopic, writer: RealWriter) -> None:
     await publish(topic, writer, 2)
     taker = MessageHandler(writer.ledger, [writer.binding])
 
-    await asyncio.gather(*(topic.read_to_the_end(taker.handle, group=group) for group in ("one", "two")))
+    await asyncio.gather(*(topic.consume_all(taker.handle, group=group) for group in ("one", "two")))
 
     (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
     assert (order.kind, order.run_id) == ("commit", RUN)

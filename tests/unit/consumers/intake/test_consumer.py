@@ -1,4 +1,4 @@
-"""A group that never committed asks where the topic begins, and asks again where nobody says."""
+"""The start position of a consumer group that has no committed offsets."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ PARTITION = TopicPartition("plan-commits", 0)
 SETTINGS = IntakeSettings(brokers="127.0.0.1:1", retry_wait=0.001)
 
 
-class BeginningClient:
-    """A client of a group without offsets; the first question where the topic begins goes wrong."""
+class FlakyConsumer:
+    """A consumer without offsets whose first ``beginning_offsets`` call fails."""
 
     def __init__(self, trouble: BaseException, stop: asyncio.Event) -> None:
         self.trouble: BaseException | None = trouble
@@ -34,13 +34,13 @@ class BeginningClient:
         self.position: int | None = None
 
     def subscribe(self, topics: list[str], listener: Any) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     async def start(self) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     async def stop(self) -> None:
-        """Nothing to do."""
+        """Do nothing."""
 
     def assignment(self) -> set[TopicPartition]:
         return {PARTITION}
@@ -65,28 +65,26 @@ class BeginningClient:
         self.position = offset
 
 
-async def begun(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> int | None:
+async def find_start_offset(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> int | None:
     stop = asyncio.Event()
-    client = BeginningClient(trouble, stop)
+    client = FlakyConsumer(trouble, stop)
     monkeypatch.setattr(reading, "AIOKafkaConsumer", lambda **_options: client)
     monkeypatch.setattr(reading, "fetch_topic_id", AsyncMock(return_value="topic-id"))
 
-    async def take(message: Any) -> None:
+    async def handle(message: Any) -> None:
         raise AssertionError(message)
 
     async with asyncio.timeout(30):
-        await Intake(SETTINGS, take).run_until(stop)
+        await Intake(SETTINGS, handle).run_until(stop)
     return client.position
 
 
 @pytest.mark.rules("G10")
 @pytest.mark.parametrize("trouble", [KafkaTimeoutError(), RequestTimedOutError(), IllegalStateError(), TimeoutError()])
-async def test_g10_brokers_that_go_away_before_the_first_message_are_asked_again(
-    trouble: BaseException, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert await begun(trouble, monkeypatch) == 7
+async def test_g10_start_offset_lookup_is_retried(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert await find_start_offset(trouble, monkeypatch) == 7
 
 
-async def test_what_does_not_pass_ends_the_intake(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_permanent_error_stops_intake(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(GroupAuthorizationFailedError):
-        await begun(GroupAuthorizationFailedError(), monkeypatch)
+        await find_start_offset(GroupAuthorizationFailedError(), monkeypatch)

@@ -1,4 +1,4 @@
-"""The id of a binding is asked for once, and again where the ledger does not know it any more."""
+"""Batching of commit messages and caching of binding ids."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.ledgers.store import BINDING, make_commit
 
 
 class _Inbox:
-    """A ledger that can be made anew, with other ids."""
+    """A fake ledger that can be re-created with different binding ids."""
 
     def __init__(self) -> None:
         self.id = 1
@@ -67,7 +67,7 @@ def _messages(count: int) -> Sequence[ReceivedMessage]:
 
 
 @pytest.mark.rules("G7", "G10")
-async def test_g10_a_ledger_that_was_made_anew_takes_what_comes() -> None:
+async def test_g10_binding_id_is_refreshed_after_ledger_is_recreated() -> None:
     inbox = _Inbox()
     taker = MessageHandler(inbox, [BINDING])
     first, second, third, fourth = _messages(4)
@@ -81,7 +81,7 @@ async def test_g10_a_ledger_that_was_made_anew_takes_what_comes() -> None:
 
 
 @pytest.mark.rules("G7", "G10")
-async def test_g10_commits_of_one_destination_are_taken_in_one_call_and_in_their_order() -> None:
+async def test_g10_batch_is_submitted_in_one_ordered_call() -> None:
     inbox = _Inbox()
     receipts = await MessageHandler(inbox, [BINDING]).handle_batch(_messages(5))
     assert (inbox.together, inbox.taken) == ([5], [f"run-{number}" for number in range(5)])
@@ -90,7 +90,7 @@ async def test_g10_commits_of_one_destination_are_taken_in_one_call_and_in_their
 
 @pytest.mark.rules("G10")
 @pytest.mark.parametrize("how", ["poison", "conflict", "made anew"])
-async def test_g10_where_one_speaks_against_it_each_is_taken_alone(how: str) -> None:
+async def test_g10_batch_with_invalid_message_is_split(how: str) -> None:
     inbox, messages = _Inbox(), list(_messages(4))
     taker = MessageHandler(inbox, [BINDING])
     await taker.handle(messages.pop(0))
@@ -107,23 +107,23 @@ async def test_g10_where_one_speaks_against_it_each_is_taken_alone(how: str) -> 
 
 
 @pytest.mark.rules("G10")
-async def test_g10_a_ledger_that_is_away_is_no_fault_of_the_messages() -> None:
+async def test_g10_unavailable_ledger_refuses_no_message() -> None:
     inbox = _Inbox()
 
     async def away(binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         raise LedgerUnavailableError(checked="x", expected="x", found="x", next_action="x")
 
-    inbox.submit_commits = away  # type: ignore[method-assign]  # the ledger is away from here on
+    inbox.submit_commits = away  # type: ignore[method-assign]
     with pytest.raises(LedgerUnavailableError):
         await MessageHandler(inbox, [BINDING]).handle_batch(_messages(2))
     assert (inbox.taken, inbox.refused) == ([], [])
 
 
 @pytest.mark.rules("G10")
-async def test_g10_many_single_takes_of_a_slow_ledger_do_not_look_like_one_that_hangs() -> None:
-    """Each answers within the time that one may last; only all of them together last longer."""
+async def test_g10_slow_split_batch_sends_heartbeats() -> None:
+    """Each call is within the limit, but their sum is not."""
     inbox, now, silent = _Inbox(), 0.0, []
-    inbox.conflicts.add("run-0")  # so that they are taken one by one
+    inbox.conflicts.add("run-0")  # Forces the batch to be split.
     submit = inbox.submit_commit
 
     async def slowly(binding_id: int, commit: PlanCommit) -> Receipt:
@@ -132,7 +132,7 @@ async def test_g10_many_single_takes_of_a_slow_ledger_do_not_look_like_one_that_
         silent.append(intake.silent_for)
         return await submit(binding_id, commit)
 
-    inbox.submit_commit = slowly  # type: ignore[method-assign]  # every answer takes its time from here on
+    inbox.submit_commit = slowly  # type: ignore[method-assign]
     taker = MessageHandler(inbox, [BINDING])
 
     async def together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
@@ -147,29 +147,29 @@ async def test_g10_many_single_takes_of_a_slow_ledger_do_not_look_like_one_that_
 
 @pytest.mark.rules("G10")
 @pytest.mark.parametrize(
-    ("raised", "level", "told"),
+    ("raised", "level", "expected"),
     [
         (CommitConflictError(checked="x", expected="x", found="x", next_action="x"), "info", "one is refused"),
         (TypeError("a column too few"), "error", "a defect"),
     ],
 )
-async def test_g10_why_messages_are_taken_one_by_one_is_told(raised: Exception, level: str, told: str) -> None:
+async def test_g10_split_reason_is_logged(raised: Exception, level: str, expected: str) -> None:
     inbox = _Inbox()
 
     async def fails(binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         raise raised
 
-    inbox.submit_commits = fails  # type: ignore[method-assign]  # it cannot take several from here on
+    inbox.submit_commits = fails  # type: ignore[method-assign]
     with capture_logs() as logs:
         assert None not in await MessageHandler(inbox, [BINDING]).handle_batch(_messages(3))
     (line,) = logs
     assert (line["log_level"], line["place"]) == (level, "commits/0/0")
-    assert told in line["event"]
+    assert expected in line["event"]
     assert bool(line.get("exc_info")) is (level == "error")
 
 
 @pytest.mark.rules("G10")
-async def test_g10_messages_of_two_destinations_are_taken_alone_and_that_is_told() -> None:
+async def test_g10_batch_with_two_destinations_is_split() -> None:
     inbox = _Inbox()
     other = BINDING.model_copy(update={"branch": "other"})
     message = encode_commit(make_commit("run-9", "9" * 64, binding=other))

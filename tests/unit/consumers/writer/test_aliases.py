@@ -1,4 +1,4 @@
-"""A destination under another of its declared names is the same destination, and no other one is."""
+"""Declared aliases of a destination."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import pytest
 
 from consumers.writer.state.errors import AliasRecordedError
 from ledger.core.binding import DestinationBinding
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import BINDING, tag
 
 ALIAS = DestinationBinding(url="http://10.0.0.5:8000/", branch="main")
 
 
 @pytest.mark.rules("G2", "A64")
-async def test_g02_a_plan_made_under_a_declared_alias_is_for_this_destination(bench: Bench) -> None:
+async def test_g02_plan_for_alias_is_accepted(bench: WriterHarness) -> None:
     bench.aliases = [ALIAS.normalised()]
     bench.commit([tag("a")], binding=ALIAS)
     assert (await bench.drain()).ending == "run.applied"
@@ -24,7 +24,7 @@ async def test_g02_a_plan_made_under_a_declared_alias_is_for_this_destination(be
     "planned",
     [ALIAS.model_copy(update={"branch": "other"}), DestinationBinding(url="http://10.0.0.6:8000", branch="main")],
 )
-async def test_an_alias_names_one_url_on_one_branch(bench: Bench, planned: DestinationBinding) -> None:
+async def test_alias_matches_exact_url_and_branch(bench: WriterHarness, planned: DestinationBinding) -> None:
     bench.aliases = [ALIAS.normalised()]
     bench.commit([tag("a")], binding=planned)
     outcome = await bench.drain()
@@ -33,7 +33,7 @@ async def test_an_alias_names_one_url_on_one_branch(bench: Bench, planned: Desti
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_destination_that_the_ledger_keeps_under_an_alias_is_not_claimed(bench: Bench) -> None:
+async def test_g02_alias_with_own_binding_blocks_claim(bench: WriterHarness) -> None:
     bench.aliases = [ALIAS.normalised()]
     bench.ledger.other_bindings = [ALIAS.normalised()]
     bench.commit([tag("a")])

@@ -1,4 +1,4 @@
-"""The loop: stored order, the durable mark, one outcome per operation, stop at the first that fails."""
+"""The apply loop: order, in-flight markers, outcomes and failures."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import refused, unknown
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import changed_tag, deleted_tag, tag
 
 
-def _bodies(bench: Bench, kind: str, run_id: str = "run-1") -> list[dict[str, Any]]:
-    return [json.loads(event.body) for event in bench.ledger.of_run(run_id) if event.kind == kind]
+def _bodies(bench: WriterHarness, kind: str, run_id: str = "run-1") -> list[dict[str, Any]]:
+    return [json.loads(event.body) for event in bench.ledger.list_run_events(run_id) if event.kind == kind]
 
 
-def _ids(bench: Bench, kind: str, run_id: str = "run-1") -> list[str | None]:
-    return [event.operation_id for event in bench.ledger.of_run(run_id) if event.kind == kind]
+def _ids(bench: WriterHarness, kind: str, run_id: str = "run-1") -> list[str | None]:
+    return [event.operation_id for event in bench.ledger.list_run_events(run_id) if event.kind == kind]
 
 
 @pytest.mark.rules("P1", "P110", "P113", "P120", "G3")
-async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(bench: Bench) -> None:
+async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(bench: WriterHarness) -> None:
     operations = bench.commit([tag("zeta"), tag("alpha"), changed_tag("mid", "id-7", description="x")])
     outcome = await bench.drain()
     planned = [operation.operation_id for operation in operations]
@@ -43,15 +43,15 @@ async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(
     assert outcome.exit_code is ExitCode.DONE
     assert bench.destination.received == planned
     assert _ids(bench, "operation.applied") == planned
-    assert [event.ordinal for event in bench.ledger.of_run("run-1") if event.operation_id] == [0, 1, 2]
+    assert [event.ordinal for event in bench.ledger.list_run_events("run-1") if event.operation_id] == [0, 1, 2]
     ended = bench.ledger.body("run.applied")
     assert (ended["applied"], ended["skipped"], ended["not_attempted"]) == (3, 0, 0)
     assert ended["failed_operation"] is None
-    assert bench.ledger.state_of(bench.ledger.orders[0]) == "done"
+    assert bench.ledger.get_state(bench.ledger.orders[0]) == "done"
 
 
 @pytest.mark.rules("G4", "P124")
-async def test_g04_the_operation_in_flight_is_durable_before_its_request(bench: Bench) -> None:
+async def test_g04_marker_is_durable_before_request(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     marks: list[InFlight | None] = []
 
@@ -66,7 +66,7 @@ async def test_g04_the_operation_in_flight_is_durable_before_its_request(bench: 
 
 
 @pytest.mark.rules("P119", "P103")
-async def test_run_started_stands_before_the_first_request(bench: Bench) -> None:
+async def test_run_started_precedes_first_request(bench: WriterHarness) -> None:
     (operation,) = bench.commit([tag("a")])
     seen: list[str] = []
 
@@ -80,7 +80,7 @@ async def test_run_started_stands_before_the_first_request(bench: Bench) -> None
 
 
 @pytest.mark.rules("G4")
-async def test_g04_outcome_and_next_mark_travel_in_one_append(bench: Bench) -> None:
+async def test_g04_outcome_and_next_marker_share_one_append(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b"), tag("c")])
     await bench.drain()
     assert bench.ledger.appends == [
@@ -93,7 +93,7 @@ async def test_g04_outcome_and_next_mark_travel_in_one_append(bench: Bench) -> N
 
 
 @pytest.mark.rules("P111", "P115", "P145", "P146", "P147", "P148", "P149", "A28")
-async def test_g03_deletes_are_recorded_and_never_dispatched(bench: Bench) -> None:
+async def test_g03_deletes_are_recorded_and_never_dispatched(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), deleted_tag("x"), deleted_tag("y"), tag("b"), deleted_tag("z")])
     with capture_logs() as logs:
         outcome = await bench.drain()
@@ -113,7 +113,7 @@ async def test_g03_deletes_are_recorded_and_never_dispatched(bench: Bench) -> No
 
 
 @pytest.mark.rules("P111")
-async def test_many_consecutive_deletes_share_appends_of_bounded_size(bench: Bench) -> None:
+async def test_many_consecutive_deletes_share_appends_of_bounded_size(bench: WriterHarness) -> None:
     bench.commit([deleted_tag(f"gone-{number}") for number in range(1203)])
     outcome = await bench.drain()
     assert outcome.ending == "run.applied"
@@ -124,14 +124,14 @@ async def test_many_consecutive_deletes_share_appends_of_bounded_size(bench: Ben
 
 
 @pytest.mark.rules("P121")
-async def test_an_empty_plan_is_a_successful_no_op(bench: Bench) -> None:
+async def test_an_empty_plan_is_a_successful_no_op(bench: WriterHarness) -> None:
     bench.commit([])
     assert (await bench.drain()).ending == "run.applied"
     assert bench.ledger.kinds("run-1") == ["run.started", "run.applied"]
 
 
 @pytest.mark.rules("P65", "P66", "P112", "P127", "P132", "P135", "P136", "P137", "G3", "G5")
-async def test_g05_a_refusal_before_the_send_stops_the_run_as_failed_and_unwritten(bench: Bench) -> None:
+async def test_g05_rejection_before_send_fails_run(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c"), tag("d")])
     bench.destination.answers = {operations[1].operation_id: [refused()]}
     outcome = await bench.drain()
@@ -156,7 +156,7 @@ async def test_g05_a_refusal_before_the_send_stops_the_run_as_failed_and_unwritt
 
 
 @pytest.mark.rules("P127", "P128", "P129", "P130", "P131", "P134", "G5")
-async def test_g05_a_lost_answer_stops_the_run_as_interrupted_and_starts_settling(bench: Bench) -> None:
+async def test_g05_lost_response_interrupts_run_and_starts_settle_period(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
     bench.destination.answers = {operations[1].operation_id: [unknown(http_status=500, code="UNDEFINED_ERROR")]}
     outcome = await bench.drain()
@@ -174,7 +174,7 @@ async def test_g05_a_lost_answer_stops_the_run_as_interrupted_and_starts_settlin
 
 
 @pytest.mark.rules("G5")
-async def test_g05_a_request_that_never_left_is_unknown_but_needs_no_settling(bench: Bench) -> None:
+async def test_g05_unsent_request_has_no_settle_period(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [unknown(sent=False, found="connection refused")]}
     assert (await bench.drain()).ending == "run.interrupted"
@@ -184,7 +184,7 @@ async def test_g05_a_request_that_never_left_is_unknown_but_needs_no_settling(be
 
 @pytest.mark.rules("G6", "P113")
 @pytest.mark.parametrize("answer", ["", "  "])
-async def test_g06_a_blank_node_id_is_not_an_applied_operation(bench: Bench, answer: str) -> None:
+async def test_g06_blank_node_id_is_not_applied(bench: WriterHarness, answer: str) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [answer]}
     assert (await bench.drain()).ending == "run.interrupted"
@@ -192,7 +192,7 @@ async def test_g06_a_blank_node_id_is_not_an_applied_operation(bench: Bench, ans
 
 
 @pytest.mark.rules("G6")
-async def test_g06_a_destination_that_answers_nothing_has_not_applied(bench: Bench) -> None:
+async def test_g06_missing_node_id_is_not_applied(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
 
     async def nothing(operation: PlannedOperation) -> Any:
@@ -203,7 +203,7 @@ async def test_g06_a_destination_that_answers_nothing_has_not_applied(bench: Ben
 
 
 @pytest.mark.rules("G6")
-async def test_g06_an_update_that_answers_with_another_id_is_not_applied(bench: Bench) -> None:
+async def test_g06_update_returning_other_id_is_not_applied(bench: WriterHarness) -> None:
     operations = bench.commit([changed_tag("a", "id-1", description="x")])
     bench.destination.answers = {operations[0].operation_id: ["id-2"]}
     assert (await bench.drain()).ending == "run.interrupted"
@@ -211,7 +211,7 @@ async def test_g06_an_update_that_answers_with_another_id_is_not_applied(bench: 
 
 
 @pytest.mark.rules("G4", "G5")
-async def test_converge_repeats_the_same_operation_after_settling_and_records_each_attempt(bench: Bench) -> None:
+async def test_converge_retries_after_settle_period(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")], policy=Policy(on_unknown="converge"))
     dispatched_at: list[float] = []
 
@@ -226,14 +226,16 @@ async def test_converge_repeats_the_same_operation_after_settling_and_records_ea
     bench.destination.answers = {operations[0].operation_id: [note, write]}
     assert (await bench.drain()).ending == "run.applied"
     attempts = [
-        (e.kind, e.attempt) for e in bench.ledger.of_run("run-1") if e.operation_id == operations[0].operation_id
+        (e.kind, e.attempt)
+        for e in bench.ledger.list_run_events("run-1")
+        if e.operation_id == operations[0].operation_id
     ]
     assert attempts == [("operation.unknown", 1), ("operation.applied", 2)]
     assert dispatched_at[1] - dispatched_at[0] >= 30
     assert any(progress.phase == "settling" and progress.seconds > 0 for progress in bench.shown)
 
 
-async def test_converge_is_bounded(bench: Bench) -> None:
+async def test_converge_is_bounded(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], policy=Policy(on_unknown="converge"))
     bench.destination.answers = {operations[0].operation_id: [unknown() for _ in range(9)]}
     bench.changes["max_converge_attempts"] = 3
@@ -242,7 +244,7 @@ async def test_converge_is_bounded(bench: Bench) -> None:
     assert len(_bodies(bench, "operation.unknown")) == 3
 
 
-async def test_stop_is_the_default_after_an_unknown_outcome(bench: Bench) -> None:
+async def test_stop_is_the_default_after_an_unknown_outcome(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [unknown()]}
     await bench.drain()
@@ -250,13 +252,15 @@ async def test_stop_is_the_default_after_an_unknown_outcome(bench: Bench) -> Non
 
 
 @pytest.mark.rules("P140", "P144")
-def test_operational_failures_are_a_short_named_list() -> None:
+def test_only_two_error_types_are_operational() -> None:
     assert (ProvenUnwrittenError, OutcomeUnknownError) == OPERATIONAL_FAILURES
 
 
 @pytest.mark.rules("P141", "P142", "G5")
 @pytest.mark.parametrize("defect", [TypeError("secret-ish text"), KeyError("x"), AssertionError()])
-async def test_g05_a_defect_propagates_after_it_was_recorded_as_unknown(bench: Bench, defect: Exception) -> None:
+async def test_g05_internal_error_is_recorded_as_unknown_and_propagates(
+    bench: WriterHarness, defect: Exception
+) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
     bench.destination.answers = {operations[1].operation_id: [defect]}
     with pytest.raises(type(defect)) as raised:
@@ -269,17 +273,17 @@ async def test_g05_a_defect_propagates_after_it_was_recorded_as_unknown(bench: B
     assert "secret-ish" not in json.dumps(body)
     assert len(bench.destination.received) == 2
     assert bench.ledger.in_flight is None
-    assert bench.ledger.state_of(bench.ledger.orders[0]) == "done"
+    assert bench.ledger.get_state(bench.ledger.orders[0]) == "done"
 
 
 @pytest.mark.rules("P114", "P147", "G3")
-async def test_g03_a_completed_run_whose_records_do_not_add_up_is_never_called_applied(bench: Bench) -> None:
+async def test_g03_outcome_mismatch_prevents_run_applied(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     lease = await bench.ledger.claim(1, owner="me", ttl=60, settle=0, body_host="here", body_process_id="me")
     keeper = LeaseKeeper(
         bench.ledger, lease, bench.settings, claim_sent_at=bench.ledger.clock(), clock=bench.ledger.clock
     )
-    # What no path of the program does: a success of an operation that the plan does not hold.
+    # Forge a success for an operation that is not in the plan.
     history = RunHistory("run-1", started=True, open=True, applied=["op_" + "0" * 16])
     application = ApplyLoop(
         operations=operations,
@@ -296,7 +300,7 @@ async def test_g03_a_completed_run_whose_records_do_not_add_up_is_never_called_a
 
 
 @pytest.mark.rules("P122", "P116")
-async def test_the_writer_leaves_the_artifact_root_as_it_was(bench: Bench) -> None:
+async def test_writer_does_not_modify_artifact_root(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     before = {path: path.read_bytes() for path in bench.root.rglob("*") if path.is_file()}
     await bench.drain()
@@ -304,7 +308,7 @@ async def test_the_writer_leaves_the_artifact_root_as_it_was(bench: Bench) -> No
     assert after == before
 
 
-async def test_ff19_an_answer_that_the_ledger_cannot_hold_is_escaped_and_recorded(bench: Bench) -> None:
+async def test_ff19_unstorable_response_is_escaped(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [unknown(found="bad \x00 and \ud800 text")]}
     assert (await bench.drain()).ending == "run.interrupted"

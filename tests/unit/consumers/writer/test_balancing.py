@@ -1,4 +1,4 @@
-"""Sharing bindings evenly: who takes a free one, who gives one up, and that nothing changes hands without end."""
+"""Load balancing decisions."""
 
 from __future__ import annotations
 
@@ -27,79 +27,79 @@ class Clock:
         return self.now
 
 
-def share(clock: Clock | None = None) -> LoadBalancer:
+def make_balancer(clock: Clock | None = None) -> LoadBalancer:
     return LoadBalancer(BINDINGS, TIMES, clock=clock or Clock())
 
 
-def other(held: int, *serves: DestinationBinding) -> OtherWorker:
+def make_peer(held: int, *serves: DestinationBinding) -> OtherWorker:
     return OtherWorker("other", frozenset(map(str, serves or BINDINGS)), held)
 
 
 @contextmanager
-def holding(mine: LoadBalancer, count: int) -> Iterator[None]:
+def holding(balancer: LoadBalancer, count: int) -> Iterator[None]:
     with ExitStack() as stack:
         for binding in BINDINGS[:count]:
-            stack.enter_context(mine.holding(binding))
+            stack.enter_context(balancer.holding(binding))
         yield
 
 
-def test_nothing_is_claimed_before_the_others_were_asked_for() -> None:
-    mine = share()
-    assert not mine.may_claim(BINDINGS[0])
-    mine.update([])
-    assert mine.may_claim(BINDINGS[0])
+def test_no_claim_before_first_heartbeat() -> None:
+    balancer = make_balancer()
+    assert not balancer.may_claim(BINDINGS[0])
+    balancer.update([])
+    assert balancer.may_claim(BINDINGS[0])
 
 
-def test_a_free_binding_is_left_to_whoever_holds_fewer_and_then_taken_by_any() -> None:
+def test_free_binding_is_reserved_during_grace_period() -> None:
     clock = Clock()
-    mine = share(clock)
-    with holding(mine, 2):
-        mine.update([other(1)])
-        assert not mine.may_claim(BINDINGS[3])
+    balancer = make_balancer(clock)
+    with holding(balancer, 2):
+        balancer.update([make_peer(1)])
+        assert not balancer.may_claim(BINDINGS[3])
         clock.now += TIMES.grace - 0.1
-        assert not mine.may_claim(BINDINGS[3])
+        assert not balancer.may_claim(BINDINGS[3])
         clock.now += 0.2
-        assert mine.may_claim(BINDINGS[3])
-        mine.update([other(2)])
-        assert mine.may_claim(BINDINGS[2])
-        mine.update([other(0, BINDINGS[0])])
-        assert mine.may_claim(BINDINGS[2]), "one that does not serve it is no reason to wait"
+        assert balancer.may_claim(BINDINGS[3])
+        balancer.update([make_peer(2)])
+        assert balancer.may_claim(BINDINGS[2])
+        balancer.update([make_peer(0, BINDINGS[0])])
+        assert balancer.may_claim(BINDINGS[2]), "one that does not serve it is no reason to wait"
 
 
 @pytest.mark.parametrize(("held", "others", "yields"), [(3, 1, True), (2, 1, False), (4, 4, False), (2, 0, True)])
-def test_a_binding_is_given_up_only_for_one_that_holds_two_fewer(held: int, others: int, yields: bool) -> None:
-    mine = share()
-    with holding(mine, held):
-        mine.update([other(others)])
-        assert mine.must_yield(BINDINGS[0]) is yields
+def test_yields_only_to_worker_with_two_fewer(held: int, others: int, yields: bool) -> None:
+    balancer = make_balancer()
+    with holding(balancer, held):
+        balancer.update([make_peer(others)])
+        assert balancer.must_yield(BINDINGS[0]) is yields
 
 
-def test_one_binding_is_given_up_between_two_words_of_the_others() -> None:
-    mine = share()
-    with holding(mine, 4):
-        mine.update([other(0)])
-        assert [mine.must_yield(binding) for binding in BINDINGS] == [True, False, False, False]
-        mine.update([other(0)])
-        assert mine.must_yield(BINDINGS[1])
+def test_yields_once_per_heartbeat() -> None:
+    balancer = make_balancer()
+    with holding(balancer, 4):
+        balancer.update([make_peer(0)])
+        assert [balancer.must_yield(binding) for binding in BINDINGS] == [True, False, False, False]
+        balancer.update([make_peer(0)])
+        assert balancer.must_yield(BINDINGS[1])
 
 
-def test_a_binding_that_nobody_took_is_kept_so_that_it_does_not_change_hands_without_end() -> None:
+def test_returned_binding_is_kept() -> None:
     clock = Clock()
-    mine = share(clock)
-    with holding(mine, 2):
-        mine.update([other(0)])
-        assert mine.must_yield(BINDINGS[0])
-    with holding(mine, 2):  # it came back
-        mine.update([other(0)])
-        assert not mine.must_yield(BINDINGS[0])
+    balancer = make_balancer(clock)
+    with holding(balancer, 2):
+        balancer.update([make_peer(0)])
+        assert balancer.must_yield(BINDINGS[0])
+    with holding(balancer, 2):  # No other worker claimed it.
+        balancer.update([make_peer(0)])
+        assert not balancer.must_yield(BINDINGS[0])
         clock.now += TIMES.keep_returned + 1
-        mine.update([other(0)])
-        assert mine.must_yield(BINDINGS[0])
+        balancer.update([make_peer(0)])
+        assert balancer.must_yield(BINDINGS[0])
 
 
-def test_a_lease_that_was_heard_of_is_not_tried_for_until_it_has_run_out_or_was_given_back() -> None:
+def test_leased_binding_is_not_claimed() -> None:
     clock = Clock()
-    mine = share(clock)
+    balancer = make_balancer(clock)
     row = BindingRow(
         id=1,
         url=BINDINGS[0].url,
@@ -114,18 +114,18 @@ def test_a_lease_that_was_heard_of_is_not_tried_for_until_it_has_run_out_or_was_
         in_flight=None,
         settle_for=0.0,
     )
-    mine.update([], [row])
-    assert (mine.may_claim(BINDINGS[0]), mine.may_claim(BINDINGS[1])) == (False, True)
+    balancer.update([], [row])
+    assert (balancer.may_claim(BINDINGS[0]), balancer.may_claim(BINDINGS[1])) == (False, True)
     clock.now += 60.0
-    assert mine.may_claim(BINDINGS[0])
-    mine.update([], [row])
-    assert not mine.may_claim(BINDINGS[0])
-    mine.update([], [])
-    assert mine.may_claim(BINDINGS[0])
+    assert balancer.may_claim(BINDINGS[0])
+    balancer.update([], [row])
+    assert not balancer.may_claim(BINDINGS[0])
+    balancer.update([], [])
+    assert balancer.may_claim(BINDINGS[0])
 
 
-async def test_a_ledger_that_is_away_costs_evenness_and_nothing_else() -> None:
-    class Away:
+async def test_unavailable_ledger_only_suspends_balancing() -> None:
+    class UnavailableRegistry:
         beats = 0
 
         async def send_heartbeat(self, worker_id: str, **_: object) -> list[OtherWorker]:
@@ -138,13 +138,13 @@ async def test_a_ledger_that_is_away_costs_evenness_and_nothing_else() -> None:
         async def remove_worker(self, worker_id: str) -> None:
             raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
 
-    register, stop = Away(), asyncio.Event()
-    mine = LoadBalancer(BINDINGS, TIMES.model_copy(update={"beat_interval": 0.001}))
-    task = asyncio.create_task(mine.run_until(register, stop))
+    register, stop = UnavailableRegistry(), asyncio.Event()
+    balancer = LoadBalancer(BINDINGS, TIMES.model_copy(update={"beat_interval": 0.001}))
+    task = asyncio.create_task(balancer.run_until(register, stop))
     await until(lambda: register.beats > 1)
-    assert mine.last_heartbeat is None
-    with holding(mine, 2):
-        assert mine.may_claim(BINDINGS[2])
-        assert not mine.must_yield(BINDINGS[0])
+    assert balancer.last_heartbeat is None
+    with holding(balancer, 2):
+        assert balancer.may_claim(BINDINGS[2])
+        assert not balancer.must_yield(BINDINGS[0])
     stop.set()
     await task

@@ -1,4 +1,4 @@
-"""How work on orders ends early: stops, interrupted commands, processes that are told to end, waiting for a run."""
+"""Stop commands, interrupts, shutdowns and waiting for a run."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_destination import refused, unknown
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G3", "P127")
-async def test_g03_a_stop_takes_effect_between_two_operations(bench: Bench) -> None:
+async def test_g03_a_stop_takes_effect_between_two_operations(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
 
-    async def order_stop(operation: PlannedOperation) -> str:
+    async def request_stop(operation: PlannedOperation) -> str:
         bench.ledger.stop("run-1", by="grace", reason="change window closed")
         return bench.destination.write(operation)
 
-    bench.destination.answers = {operations[0].operation_id: [order_stop]}
+    bench.destination.answers = {operations[0].operation_id: [request_stop]}
     outcome = await bench.drain()
     assert outcome.ending == "run.stopped"
     assert outcome.exit_code is ExitCode.INTERRUPTED
@@ -35,7 +35,7 @@ async def test_g03_a_stop_takes_effect_between_two_operations(bench: Bench) -> N
     assert bench.ledger.in_flight is None
 
 
-async def test_a_stop_that_is_there_is_obeyed_before_the_first_operation(bench: Bench) -> None:
+async def test_pending_stop_precedes_first_operation(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.ledger.stop("run-1")
     assert (await bench.drain()).ending == "run.stopped"
@@ -43,7 +43,7 @@ async def test_a_stop_that_is_there_is_obeyed_before_the_first_operation(bench: 
     assert bench.ledger.body("run.stopped")["last_ordinal"] is None
 
 
-async def test_a_stopped_run_is_resumed_where_it_stopped(bench: Bench) -> None:
+async def test_a_stopped_run_is_resumed_where_it_stopped(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     bench.ledger.stop("run-1")
     await bench.drain()
@@ -52,7 +52,7 @@ async def test_a_stopped_run_is_resumed_where_it_stopped(bench: Bench) -> None:
     assert bench.destination.received == [operation.operation_id for operation in operations]
 
 
-async def test_a_stop_while_an_operation_is_in_doubt_interrupts_the_run(bench: Bench) -> None:
+async def test_a_stop_while_an_operation_is_in_doubt_interrupts_the_run(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], policy=Policy(on_unknown="converge"))
 
     async def stop_and_fail(operation: PlannedOperation) -> str:
@@ -66,23 +66,23 @@ async def test_a_stop_while_an_operation_is_in_doubt_interrupts_the_run(bench: B
     assert [order.state for order in bench.ledger.orders] == ["done", "done"]
 
 
-async def test_a_stop_that_came_too_late_is_closed(bench: Bench) -> None:
+async def test_late_stop_is_closed(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.drain()
     late = bench.ledger.stop("run-1")
     bench.commit([tag("b")], run_id="run-2")
     assert (await bench.drain("run-2")).ending == "run.applied"
-    assert bench.ledger.state_of(late) == "done"
+    assert bench.ledger.get_state(late) == "done"
 
 
-async def test_later_commits_do_not_wait_for_a_stopped_run(bench: Bench) -> None:
+async def test_later_commits_do_not_wait_for_a_stopped_run(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], run_id="run-1")
     bench.commit([tag("b")], run_id="run-2")
     bench.destination.answers = {operations[0].operation_id: [refused()]}
     assert (await bench.drain("run-2")).ending == "run.applied"
 
 
-async def test_an_interrupted_command_stops_its_run_after_the_operation_in_flight(bench: Bench) -> None:
+async def test_an_interrupted_command_stops_its_run_after_the_operation_in_flight(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     interrupted = asyncio.Event()
 
@@ -98,23 +98,23 @@ async def test_an_interrupted_command_stops_its_run_after_the_operation_in_fligh
 
 
 @pytest.mark.parametrize("signal", ["interrupted", "leave"])
-async def test_a_command_that_is_told_to_end_leaves_the_run_of_somebody_else_open(bench: Bench, signal: str) -> None:
+async def test_signal_leaves_other_users_run_open(bench: WriterHarness, signal: str) -> None:
     operations = bench.commit([tag("a"), tag("b")], run_id="theirs")
     bench.commit([tag("c")], run_id="ours")
     told = asyncio.Event()
 
-    async def tell(operation: PlannedOperation) -> str:
+    async def send_signal(operation: PlannedOperation) -> str:
         told.set()
         return bench.destination.write(operation)
 
-    bench.destination.answers = {operations[0].operation_id: [tell]}
+    bench.destination.answers = {operations[0].operation_id: [send_signal]}
     outcome = await bench.drain("ours", **{signal: told})
     assert outcome.ending == "left_open"
     assert bench.ledger.kinds("theirs") == ["run.started", "operation.applied"]
     assert bench.ledger.kinds("ours") == []
 
 
-async def test_whoever_waits_for_a_run_refuses_nobody_elses_whose_files_are_on_another_host(bench: Bench) -> None:
+async def test_drain_does_not_refuse_run_from_another_host(bench: WriterHarness) -> None:
     bench.commit([tag("a")], run_id="theirs")
     bench.commit([tag("b")], run_id="ours")
     (bench.root / "sync" / "theirs").rename(bench.root / "sync" / "moved")
@@ -127,7 +127,7 @@ async def test_whoever_waits_for_a_run_refuses_nobody_elses_whose_files_are_on_a
 
 
 @pytest.mark.rules("G4")
-async def test_a_process_told_to_end_finishes_its_operation_and_leaves_the_run_open(bench: Bench) -> None:
+async def test_shutdown_finishes_operation_and_leaves_run_open(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     leave = asyncio.Event()
 
@@ -144,7 +144,7 @@ async def test_a_process_told_to_end_finishes_its_operation_and_leaves_the_run_o
     assert bench.destination.received == [operation.operation_id for operation in operations]
 
 
-async def test_leaving_while_an_operation_settles_keeps_its_doubt_for_the_successor(bench: Bench) -> None:
+async def test_shutdown_during_settle_period_keeps_operation_in_doubt(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], policy=Policy(on_unknown="converge"))
     leave = asyncio.Event()
 
@@ -155,11 +155,11 @@ async def test_leaving_while_an_operation_settles_keeps_its_doubt_for_the_succes
     bench.destination.answers = {operations[0].operation_id: [end]}
     assert (await bench.drain(leave=leave)).ending == "left_open"
     assert (await bench.drain()).ending == "run.applied"
-    attempts = [e.attempt for e in bench.ledger.of_run("run-1") if e.operation_id]
+    attempts = [e.attempt for e in bench.ledger.list_run_events("run-1") if e.operation_id]
     assert attempts == [1, 2]
 
 
-async def test_draining_for_a_run_that_another_writer_finished_tells_how_it_ended(bench: Bench) -> None:
+async def test_drain_returns_outcome_of_finished_run(bench: WriterHarness) -> None:
     bench.commit([tag("a")], run_id="run-1", commit={"config_version": "another"})
     await bench.drain("run-1")
     bench.commit([tag("b")], run_id="run-2")
@@ -169,6 +169,6 @@ async def test_draining_for_a_run_that_another_writer_finished_tells_how_it_ende
     assert bench.ledger.kinds("run-2") == []
 
 
-async def test_draining_for_a_run_that_nobody_ordered_is_a_defect_of_the_caller(bench: Bench) -> None:
+async def test_drain_raises_for_unknown_run(bench: WriterHarness) -> None:
     with pytest.raises(LookupError):
         await bench.drain("nobody")

@@ -1,4 +1,4 @@
-"""The inbox: strict order, repeats, resume."""
+"""Order, duplicates and resumption of inbox commands."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from consumers.writer.state.failpoints import Failpoint
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from tests.support.fakes.scripted_destination import refused, unknown
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import deleted_tag, tag
 
 
 @pytest.mark.rules("G2")
-async def test_runs_of_one_binding_follow_each_other_in_the_order_of_their_commits(bench: Bench) -> None:
+async def test_runs_execute_in_commit_order(bench: WriterHarness) -> None:
     bench.commit([tag("a")], run_id="run-1")
     bench.commit([tag("b")], run_id="run-2")
     bench.commit([tag("c")], run_id="run-3")
@@ -25,12 +25,12 @@ async def test_runs_of_one_binding_follow_each_other_in_the_order_of_their_commi
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_that_comes_again_after_its_run_writes_nothing(bench: Bench) -> None:
+async def test_g07_duplicate_commit_writes_nothing(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.drain()
     first = len(bench.ledger.log)
     # As if the first row had been lost: the same commit is open once more.
-    bench.ledger._order("commit", "run-1", bench.commit_of().model_dump(mode="json"))
+    bench.ledger._add_command("commit", "run-1", bench.get_commit().model_dump(mode="json"))
     outcome = await bench.drain()
     assert (outcome.ending, outcome.repeated) == ("run.applied", True)
     assert len(bench.destination.received) == 1
@@ -38,40 +38,40 @@ async def test_g07_a_commit_that_comes_again_after_its_run_writes_nothing(bench:
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_resume_of_an_applied_run_writes_nothing(bench: Bench) -> None:
+async def test_g07_a_resume_of_an_applied_run_writes_nothing(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.drain()
     late = bench.ledger.resume("run-1")
     outcome = await bench.drain()
     assert (outcome.ending, outcome.repeated) == ("run.applied", True)
     assert bench.ledger.kinds("run-1") == ["run.started", "operation.applied", "run.applied"]
-    assert bench.ledger.state_of(late) == "done"
+    assert bench.ledger.get_state(late) == "done"
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_that_comes_again_does_not_repeat_a_run_that_was_stopped(bench: Bench) -> None:
+async def test_g07_duplicate_commit_does_not_restart_stopped_run(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.ledger.stop("run-1")
     await bench.drain()
-    bench.ledger._order("commit", "run-1", bench.commit_of().model_dump(mode="json"))
+    bench.ledger._add_command("commit", "run-1", bench.get_commit().model_dump(mode="json"))
     outcome = await bench.drain()
     assert (outcome.run_id, outcome.ending, outcome.repeated) == ("run-1", "run.stopped", True)
     assert bench.destination.received == []
 
 
 @pytest.mark.rules("G7", "A54")
-async def test_g07_a_commit_that_comes_again_does_not_repeat_a_run_that_failed(bench: Bench) -> None:
+async def test_g07_duplicate_commit_does_not_restart_failed_run(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [refused()]}
     await bench.drain()
-    bench.ledger._order("commit", "run-1", bench.commit_of().model_dump(mode="json"))
+    bench.ledger._add_command("commit", "run-1", bench.get_commit().model_dump(mode="json"))
     outcome = await bench.drain()
     assert (outcome.ending, outcome.repeated) == ("run.failed", True)
     assert len(bench.destination.received) == 1
 
 
 @pytest.mark.rules("G7", "A54")
-async def test_ff38_the_same_operation_of_another_run_is_applied_again(bench: Bench) -> None:
+async def test_ff38_the_same_operation_of_another_run_is_applied_again(bench: WriterHarness) -> None:
     bench.commit([tag("a", description="one")], run_id="run-1")
     bench.commit([tag("a", description="two")], run_id="run-2")
     await bench.drain("run-2")
@@ -79,7 +79,7 @@ async def test_ff38_the_same_operation_of_another_run_is_applied_again(bench: Be
 
 
 @pytest.mark.rules("P66", "P112", "P129", "G3")
-async def test_ff29_resume_starts_at_the_first_operation_without_success_after_the_whole_gate(bench: Bench) -> None:
+async def test_ff29_resume_readmits_and_starts_at_first_unapplied_operation(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), deleted_tag("gone"), tag("b"), tag("c")])
     bench.destination.answers = {operations[2].operation_id: [refused()]}
     assert (await bench.drain()).ending == "run.failed"
@@ -89,14 +89,16 @@ async def test_ff29_resume_starts_at_the_first_operation_without_success_after_t
     assert bench.destination.received == [operations[index].operation_id for index in (0, 2, 2, 3)]
     resumed = bench.ledger.body("run.resumed")
     assert (resumed["by"], resumed["reason"], resumed["from_ordinal"]) == ("grace", "peer was created", 2)
-    attempts = [e.attempt for e in bench.ledger.of_run("run-1") if e.operation_id == operations[2].operation_id]
+    attempts = [
+        e.attempt for e in bench.ledger.list_run_events("run-1") if e.operation_id == operations[2].operation_id
+    ]
     assert attempts == [1, 2]
     ended = bench.ledger.body("run.applied")
     assert (ended["applied"], ended["skipped"], ended["not_attempted"]) == (3, 1, 0)
-    assert bench.ledger.state_of(order) == "done"
+    assert bench.ledger.get_state(order) == "done"
 
 
-async def test_a_resume_whose_gate_fails_is_refused_and_can_be_ordered_again(bench: Bench) -> None:
+async def test_refused_resume_can_be_retried(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     bench.destination.answers = {operations[1].operation_id: [refused()]}
     await bench.drain()
@@ -111,7 +113,7 @@ async def test_a_resume_whose_gate_fails_is_refused_and_can_be_ordered_again(ben
     assert bench.ledger.kinds("run-1").count("plan.refused") == 1
 
 
-async def test_a_refused_run_is_refused_again_under_an_event_of_its_own(bench: Bench) -> None:
+async def test_each_refusal_has_its_own_event(bench: WriterHarness) -> None:
     bench.commit([tag("a")], commit={"config_version": "another"})
     await bench.drain()
     bench.ledger.resume("run-1")
@@ -120,7 +122,7 @@ async def test_a_refused_run_is_refused_again_under_an_event_of_its_own(bench: B
 
 
 @pytest.mark.rules("G8")
-async def test_g08_who_has_a_refused_run_begin_stands_in_the_log(bench: Bench) -> None:
+async def test_g08_resuming_refused_run_records_actor(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     path = bench.root / "sync/run-1/plan/operations.jsonl"
     original = path.read_bytes()
@@ -149,17 +151,19 @@ async def test_g08_who_has_a_refused_run_begin_stands_in_the_log(bench: Bench) -
     assert len(operations) == 1
 
 
-async def test_a_resume_carries_a_policy_of_its_own(bench: Bench) -> None:
+async def test_resume_has_its_own_policy(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [unknown(), unknown()]}
     assert (await bench.drain()).ending == "run.interrupted"
     bench.ledger.resume("run-1", Policy(on_unknown="converge"))
     assert (await bench.drain()).ending == "run.applied"
-    attempts = [e.attempt for e in bench.ledger.of_run("run-1") if e.operation_id == operations[0].operation_id]
+    attempts = [
+        e.attempt for e in bench.ledger.list_run_events("run-1") if e.operation_id == operations[0].operation_id
+    ]
     assert attempts == [1, 2, 3]
 
 
-async def test_the_attempts_of_a_resumption_are_counted_afresh(bench: Bench) -> None:
+async def test_resume_resets_attempt_limit(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], policy=Policy(on_unknown="converge"))
     bench.changes["max_converge_attempts"] = 2
     bench.destination.answers = {operations[0].operation_id: [unknown() for _ in range(3)]}
@@ -168,19 +172,19 @@ async def test_the_attempts_of_a_resumption_are_counted_afresh(bench: Bench) -> 
     assert (await bench.drain()).ending == "run.applied"
 
 
-async def test_an_order_that_cannot_be_read_is_refused_by_name(bench: Bench) -> None:
+async def test_invalid_command_is_refused(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [refused()]}
     await bench.drain()
-    bench.ledger._order("resume", "run-1", {"by": "ada", "reason": "", "policy": {"on_unknown": "pray"}})
+    bench.ledger._add_command("resume", "run-1", {"by": "ada", "reason": "", "policy": {"on_unknown": "pray"}})
     outcome = await bench.drain()
     assert [finding.name for finding in outcome.findings] == ["UnusableOrderError"]
 
 
 @pytest.mark.rules("G10")
-async def test_g10_a_commit_that_cannot_be_read_is_refused_and_the_next_one_handled(bench: Bench) -> None:
-    bench.ledger._order("commit", "run-0", {"run_id": "run-0", "commit_id": "planted-value", "surprise": 1})
-    bench.ledger._order("resume", "run-9", {"by": "ada", "reason": ""})
+async def test_g10_invalid_commit_does_not_block_next(bench: WriterHarness) -> None:
+    bench.ledger._add_command("commit", "run-0", {"run_id": "run-0", "commit_id": "planted-value", "surprise": 1})
+    bench.ledger._add_command("resume", "run-9", {"by": "ada", "reason": ""})
     bench.commit([tag("a")])
     assert (await bench.drain()).ending == "run.applied"
     assert bench.ledger.kinds("run-0") == bench.ledger.kinds("run-9") == ["plan.refused"]
@@ -192,8 +196,8 @@ async def test_g10_a_commit_that_cannot_be_read_is_refused_and_the_next_one_hand
 
 
 @pytest.mark.rules("G5", "P130", "P134")
-async def test_g05_a_refusal_after_an_attempt_that_may_have_written_proves_nothing(bench: Bench) -> None:
-    """The second attempt is proven unwritten, the operation is not: the first one's answer was lost."""
+async def test_g05_rejection_after_unknown_attempt_interrupts_run(bench: WriterHarness) -> None:
+    """The second attempt is proven unwritten, but the response to the first was lost."""
     operations = bench.commit([tag("a"), tag("b")], policy=Policy(on_unknown="converge"))
     bench.destination.answers = {operations[0].operation_id: [unknown(), refused()]}
     outcome = await bench.drain()
@@ -204,7 +208,7 @@ async def test_g05_a_refusal_after_an_attempt_that_may_have_written_proves_nothi
 
 
 @pytest.mark.rules("G5")
-async def test_g05_the_doubt_outlives_a_resumption(bench: Bench) -> None:
+async def test_g05_doubt_survives_resume(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [unknown(), refused()]}
     await bench.drain()
@@ -218,7 +222,7 @@ async def test_g05_the_doubt_outlives_a_resumption(bench: Bench) -> None:
     assert (await bench.drain()).ending == "run.applied"
 
 
-async def test_events_of_one_run_have_ids_of_their_own_in_every_episode(bench: Bench) -> None:
+async def test_event_ids_are_unique_across_resumes(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers = {operations[0].operation_id: [refused(), refused()]}
     await bench.drain()
@@ -230,7 +234,7 @@ async def test_events_of_one_run_have_ids_of_their_own_in_every_episode(bench: B
     assert len(ids) == len(set(ids))
 
 
-async def test_progress_is_shown_for_each_operation(bench: Bench) -> None:
+async def test_progress_is_shown_for_each_operation(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b")])
     await bench.drain()
     applying = [(p.done, p.total) for p in bench.shown if p.phase == "applying"]
@@ -239,7 +243,7 @@ async def test_progress_is_shown_for_each_operation(bench: Bench) -> None:
     assert (bench.shown[-1].phase, bench.shown[-1].detail) == ("ended", "run.applied")
 
 
-async def test_the_points_of_a_run_are_passed_in_order(bench: Bench) -> None:
+async def test_failpoints_are_reached_in_order(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.drain()
     seen = [p for p in bench.pauses.seen if p not in (Failpoint.INSIDE_APPEND, Failpoint.AFTER_APPEND)]
@@ -258,8 +262,8 @@ async def test_the_points_of_a_run_are_passed_in_order(bench: Bench) -> None:
     ]
 
 
-async def test_nothing_of_the_time_of_appending_is_in_a_body(bench: Bench) -> None:
+async def test_event_bodies_contain_no_append_time(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.drain()
-    for event in bench.ledger.of_run("run-1"):
+    for event in bench.ledger.list_run_events("run-1"):
         assert not {"recorded_at", "position", "hash"} & json.loads(event.body).keys()

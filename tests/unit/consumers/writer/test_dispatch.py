@@ -1,4 +1,4 @@
-"""An operation is begun while the database records its mark; what it sends waits for the mark (G4)."""
+"""A prepared operation sends nothing until its in-flight marker is durable (G4)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ledger.plan.format.model import PlannedOperation
 from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
@@ -21,14 +21,14 @@ def _error(kind: type[StoreError], **facts: Any) -> StoreError:
     return kind(checked="the append", expected="an answer", found="none", next_action="wait", facts=facts)
 
 
-async def _guard(bench: Bench) -> LeaseGuard:
+async def _guard(bench: WriterHarness) -> LeaseGuard:
     lease = await bench.ledger.claim(1, owner="me", ttl=60, settle=0, body_host="here", body_process_id="me")
     clock = bench.ledger.clock
     return LeaseGuard(LeaseKeeper(bench.ledger, lease, bench.settings, claim_sent_at=clock(), clock=clock))
 
 
 @pytest.mark.rules("G4")
-async def test_g04_what_was_begun_without_a_mark_waits_until_it_may_go(bench: Bench) -> None:
+async def test_g04_blocked_guard_waits_for_unblock(bench: WriterHarness) -> None:
     guard = await _guard(bench)
     guard.begin_blocked()
     waiting = asyncio.create_task(guard.ready())
@@ -39,7 +39,7 @@ async def test_g04_what_was_begun_without_a_mark_waits_until_it_may_go(bench: Be
     await waiting
 
 
-async def test_g04_an_attempt_whose_mark_is_durable_does_not_wait(bench: Bench) -> None:
+async def test_g04_guard_does_not_wait_for_durable_marker(bench: WriterHarness) -> None:
     guard = await _guard(bench)
     guard.begin_blocked()
     guard.begin()
@@ -48,11 +48,9 @@ async def test_g04_an_attempt_whose_mark_is_durable_does_not_wait(bench: Bench) 
 
 @pytest.mark.rules("G4")
 @pytest.mark.parametrize("kind", [LedgerUnavailableError, FencedWriterError])
-async def test_g04_where_the_mark_is_not_made_nothing_of_what_was_begun_leaves(
-    bench: Bench, kind: type[StoreError]
-) -> None:
+async def test_g04_failed_marker_append_sends_nothing(bench: WriterHarness, kind: type[StoreError]) -> None:
     (operation,) = bench.commit([tag("a")])
-    bench.ledger.fail_next_append = [None, _error(kind)]  # run.started is recorded, the mark is not
+    bench.ledger.fail_next_append = [None, _error(kind)]  # run.started is stored, the marker is not.
     with pytest.raises(kind):
         await bench.drain()
     assert bench.destination.begun == [operation.operation_id]
@@ -61,7 +59,7 @@ async def test_g04_where_the_mark_is_not_made_nothing_of_what_was_begun_leaves(
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_mark_that_comes_too_early_for_the_destination_holds_back_what_was_begun(bench: Bench) -> None:
+async def test_g04_settle_period_holds_back_prepared_operation(bench: WriterHarness) -> None:
     (operation,) = bench.commit([tag("a")])
     marks: list[InFlight | None] = []
 
@@ -76,8 +74,8 @@ async def test_g04_a_mark_that_comes_too_early_for_the_destination_holds_back_wh
     assert bench.destination.begun == [operation.operation_id]
 
 
-class _RefusesAtOnce(ScriptedDestination):
-    """Finds what is wrong before it has anything to send."""
+class _RejectingDestination(ScriptedDestination):
+    """Rejects the operation before sending anything."""
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
         self.begun.append(operation.operation_id)
@@ -85,9 +83,9 @@ class _RefusesAtOnce(ScriptedDestination):
 
 
 @pytest.mark.rules("G4", "P132")
-async def test_g04_a_refusal_that_was_found_early_is_the_outcome_of_a_marked_attempt(bench: Bench) -> None:
+async def test_g04_early_rejection_is_recorded_after_marker(bench: WriterHarness) -> None:
     (operation,) = bench.commit([tag("a")])
-    bench.destination = _RefusesAtOnce()
+    bench.destination = _RejectingDestination()
     assert (await bench.drain()).ending == "run.failed"
     assert bench.destination.begun == [operation.operation_id]
     assert ([], InFlight("run-1", 0, 1)) in bench.ledger.appends
@@ -95,7 +93,7 @@ async def test_g04_a_refusal_that_was_found_early_is_the_outcome_of_a_marked_att
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_destination_that_does_not_wait_for_the_guard_is_called_when_the_mark_stands(bench: Bench) -> None:
+async def test_g04_unguarded_destination_is_called_after_marker(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     bench.destination.waits_for_guard = False
     bench.ledger.fail_next_append = [None, None, _error(LedgerUnavailableError)]

@@ -1,4 +1,4 @@
-"""No request may outlast what the lease is held for: the destination's client and the writer reckon alike."""
+"""The client's request timeout must fit into the writer's lease."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import pytest
 from consumers.infrahub.adapter.connection import InfrahubOpener, build_settings_lookup
 from consumers.writer.state.errors import WriterConfigurationError
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, ScriptedInfrahub, lab_settings
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G2", "G11")
-async def test_g02_a_destination_whose_requests_may_outlast_the_lease_is_not_written_to(bench: Bench) -> None:
+async def test_g02_client_timeout_above_writer_timeout_blocks_run(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.destination.longest_request = bench.settings.request_timeout + 0.5
     with pytest.raises(match="same time-out") as caught:
@@ -25,7 +25,7 @@ async def test_g02_a_destination_whose_requests_may_outlast_the_lease_is_not_wri
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_destination_says_how_long_its_client_really_waits() -> None:
+async def test_g02_destination_reports_its_client_timeout() -> None:
     settings = lab_settings(request_timeout=7.5)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=ScriptedInfrahub().new_transport)
     async with opener(settings.binding, run_id=RUN_ID, guard=Guard()) as opened:

@@ -1,4 +1,4 @@
-"""Who is named in ``run.resumed``: the person whose order is begun, or the writer that goes on after a death."""
+"""The actor recorded in ``run.resumed``."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import RunCommand
 from tests.support.fakes.scripted_destination import refused
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 TAKE_OVER = ("writer", "take-over after the writer's end")
 
 
 class Died(BaseException):
-    """The process is gone: nothing after this may run."""
+    """Simulates the death of the process."""
 
 
-def _resumed(bench: Bench, index: int = -1) -> tuple[Any, Any]:
+def _resumed(bench: WriterHarness, index: int = -1) -> tuple[Any, Any]:
     body = bench.ledger.body("run.resumed", index)
     return body["by"], body["reason"]
 
 
-async def _die_in(bench: Bench, operation: PlannedOperation) -> None:
-    """Drain until the writer dies while the request of ``operation`` is under way."""
+async def _die_in(bench: WriterHarness, operation: PlannedOperation) -> None:
+    """Drain until the writer dies with ``operation`` in flight."""
 
     async def die(_: PlannedOperation) -> str:
         bench.ledger.epoch += 1
@@ -41,7 +41,7 @@ async def _die_in(bench: Bench, operation: PlannedOperation) -> None:
 
 
 @pytest.mark.rules("G3")
-async def test_a_person_who_resumes_a_run_that_a_death_interrupted_is_named(bench: Bench) -> None:
+async def test_manual_resume_after_crash_records_user(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], policy=Policy(on_crash="stop"))
     await _die_in(bench, operations[0])
     assert bench.ledger.in_flight is not None
@@ -52,7 +52,7 @@ async def test_a_person_who_resumes_a_run_that_a_death_interrupted_is_named(benc
 
 
 @pytest.mark.rules("G3")
-async def test_a_writer_that_goes_on_with_a_resumption_names_itself(bench: Bench) -> None:
+async def test_automatic_resume_records_writer(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     bench.destination.answers[operations[0].operation_id] = [refused()]
     await bench.drain()
@@ -63,7 +63,7 @@ async def test_a_writer_that_goes_on_with_a_resumption_names_itself(bench: Bench
 
 
 @pytest.mark.rules("G3")
-async def test_a_resumption_that_had_not_begun_is_still_its_orderers(bench: Bench) -> None:
+async def test_resume_pending_at_crash_records_user(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     bench.destination.answers[operations[0].operation_id] = [refused()]
     await bench.drain()
@@ -80,12 +80,12 @@ async def test_a_resumption_that_had_not_begun_is_still_its_orderers(bench: Benc
     bench.pauses.actions.clear()
     assert (await bench.drain()).ending == "run.applied"
     assert _resumed(bench) == ("grace", "fixed")
-    assert bench.ledger.state_of(order) == "done"
+    assert bench.ledger.get_state(order) == "done"
 
 
 @pytest.mark.rules("G4", "G10")
-async def test_g10_an_order_that_the_successor_cannot_read_does_not_keep_it_from_taking_over(bench: Bench) -> None:
-    """As after a return to an older program: what was in flight is recorded, the order refused, the next one runs."""
+async def test_g10_invalid_command_does_not_block_takeover(bench: WriterHarness) -> None:
+    """After a downgrade, the operation in flight is recorded, the command is refused and the next one runs."""
     operations = bench.commit([tag("a")])
     bench.destination.answers[operations[0].operation_id] = [refused()]
     await bench.drain()
@@ -96,4 +96,4 @@ async def test_g10_an_order_that_the_successor_cannot_read_does_not_keep_it_from
     bench.commit([tag("b")], run_id="run-2")
     assert (await bench.drain("run-2")).ending == "run.applied"
     assert bench.ledger.kinds("run-1")[-3:] == ["operation.unknown", "run.interrupted", "plan.refused"]
-    assert bench.ledger.state_of(order) == "refused"
+    assert bench.ledger.get_state(order) == "refused"

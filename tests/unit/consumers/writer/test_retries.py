@@ -1,4 +1,4 @@
-"""When the writer repeats an operation by itself, and how long it waits before it does."""
+"""Automatic retries and their delays."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import pytest
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from tests.support.fakes.scripted_destination import unknown
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 CONVERGE = Policy(on_unknown="converge")
 
 
 @pytest.mark.rules("G5")
-async def test_g05_what_only_another_plan_can_end_is_not_sent_again(bench: Bench) -> None:
+async def test_g05_final_outcome_is_not_retried(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")], policy=CONVERGE)
     bench.destination.answers = {operations[0].operation_id: [unknown(final=True)]}
     assert (await bench.drain()).ending == "run.interrupted"
@@ -25,8 +25,8 @@ async def test_g05_what_only_another_plan_can_end_is_not_sent_again(bench: Bench
 
 
 @pytest.mark.rules("G5")
-async def test_g05_what_was_never_sent_is_begun_again_after_a_wait_that_grows(bench: Bench) -> None:
-    """Whatever kept it back is still there a millisecond later: a server needs half a minute for a restart."""
+async def test_g05_unsent_operation_is_retried_with_backoff(bench: WriterHarness) -> None:
+    """An immediate retry would fail too, because a server takes about 30 s to restart."""
     operations = bench.commit([tag("a")], policy=CONVERGE)
     begun_at: list[float] = []
 

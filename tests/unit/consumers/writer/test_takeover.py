@@ -1,4 +1,4 @@
-"""Writers that die, freeze or lose their lease: what the next one records, and what the old one may no longer do."""
+"""Takeover from writers that die, freeze or lose their lease."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError, LedgerUnavailableError
 from ledger.store.queries.records import InFlight
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
 class Died(BaseException):
-    """Stands for kill -9: nothing of the program runs after it."""
+    """Simulates SIGKILL."""
 
 
-async def _die_while_writing(bench: Bench, operation: PlannedOperation) -> None:
-    """A writer that is killed after the destination wrote and before the outcome is appended."""
+async def _die_while_writing(bench: WriterHarness, operation: PlannedOperation) -> None:
+    """Kill the writer between the destination's write and the append of its outcome."""
 
     async def write_and_die(op: PlannedOperation) -> str:
         bench.destination.write(op)
@@ -38,7 +38,7 @@ async def _die_while_writing(bench: Bench, operation: PlannedOperation) -> None:
 
 
 @pytest.mark.rules("G3", "G4", "P124", "P128", "P130")
-async def test_g04_the_successor_records_the_operation_in_flight_and_repeats_it(bench: Bench) -> None:
+async def test_g04_the_successor_records_the_operation_in_flight_and_repeats_it(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
     await _die_while_writing(bench, operations[1])
     assert bench.ledger.in_flight == InFlight("run-1", 1, 1)
@@ -60,13 +60,15 @@ async def test_g04_the_successor_records_the_operation_in_flight_and_repeats_it(
     assert (interrupted["applied"], interrupted["not_attempted"]) == (1, 1)
     resumed = bench.ledger.body("run.resumed")
     assert (resumed["by"], resumed["from_ordinal"]) == ("writer", 1)
-    attempts = [e.attempt for e in bench.ledger.of_run("run-1") if e.operation_id == operations[1].operation_id]
+    attempts = [
+        e.attempt for e in bench.ledger.list_run_events("run-1") if e.operation_id == operations[1].operation_id
+    ]
     assert attempts == [1, 2]
     assert len(bench.destination.store) == 3
 
 
 @pytest.mark.rules("G4")
-async def test_g04_nobody_dispatches_before_the_destination_has_settled(bench: Bench) -> None:
+async def test_g04_successor_waits_for_settle_period(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")])
     await _die_while_writing(bench, operations[0])
     claimed = bench.ledger.clock.now
@@ -81,18 +83,18 @@ async def test_g04_nobody_dispatches_before_the_destination_has_settled(bench: B
     assert times[0] - claimed >= 30
 
 
-async def test_on_crash_stop_leaves_the_run_interrupted_and_closes_its_order(bench: Bench) -> None:
+async def test_on_crash_stop_interrupts_run_and_closes_command(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")], policy=Policy(on_crash="stop"))
     await _die_while_writing(bench, operations[0])
     bench.commit([tag("later")], run_id="run-2")
     assert (await bench.drain("run-2")).ending == "run.applied"
     assert bench.ledger.kinds("run-1") == ["run.started", "operation.unknown", "run.interrupted"]
-    assert bench.ledger.state_of(bench.ledger.orders[0]) == "done"
+    assert bench.ledger.get_state(bench.ledger.orders[0]) == "done"
 
 
 @pytest.mark.rules("G4")
 @pytest.mark.parametrize("point", [Failpoint.AT_TAKEOVER, Failpoint.AFTER_TAKEOVER, Failpoint.BEFORE_RUN_STARTED])
-async def test_g04_a_second_death_while_taking_over_changes_nothing(bench: Bench, point: Failpoint) -> None:
+async def test_g04_crash_during_takeover_is_safe(bench: WriterHarness, point: Failpoint) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     await _die_while_writing(bench, operations[0])
 
@@ -110,7 +112,7 @@ async def test_g04_a_second_death_while_taking_over_changes_nothing(bench: Bench
     assert bench.ledger.kinds("run-1").count("operation.applied") == 2
 
 
-async def test_an_open_run_without_an_operation_in_flight_just_goes_on(bench: Bench) -> None:
+async def test_open_run_without_marker_continues(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b")])
 
     async def die() -> None:
@@ -126,7 +128,7 @@ async def test_an_open_run_without_an_operation_in_flight_just_goes_on(bench: Be
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_writer_whose_lease_was_taken_appends_nothing_and_starts_no_request(bench: Bench) -> None:
+async def test_g02_fenced_writer_appends_and_sends_nothing(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     at_loss: list[int] = []
 
@@ -145,8 +147,8 @@ async def test_g02_a_writer_whose_lease_was_taken_appends_nothing_and_starts_no_
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_thawed_writer_is_held_back_by_the_guard_before_it_sends(bench: Bench) -> None:
-    """Frozen between the mark and the request until another process holds the binding: nothing is sent."""
+async def test_g02_guard_blocks_thawed_writer(bench: WriterHarness) -> None:
+    """The writer freezes between marker and request until another process holds the lease."""
     bench.commit([tag("a")])
     at_thaw: list[int] = []
 
@@ -163,12 +165,12 @@ async def test_g02_a_thawed_writer_is_held_back_by_the_guard_before_it_sends(ben
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_request_that_could_outlive_the_lease_waits_for_a_renewal(bench: Bench) -> None:
-    """Slow, but nobody else came: the lease is renewed and the same attempt goes on; nothing is in doubt."""
+async def test_g02_request_waits_for_renewal_of_short_lease(bench: WriterHarness) -> None:
+    """No other writer has claimed the binding, so the attempt continues after a renewal."""
     operations = bench.commit([tag("a")])
 
     async def dawdle() -> None:
-        bench.ledger.clock.now += 50  # of 60; a request may take 20 and needs 5 more
+        bench.ledger.clock.now += 50  # The TTL is 60 s and a request needs 25 s.
 
     bench.pauses.actions[Failpoint.BEFORE_DISPATCH] = dawdle
     assert (await bench.drain()).ending == "run.applied"
@@ -178,12 +180,12 @@ async def test_g02_a_request_that_could_outlive_the_lease_waits_for_a_renewal(be
 
 
 @pytest.mark.rules("G2", "G5")
-async def test_g05_an_operation_begins_with_room_for_all_its_requests(bench: Bench) -> None:
-    """The lease is renewed before the mark, so that nothing is held back between two requests of one operation."""
+async def test_g05_lease_is_renewed_before_operation(bench: WriterHarness) -> None:
+    """Renewing before the marker avoids blocking between two requests of one operation."""
     operations = bench.commit([tag("a"), tag("b")])
 
     async def slow(operation: PlannedOperation) -> str:
-        bench.ledger.clock.now += 34  # of 60: enough is left for one request (25), not for a second one 6 s later
+        bench.ledger.clock.now += 34  # Leaves time for one request (25 s), but not for another 6 s later.
         return bench.destination.write(operation)
 
     async def look_up_then_write(operation: PlannedOperation) -> str:
@@ -197,8 +199,8 @@ async def test_g05_an_operation_begins_with_room_for_all_its_requests(bench: Ben
 
 
 @pytest.mark.rules("G2", "G5")
-async def test_g05_a_later_request_that_was_held_back_leaves_the_operation_unknown(bench: Bench) -> None:
-    """What the first request of the attempt was, the writer cannot know; so nothing is claimed."""
+async def test_g05_blocked_second_request_makes_outcome_unknown(bench: WriterHarness) -> None:
+    """The attempt's first request may have written."""
     operations = bench.commit([tag("a")])
 
     async def stall(operation: PlannedOperation) -> str:
@@ -214,8 +216,8 @@ async def test_g05_a_later_request_that_was_held_back_leaves_the_operation_unkno
 
 
 @pytest.mark.rules("G2", "G5")
-async def test_g05_an_attempt_that_only_read_before_it_was_held_back_is_begun_again(bench: Bench) -> None:
-    """A look-up of a peer changes nothing: what was held back behind it was provably not written."""
+async def test_g05_attempt_blocked_after_read_is_restarted(bench: WriterHarness) -> None:
+    """A peer lookup writes nothing, so restarting the attempt is safe."""
     (operation,) = bench.commit([tag("a")])
     bench.destination.reads_first = True
 
@@ -232,8 +234,8 @@ async def test_g05_an_attempt_that_only_read_before_it_was_held_back_is_begun_ag
 
 
 @pytest.mark.rules("G2", "G5")
-async def test_g05_a_look_up_that_left_is_no_write_that_may_have(bench: Bench) -> None:
-    """Held back again and again: the outcome is unknown, and nothing has to settle, because nothing was sent."""
+async def test_g05_lookup_does_not_count_as_sent(bench: WriterHarness) -> None:
+    """After repeated blocking the outcome is unknown, but there is no write to settle."""
     (operation,) = bench.commit([tag("a")])
     bench.destination.reads_first = True
 
@@ -252,7 +254,7 @@ async def test_g05_a_look_up_that_left_is_no_write_that_may_have(bench: Bench) -
 
 
 @pytest.mark.rules("G2")
-async def test_g02_no_request_is_begun_when_the_lease_cannot_be_renewed_in_time(bench: Bench) -> None:
+async def test_g02_failed_renewal_blocks_request(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b")])
 
     async def ledger_goes_away() -> None:
@@ -268,7 +270,7 @@ async def test_g02_no_request_is_begun_when_the_lease_cannot_be_renewed_in_time(
 
 
 @pytest.mark.rules("G4", "G5")
-async def test_g05_a_failed_append_leaves_the_operation_in_doubt_for_the_successor(bench: Bench) -> None:
+async def test_g05_a_failed_append_leaves_the_operation_in_doubt_for_the_successor(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     gone = LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
 
@@ -281,12 +283,12 @@ async def test_g05_a_failed_append_leaves_the_operation_in_doubt_for_the_success
         await bench.drain()
     assert bench.destination.received == [operations[0].operation_id]
     assert (await bench.drain()).ending == "run.applied"
-    kinds = [e.kind for e in bench.ledger.of_run("run-1") if e.operation_id == operations[0].operation_id]
+    kinds = [e.kind for e in bench.ledger.list_run_events("run-1") if e.operation_id == operations[0].operation_id]
     assert kinds == ["operation.unknown", "operation.applied"]
 
 
 @pytest.mark.rules("P143", "G3", "G4")
-async def test_g04_a_cancelled_writer_records_the_operation_that_was_under_way(bench: Bench) -> None:
+async def test_g04_cancellation_records_operation_in_flight(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b"), tag("c")])
     under_way = asyncio.Event()
 
@@ -309,7 +311,7 @@ async def test_g04_a_cancelled_writer_records_the_operation_that_was_under_way(b
     assert bench.destination.received.count(operations[1].operation_id) == 2
 
 
-async def test_a_writer_cancelled_before_its_request_says_that_nothing_was_sent(bench: Bench) -> None:
+async def test_cancellation_before_request_records_not_sent(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     reached = asyncio.Event()
 
@@ -329,13 +331,13 @@ async def test_a_writer_cancelled_before_its_request_says_that_nothing_was_sent(
     assert bench.destination.received == []
 
 
-async def test_cancelled_in_the_middle_of_an_append_the_append_is_finished(bench: Bench) -> None:
+async def test_cancellation_lets_append_finish(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     reached = asyncio.Event()
     release = asyncio.Event()
 
     async def hold() -> None:
-        if bench.pauses.seen.count(Failpoint.INSIDE_APPEND) == 3:  # started, mark, outcome with the end
+        if bench.pauses.seen.count(Failpoint.INSIDE_APPEND) == 3:  # run.started, the marker, then the outcome.
             reached.set()
             await release.wait()
 
@@ -350,7 +352,7 @@ async def test_cancelled_in_the_middle_of_an_append_the_append_is_finished(bench
     assert bench.ledger.kinds("run-1") == ["run.started", "operation.applied", "run.applied"]
 
 
-async def test_a_mark_that_names_nothing_known_is_an_alarm(bench: Bench) -> None:
+async def test_unknown_marker_raises_alarm(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.ledger.in_flight = InFlight("no-such-run", 0, 1)
     with pytest.raises(UnknownMarkerError):
@@ -358,7 +360,7 @@ async def test_a_mark_that_names_nothing_known_is_an_alarm(bench: Bench) -> None
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_live_lease_of_another_process_is_respected(bench: Bench) -> None:
+async def test_g02_a_live_lease_of_another_process_is_respected(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     await bench.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
     events = len(bench.ledger.log)
@@ -368,7 +370,7 @@ async def test_g02_a_live_lease_of_another_process_is_respected(bench: Bench) ->
     assert bench.destination.opened == 0
 
 
-async def test_every_claim_has_a_name_of_its_own(bench: Bench) -> None:
+async def test_each_claim_has_unique_owner(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.commit([tag("b")], run_id="run-2")
     await bench.drain("run-1")

@@ -1,4 +1,4 @@
-"""The service: serving a binding until it is told to stop, and many bindings in one process."""
+"""Long-running writers and the worker that supervises them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from ledger.core.errors import ConfigurationError
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.db.errors import LedgerUnavailableError
 from tests.support.fakes.scripted_destination import refused
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 from tests.support.waiting import until
 
 
-async def _serve(bench: Bench, condition: Callable[[], bool]) -> None:
-    """Serve until something holds, then tell the writer to stop and wait for its end."""
+async def _serve(bench: WriterHarness, condition: Callable[[], bool]) -> None:
+    """Run the writer until the condition holds, then stop it."""
     stop = asyncio.Event()
     task = asyncio.create_task(bench.writer().run_until(stop))
     await until(condition)
@@ -28,7 +28,7 @@ async def _serve(bench: Bench, condition: Callable[[], bool]) -> None:
     await task
 
 
-async def test_orders_are_worked_as_they_come_and_the_lease_is_released_at_the_end(bench: Bench) -> None:
+async def test_executes_commands_and_releases_lease(bench: WriterHarness) -> None:
     stop = asyncio.Event()
     task = asyncio.create_task(bench.writer().run_until(stop))
     bench.commit([tag("a")], run_id="run-1")
@@ -43,7 +43,7 @@ async def test_orders_are_worked_as_they_come_and_the_lease_is_released_at_the_e
     assert [event.kind for event in bench.ledger.log].count("writer.opened") == 1
 
 
-async def test_a_writer_that_finds_the_binding_held_waits_and_says_so(bench: Bench) -> None:
+async def test_standby_writer_reports_waiting(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     held = await bench.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
     stop = asyncio.Event()
@@ -56,7 +56,7 @@ async def test_a_writer_that_finds_the_binding_held_waits_and_says_so(bench: Ben
     await task
 
 
-async def test_a_writer_in_reserve_tells_once_who_holds_the_binding(bench: Bench) -> None:
+async def test_standby_writer_logs_holder_once(bench: WriterHarness) -> None:
     await bench.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
     stop = asyncio.Event()
 
@@ -71,12 +71,12 @@ async def test_a_writer_in_reserve_tells_once_who_holds_the_binding(bench: Bench
         await until(lambda: looked(6))
         stop.set()
         await task
-    # as a standby should be: nothing that anybody has to look at
+    # Standing by is normal, so it is not a warning.
     assert [(entry["event"], entry["log_level"]) for entry in logs] == [("not writing now", "info")] * 2
 
 
 @pytest.mark.rules("G11")
-async def test_g11_the_log_tells_what_a_person_has_to_look_at_and_what_went_well_one_level_below(bench: Bench) -> None:
+async def test_g11_failed_runs_are_logged_as_warnings(bench: WriterHarness) -> None:
     failing = bench.commit([tag("a")], run_id="run-1")
     bench.commit([tag("b")], run_id="run-2", commit={"config_version": "another"})
     bench.commit([tag("c")], run_id="run-3")
@@ -93,7 +93,7 @@ async def test_g11_the_log_tells_what_a_person_has_to_look_at_and_what_went_well
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_writer_that_lost_its_ledger_claims_again_and_resumes(bench: Bench) -> None:
+async def test_g04_a_writer_that_lost_its_ledger_claims_again_and_resumes(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), tag("b")])
     gone = LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
 
@@ -108,7 +108,7 @@ async def test_g04_a_writer_that_lost_its_ledger_claims_again_and_resumes(bench:
 
 
 @pytest.mark.rules("P142")
-async def test_a_defect_ends_one_run_and_the_service_goes_on_with_the_next(bench: Bench) -> None:
+async def test_worker_continues_after_internal_error(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a")], run_id="run-1")
     bench.commit([tag("b")], run_id="run-2")
     bench.destination.answers = {operations[0].operation_id: [TypeError("a defect")]}
@@ -125,9 +125,9 @@ async def test_a_defect_ends_one_run_and_the_service_goes_on_with_the_next(bench
 
 
 async def test_bindings_are_served_independently_of_each_other(
-    bench: Bench, tmp_path_factory: pytest.TempPathFactory
+    bench: WriterHarness, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    broken = Bench(root=tmp_path_factory.mktemp("other"))
+    broken = WriterHarness(root=tmp_path_factory.mktemp("other"))
     held = broken.commit([tag("x")])
     hangs, never = asyncio.Event(), asyncio.Event()
 
@@ -148,7 +148,7 @@ async def test_bindings_are_served_independently_of_each_other(
     assert broken.ledger.owner is None
 
 
-async def test_an_idle_writer_that_lost_its_lease_claims_again(bench: Bench) -> None:
+async def test_an_idle_writer_that_lost_its_lease_claims_again(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     stop = asyncio.Event()
     task = asyncio.create_task(bench.writer().run_until(stop))
@@ -159,15 +159,15 @@ async def test_an_idle_writer_that_lost_its_lease_claims_again(bench: Bench) -> 
     await task
 
 
-def _not_set_up() -> None:
+def _raise_configuration_error() -> None:
     raise ConfigurationError(checked="the token", expected="one", found="no variable", next_action="export it")
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_g10_a_writer_that_is_not_set_up_refuses_nobodys_plan(bench: Bench) -> None:
-    """A missing token is this process's trouble: the orders wait for it, or for another writer."""
+async def test_g10_misconfigured_writer_refuses_no_plan(bench: WriterHarness) -> None:
+    """A missing token is the writer's problem, so the commands stay open."""
     bench.commit([tag("a")])
-    bench.destination.before_open = _not_set_up
+    bench.destination.before_open = _raise_configuration_error
     stop = asyncio.Event()
     with capture_logs() as logs:
         task = asyncio.create_task(bench.writer().run_until(stop))
@@ -183,10 +183,10 @@ async def test_g10_a_writer_that_is_not_set_up_refuses_nobodys_plan(bench: Bench
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_g10_a_command_that_is_not_set_up_leaves_the_orders_open(bench: Bench) -> None:
+async def test_g10_misconfigured_drain_leaves_commands_open(bench: WriterHarness) -> None:
     bench.commit([tag("a")], run_id="theirs")
     bench.commit([tag("b")], run_id="ours")
-    bench.destination.before_open = _not_set_up
+    bench.destination.before_open = _raise_configuration_error
     with pytest.raises(WriterConfigurationError, match="export it"):
         await bench.drain("ours")
     assert [order.state for order in bench.ledger.orders] == ["open", "open"]

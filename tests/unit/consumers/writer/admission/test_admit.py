@@ -1,4 +1,4 @@
-"""Before the first write: the order of the checks, and every failure named in one attempt."""
+"""Admission checks, their order and their combined report."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from ledger.events.commit import Policy
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.scripted_destination import SCHEMA, TAG
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import BINDING, changed_tag, commit_of, in_order, save, tag
 
 
-def _names(outcome: RunOutcome) -> list[str]:
+def _list_codes(outcome: RunOutcome) -> list[str]:
     return [finding.name for finding in outcome.findings]
 
 
-def _nothing_happened(bench: Bench, run_id: str = "run-1") -> bool:
+def _nothing_happened(bench: WriterHarness, run_id: str = "run-1") -> bool:
     return bench.destination.received == [] and bench.ledger.kinds(run_id) == ["plan.refused"]
 
 
@@ -39,7 +39,7 @@ def _manifest(run_dir: Path) -> dict[str, Any]:
 
 
 def _rewrite(run_dir: Path, *, operations: bytes | None = None, **changes: Any) -> None:
-    """Change an artifact so that it is a consistent one again: with a right checksum."""
+    """Modify an artifact and recompute its checksum."""
     if operations is not None:
         (run_dir / "plan/operations.jsonl").write_bytes(operations)
     data = (run_dir / "plan/operations.jsonl").read_bytes()
@@ -50,7 +50,7 @@ def _rewrite(run_dir: Path, *, operations: bytes | None = None, **changes: Any) 
 
 
 @pytest.mark.rules("G1", "P102", "A84")
-async def test_g01_files_replaced_after_the_read_are_never_applied(bench: Bench) -> None:
+async def test_g01_files_replaced_after_the_read_are_never_applied(bench: WriterHarness) -> None:
     operations = bench.commit([tag("reviewed")])
     run_dir = bench.root / "sync/run-1"
 
@@ -62,23 +62,23 @@ async def test_g01_files_replaced_after_the_read_are_never_applied(bench: Bench)
     outcome = await bench.drain()
     assert outcome.ending == "run.applied"
     assert bench.destination.received == [operations[0].operation_id]
-    assert bench.ledger.plans[bench.commit_of().plan_checksum] == [operations[0].line()]
+    assert bench.ledger.plans[bench.get_commit().plan_checksum] == [operations[0].line()]
 
 
 @pytest.mark.rules("G1")
-async def test_g01_a_manifest_in_another_spelling_is_refused_by_its_digest(bench: Bench) -> None:
+async def test_g01_reformatted_manifest_fails_digest_check(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     path = bench.root / "sync/run-1/plan/manifest.json"
     path.write_bytes(json.dumps(json.loads(path.read_bytes()), indent=1).encode())
     outcome = await bench.drain()
-    assert _names(outcome) == ["ArtifactDigestMismatchError"]
+    assert _list_codes(outcome) == ["ArtifactDigestMismatchError"]
     assert outcome.exit_code is ExitCode.REFUSED
     assert _nothing_happened(bench)
-    assert bench.ledger.state_of(bench.ledger.orders[0]) == "refused"
+    assert bench.ledger.get_state(bench.ledger.orders[0]) == "refused"
 
 
 @pytest.mark.rules("G1", "A66", "C29")
-async def test_g01_another_consistent_plan_under_the_run_is_refused_by_the_committed_checksum(bench: Bench) -> None:
+async def test_g01_replaced_plan_fails_checksum_check(bench: WriterHarness) -> None:
     run_dir = save(bench.root, "run-1", in_order([tag("reviewed")]))
     reviewed = commit_of(bench.root, run_dir)
     (other,) = in_order([tag("other")])
@@ -86,37 +86,37 @@ async def test_g01_another_consistent_plan_under_the_run_is_refused_by_the_commi
     now = commit_of(bench.root, run_dir)
     bench.ledger.commit(reviewed.model_copy(update={"artifact_digest": now.artifact_digest}))
     outcome = await bench.drain()
-    assert _names(outcome) == ["CommittedChecksumMismatchError"]
+    assert _list_codes(outcome) == ["CommittedChecksumMismatchError"]
     assert _nothing_happened(bench)
 
 
 @pytest.mark.rules("G1", "A69", "C28")
-async def test_g01_a_changed_operation_byte_is_refused_by_digest_and_checksum(bench: Bench) -> None:
+async def test_g01_changed_operation_fails_digest_and_checksum(bench: WriterHarness) -> None:
     bench.commit([tag("a", description="old")])
     path = bench.root / "sync/run-1/plan/operations.jsonl"
     path.write_bytes(path.read_bytes().replace(b'"old"', b'"new"'))
     outcome = await bench.drain()
-    assert {"ArtifactDigestMismatchError", "plan_checksum"} <= set(_names(outcome))
+    assert {"ArtifactDigestMismatchError", "plan_checksum"} <= set(_list_codes(outcome))
     assert _nothing_happened(bench)
 
 
 @pytest.mark.rules("A60", "A87", "P117", "P118", "G11")
-async def test_g11_every_failure_is_named_at_once(bench: Bench) -> None:
+async def test_g11_all_failures_are_reported_together(bench: WriterHarness) -> None:
     bench.commit(
         [tag("a"), tag("b")], commit={"config_version": "another"}, binding=BINDING.model_copy(update={"branch": "dev"})
     )
     path = bench.root / "sync/run-1/plan/operations.jsonl"
     path.write_bytes(path.read_bytes().splitlines(keepends=True)[0])
     outcome = await bench.drain()
-    assert {"ArtifactDigestMismatchError", "operations", "plan_checksum", "config_version"} <= set(_names(outcome))
+    assert {"ArtifactDigestMismatchError", "operations", "plan_checksum", "config_version"} <= set(_list_codes(outcome))
     body = bench.ledger.body("plan.refused")
-    assert [finding["name"] for finding in body["findings"]] == _names(outcome)
+    assert [finding["name"] for finding in body["findings"]] == _list_codes(outcome)
     for finding in body["findings"]:
         assert all(finding[part] for part in ("checked", "expected", "found", "next_action"))
 
 
 @pytest.mark.rules("P52", "P53", "G11")
-async def test_g11_the_faults_of_all_operations_are_named_before_the_first_write(bench: Bench) -> None:
+async def test_g11_all_invalid_operations_are_reported(bench: WriterHarness) -> None:
     bench.commit([tag("good"), tag("bad-1", colour="red"), tag("bad-2", description=7)])
     outcome = await bench.drain()
     text = " ".join(str(finding) for finding in outcome.findings)
@@ -126,8 +126,8 @@ async def test_g11_the_faults_of_all_operations_are_named_before_the_first_write
     assert _nothing_happened(bench)
 
 
-class _RightNamesWrongShapes:
-    """Members of the right names; it never opted in."""
+class _Lookalike:
+    """Has the right method names but does not subclass the write interface."""
 
     def new_peer_resolver(self, extra: int) -> None: ...
 
@@ -135,37 +135,37 @@ class _RightNamesWrongShapes:
 
 
 @pytest.mark.rules("P11", "P12", "P13", "P14", "P103")
-async def test_a_destination_that_did_not_opt_in_is_refused_by_name_with_everything_else(bench: Bench) -> None:
+async def test_destination_without_write_interface_is_refused(bench: WriterHarness) -> None:
     bench.commit([tag("a")], commit={"config_version": "another"})
-    bench.destination.surface = _RightNamesWrongShapes()
+    bench.destination.surface = _Lookalike()
     outcome = await bench.drain()
-    assert set(_names(outcome)) == {"config_version", "write_surface"}
+    assert set(_list_codes(outcome)) == {"config_version", "write_surface"}
     surface = next(finding for finding in outcome.findings if finding.name == "write_surface")
-    assert "_RightNamesWrongShapes" in surface.found
+    assert "_Lookalike" in surface.found
     assert "sync" in surface.next_action
     assert _nothing_happened(bench)
 
 
 @pytest.mark.rules("P5", "P6", "P7", "P14")
-def test_the_write_surface_is_an_abstract_class_with_exactly_two_members() -> None:
+def test_write_interface_has_two_abstract_methods() -> None:
     assert PlannedWriteDestination.__abstractmethods__ == {"new_peer_resolver", "apply_planned_operation"}
-    assert not isinstance(_RightNamesWrongShapes(), PlannedWriteDestination)
+    assert not isinstance(_Lookalike(), PlannedWriteDestination)
 
 
 @pytest.mark.rules("P100", "P101", "A7", "C34")
-async def test_a_run_without_a_plan_is_refused_before_the_destination_is_opened(bench: Bench) -> None:
+async def test_missing_plan_is_refused_before_connecting(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     plan = bench.root / "sync/run-1/plan"
     plan.rename(bench.root / "elsewhere")
     outcome = await bench.drain()
-    assert _names(outcome) == ["PlanArtifactAbsentError"]
+    assert _list_codes(outcome) == ["PlanArtifactAbsentError"]
     assert bench.destination.opened == 0
     assert _nothing_happened(bench)
 
 
 @pytest.mark.rules("P104", "A8", "A9")
 @pytest.mark.parametrize("missing", ["manifest.json", "operations.jsonl"])
-async def test_a_torn_plan_is_refused(bench: Bench, missing: str) -> None:
+async def test_incomplete_plan_is_refused(bench: WriterHarness, missing: str) -> None:
     bench.commit([tag("a")])
     (bench.root / "sync/run-1/plan" / missing).unlink()
     outcome = await bench.drain()
@@ -174,11 +174,11 @@ async def test_a_torn_plan_is_refused(bench: Bench, missing: str) -> None:
 
 
 @pytest.mark.rules("P105", "P119")
-async def test_an_unknown_action_is_refused_before_any_write(bench: Bench) -> None:
+async def test_an_unknown_action_is_refused_before_any_write(bench: WriterHarness) -> None:
     run_dir = save(bench.root, "run-1", in_order([tag("a"), tag("b")]))
     lines = (run_dir / "plan/operations.jsonl").read_bytes().splitlines(keepends=True)
     _rewrite(run_dir, operations=lines[0] + lines[1].replace(b'"action":"create"', b'"action":"rename"'))
-    # The committer would refuse to commit it; a commit made elsewhere may not.
+    # Our committer rejects this plan, but another tool might not.
     other = save(bench.root / "other", "run-1", in_order([tag("a"), tag("b")]))
     document = _manifest(run_dir)
     honest = commit_of(bench.root / "other", other)
@@ -198,82 +198,80 @@ async def test_an_unknown_action_is_refused_before_any_write(bench: Bench) -> No
 
 
 @pytest.mark.rules("P106", "P107", "P108", "A57", "A86")
-async def test_a_plan_of_format_2_is_read_and_refused_for_apply_after_the_parse(bench: Bench) -> None:
+async def test_format_2_plan_is_parsed_then_refused(bench: WriterHarness) -> None:
     run_dir = save(bench.root, "run-1", in_order([tag("a")]))
     _rewrite(run_dir, format_version=2)
     bench.ledger.commit(commit_of(bench.root, run_dir))
     outcome = await bench.drain()
-    assert _names(outcome) == ["PlanFormatApplyUnsupportedError"]
+    assert _list_codes(outcome) == ["PlanFormatApplyUnsupportedError"]
     assert bench.destination.resolvers == 0
     assert _nothing_happened(bench)
 
 
 @pytest.mark.rules("P107", "A86")
-async def test_a_torn_plan_of_format_2_is_called_torn(bench: Bench) -> None:
+async def test_incomplete_format_2_plan_is_reported_as_torn(bench: WriterHarness) -> None:
     run_dir = save(bench.root, "run-1", in_order([tag("a"), tag("b")]))
     _rewrite(run_dir, format_version=2)
     bench.ledger.commit(commit_of(bench.root, run_dir))
     path = run_dir / "plan/operations.jsonl"
     path.write_bytes(path.read_bytes().splitlines(keepends=True)[0])
     outcome = await bench.drain()
-    assert "operations" in _names(outcome)
-    assert "PlanFormatApplyUnsupportedError" not in _names(outcome)
+    assert "operations" in _list_codes(outcome)
+    assert "PlanFormatApplyUnsupportedError" not in _list_codes(outcome)
 
 
 @pytest.mark.rules("P109")
-async def test_the_resolver_is_made_once_for_one_apply_after_the_gate(bench: Bench) -> None:
+async def test_resolver_is_created_once_per_run(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b")])
     await bench.drain()
     assert bench.destination.resolvers == 1
 
 
 @pytest.mark.rules("P121")
-async def test_an_empty_plan_is_verified_all_the_same(bench: Bench) -> None:
+async def test_empty_plan_is_verified(bench: WriterHarness) -> None:
     bench.commit([], commit={"config_version": "another"})
-    assert _names(await bench.drain()) == ["config_version"]
+    assert _list_codes(await bench.drain()) == ["config_version"]
 
 
 @pytest.mark.parametrize(
     "location",
     ["/etc", "../run-1", "sync/../../run-1", "http://example/run-1", "file:///tmp/run-1", "", "sync//run-1", "."],
 )
-async def test_only_a_run_directory_below_the_root_is_ever_opened(bench: Bench, location: str) -> None:
+async def test_location_outside_root_is_refused(bench: WriterHarness, location: str) -> None:
     bench.commit([tag("a")], commit={"artifact": location})
     outcome = await bench.drain()
-    assert _names(outcome) == ["ArtifactLocationError"]
+    assert _list_codes(outcome) == ["ArtifactLocationError"]
     assert bench.destination.opened == 0
 
 
-async def test_a_link_that_leads_out_of_the_root_is_not_followed(
-    bench: Bench, tmp_path_factory: pytest.TempPathFactory
-) -> None:
+async def test_symlink_outside_root_is_refused(bench: WriterHarness, tmp_path_factory: pytest.TempPathFactory) -> None:
     outside = tmp_path_factory.mktemp("outside")
     run_dir = save(outside, "run-1", in_order([tag("a")]))
     (bench.root / "sync").mkdir()
     (bench.root / "sync/run-1").symlink_to(run_dir)
     bench.ledger.commit(commit_of(outside, run_dir))
-    assert _names(await bench.drain()) == ["ArtifactLocationError"]
+    assert _list_codes(await bench.drain()) == ["ArtifactLocationError"]
 
 
 @pytest.mark.rules("A64", "C27", "C54")
-async def test_a_plan_for_another_destination_is_refused_unless_the_policy_names_it(bench: Bench) -> None:
+async def test_other_destination_requires_policy(bench: WriterHarness) -> None:
     other = DestinationBinding(url="http://elsewhere.example:8000", branch="main")
     bench.commit([tag("a")], binding=other)
     outcome = await bench.drain()
-    assert _names(outcome) == ["DestinationBindingMismatchError"]
+    assert _list_codes(outcome) == ["DestinationBindingMismatchError"]
     assert "elsewhere" in outcome.findings[0].found
     bench.commit([tag("a")], run_id="run-2", binding=other, policy=Policy(allow_destination_change=True))
     assert (await bench.drain("run-2")).ending == "run.applied"
 
 
 @pytest.mark.rules("A64", "C24")
-async def test_another_spelling_of_the_destination_is_the_same_destination(bench: Bench) -> None:
+async def test_destination_is_compared_normalised(bench: WriterHarness) -> None:
     bench.commit([tag("a")], binding=DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main"))
     assert (await bench.drain()).ending == "run.applied"
 
 
 @pytest.mark.rules("A65")
-async def test_a_plan_that_names_no_destination_is_not_compared(bench: Bench) -> None:
+async def test_plan_without_destination_is_accepted(bench: WriterHarness) -> None:
     bench.commit([tag("a")], binding=None)
     assert (await bench.drain()).ending == "run.applied"
 
@@ -281,13 +279,15 @@ async def test_a_plan_that_names_no_destination_is_not_compared(bench: Bench) ->
 @pytest.mark.parametrize(
     ("field", "value"), [("operations_count", 7), ("source", "another-sync"), ("format_version", 2)]
 )
-async def test_a_commit_that_contradicts_the_manifest_is_refused(bench: Bench, field: str, value: object) -> None:
+async def test_a_commit_that_contradicts_the_manifest_is_refused(
+    bench: WriterHarness, field: str, value: object
+) -> None:
     bench.commit([tag("a")], commit={field: value})
-    assert _names(await bench.drain()) == ["CommitContradictsManifestError"]
+    assert _list_codes(await bench.drain()) == ["CommitContradictsManifestError"]
 
 
 @pytest.mark.rules("G12", "H20")
-async def test_g12_a_plan_with_a_password_is_refused_and_its_lines_are_not_stored(bench: Bench) -> None:
+async def test_g12_plan_with_password_is_refused_and_not_stored(bench: WriterHarness) -> None:
     secret = Attribute(name="secret", kind="Password")
     kind = type(TAG)(
         kind=TAG.kind, human_friendly_id=TAG.human_friendly_id, attributes={**TAG.attributes, "secret": secret}
@@ -295,14 +295,14 @@ async def test_g12_a_plan_with_a_password_is_refused_and_its_lines_are_not_store
     bench.destination.schema = DestinationSchema(kinds={**SCHEMA.kinds, TAG.kind: kind})
     bench.commit([tag("a", secret="hunter2-planted")])
     outcome = await bench.drain()
-    assert "SecretValueRefusedError" in _names(outcome)
+    assert "SecretValueRefusedError" in _list_codes(outcome)
     assert bench.ledger.plans == {}
     assert b"hunter2-planted" not in b"".join(event.body for event in bench.ledger.log)
 
 
 @pytest.mark.rules("G11")
-async def test_a_destination_that_cannot_be_opened_refuses_the_run_by_its_reason(bench: Bench) -> None:
-    """A wrong token or a wrong branch does not pass: it is asked once."""
+async def test_permanent_open_error_refuses_run(bench: WriterHarness) -> None:
+    """A wrong token or branch is permanent, so it is not retried."""
     bench.commit([tag("a")])
     bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
@@ -312,11 +312,11 @@ async def test_a_destination_that_cannot_be_opened_refuses_the_run_by_its_reason
         raise DestinationReadError(checked="schema", expected="a token", found="HTTP 401", next_action="give one")
 
     bench.destination.before_open = fail
-    assert _names(await bench.drain()) == ["DestinationReadError"]
+    assert _list_codes(await bench.drain()) == ["DestinationReadError"]
     assert len(tries) == 1
 
 
-async def test_a_destination_that_comes_back_while_it_is_opened_refuses_nothing(bench: Bench) -> None:
+async def test_transient_open_error_is_retried(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
@@ -333,7 +333,7 @@ async def test_a_destination_that_comes_back_while_it_is_opened_refuses_nothing(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_opening_waits_for_a_renewal_where_its_requests_were_held_back(bench: Bench) -> None:
+async def test_g02_open_renews_short_lease(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
     bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
@@ -350,7 +350,7 @@ async def test_g02_opening_waits_for_a_renewal_where_its_requests_were_held_back
 
 
 @pytest.mark.rules("P141")
-async def test_a_defect_of_the_gate_closes_the_order_and_propagates(bench: Bench) -> None:
+async def test_internal_error_closes_command_and_propagates(bench: WriterHarness) -> None:
     bench.commit([tag("a")])
 
     def fail() -> None:
@@ -362,10 +362,10 @@ async def test_a_defect_of_the_gate_closes_the_order_and_propagates(bench: Bench
     body = bench.ledger.body("plan.refused")
     assert body["findings"][0]["name"] == "GateDefectError"
     assert 'a defect"' not in json.dumps(body)
-    assert bench.ledger.state_of(bench.ledger.orders[0]) == "refused"
+    assert bench.ledger.get_state(bench.ledger.orders[0]) == "refused"
 
 
-async def test_a_long_list_of_findings_is_cut_in_the_event_and_stored_whole(bench: Bench) -> None:
+async def test_findings_are_truncated_and_stored_in_full(bench: WriterHarness) -> None:
     bench.commit([tag(f"bad-{number}", colour="red") for number in range(600)])
     outcome = await bench.drain()
     body = bench.ledger.body("plan.refused")
@@ -375,9 +375,9 @@ async def test_a_long_list_of_findings_is_cut_in_the_event_and_stored_whole(benc
     assert len(whole) == 600
 
 
-async def test_the_plan_is_stored_before_the_run_starts(bench: Bench) -> None:
+async def test_the_plan_is_stored_before_the_run_starts(bench: WriterHarness) -> None:
     operations = bench.commit([tag("a"), changed_tag("b", "id-1", description="x")])
-    checksum = bench.commit_of().plan_checksum
+    checksum = bench.get_commit().plan_checksum
 
     @asynccontextmanager
     async def nothing() -> AsyncIterator[None]:
@@ -388,7 +388,7 @@ async def test_the_plan_is_stored_before_the_run_starts(bench: Bench) -> None:
     assert bench.ledger.artifacts["run-1"] == (bench.root / "sync/run-1/plan/manifest.json").read_bytes()
 
 
-def test_only_staleness_alone_has_the_exit_code_of_staleness() -> None:
+def test_stale_exit_code_requires_only_stale_findings() -> None:
     from ledger.core.errors import Finding
 
     stale = Finding(name="StalePlanError", checked="a", expected="b", found="c", next_action="d")

@@ -1,4 +1,4 @@
-"""Several sources, one destination: what was written since the plan was made, and plans that came too late."""
+"""Overlaps between sources and stale plans of one source."""
 
 from __future__ import annotations
 
@@ -13,13 +13,11 @@ from ledger.plan.format.canonical import canonical_json_bytes, object_key
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import ForeignWrite
 from tests.support.fakes.scripted_destination import refused
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import CREATED_AT, changed_tag, deleted_tag, port, tag
 
 
-def _written_by_another(
-    operation: PlannedOperation, *, position: int = 7, source: str = "from-library"
-) -> ForeignWrite:
+def _add_foreign_write(operation: PlannedOperation, *, position: int = 7, source: str = "from-library") -> ForeignWrite:
     return ForeignWrite(
         object_key=object_key(operation.kind, operation.identity),
         source=source,
@@ -31,9 +29,9 @@ def _written_by_another(
 
 
 @pytest.mark.rules("P36", "P37")
-async def test_a_run_says_which_objects_and_fields_of_another_source_it_overwrites(bench: Bench) -> None:
-    # A recorded delete overwrites nothing, whoever wrote the object.
-    bench.ledger.foreign = [_written_by_another(tag("shared", description="theirs")), _written_by_another(tag("gone"))]
+async def test_run_records_overwritten_objects_and_fields(bench: WriterHarness) -> None:
+    # A delete is never executed, so it cannot overlap.
+    bench.ledger.foreign = [_add_foreign_write(tag("shared", description="theirs")), _add_foreign_write(tag("gone"))]
     operations = bench.commit([tag("shared", description="ours"), tag("own"), deleted_tag("gone")])
     assert (await bench.drain()).ending == "run.applied"
     (overlap,) = bench.ledger.body("run.started")["overlaps"]
@@ -48,30 +46,30 @@ async def test_a_run_says_which_objects_and_fields_of_another_source_it_overwrit
     }
 
 
-async def test_a_field_to_which_both_give_the_same_value_is_not_overwritten(bench: Bench) -> None:
-    bench.ledger.foreign = [_written_by_another(tag("shared", description="same"))]
+async def test_equal_values_are_not_listed(bench: WriterHarness) -> None:
+    bench.ledger.foreign = [_add_foreign_write(tag("shared", description="same"))]
     bench.commit([tag("shared", description="same")])
     assert (await bench.drain()).ending == "run.applied"
     (overlap,) = bench.ledger.body("run.started")["overlaps"]
     assert (overlap["identity"], overlap["fields"]) == ({"name": "shared"}, [])
 
 
-async def test_what_was_written_before_the_plan_was_made_is_no_overlap(bench: Bench) -> None:
-    bench.ledger.foreign = [_written_by_another(tag("shared"), position=7)]
+async def test_write_before_plan_is_not_overlap(bench: WriterHarness) -> None:
+    bench.ledger.foreign = [_add_foreign_write(tag("shared"), position=7)]
     bench.commit([tag("shared")], commit={"ledger_position": 7})
     await bench.drain()
     assert bench.ledger.body("run.started")["overlaps"] == []
 
 
-async def test_without_a_ledger_position_everything_counts_as_written_since(bench: Bench) -> None:
-    bench.ledger.foreign = [_written_by_another(tag("shared"), position=1)]
+async def test_all_writes_overlap_without_ledger_position(bench: WriterHarness) -> None:
+    bench.ledger.foreign = [_add_foreign_write(tag("shared"), position=1)]
     bench.commit([tag("shared")], commit={"ledger_position": None})
     await bench.drain()
     assert len(bench.ledger.body("run.started")["overlaps"]) == 1
 
 
-async def test_with_refuse_an_overlap_is_refused_before_the_first_write(bench: Bench) -> None:
-    bench.ledger.foreign = [_written_by_another(tag("shared"))]
+async def test_refuse_policy_blocks_overlap(bench: WriterHarness) -> None:
+    bench.ledger.foreign = [_add_foreign_write(tag("shared"))]
     bench.commit([tag("shared")], policy=Policy(on_overlap="refuse"))
     outcome = await bench.drain()
     assert [finding.name for finding in outcome.findings] == ["OverlapRefusedError"]
@@ -81,10 +79,8 @@ async def test_with_refuse_an_overlap_is_refused_before_the_first_write(bench: B
 
 @pytest.mark.rules("P59", "P60", "P65")
 @pytest.mark.parametrize("on_overlap", ["warn", "refuse"])
-async def test_a_create_that_the_server_cannot_match_is_named_by_the_gate_whatever_the_policy(
-    bench: Bench, on_overlap: Any
-) -> None:
-    bench.ledger.foreign = [_written_by_another(port("eth0"))]
+async def test_unmatchable_create_is_always_refused(bench: WriterHarness, on_overlap: Any) -> None:
+    bench.ledger.foreign = [_add_foreign_write(port("eth0"))]
     bench.commit([tag("first"), port("eth0"), port("eth1")], policy=Policy(on_overlap=on_overlap))
     outcome = await bench.drain()
     assert [finding.name for finding in outcome.findings] == ["OverlappingCreateError"]
@@ -94,9 +90,9 @@ async def test_a_create_that_the_server_cannot_match_is_named_by_the_gate_whatev
     assert bench.destination.received == []
 
 
-async def test_an_update_of_such_a_kind_is_an_ordinary_overlap(bench: Bench) -> None:
+async def test_update_of_constraint_keyed_kind_is_normal_overlap(bench: WriterHarness) -> None:
     theirs = port("eth0", description="theirs")
-    bench.ledger.foreign = [_written_by_another(theirs)]
+    bench.ledger.foreign = [_add_foreign_write(theirs)]
     ours = PlannedOperation.model_validate(
         changed_tag("x", "id-1").model_dump()
         | {
@@ -117,9 +113,9 @@ def _update_id(kind: str, name: str) -> str:
     return operation_id("update", kind, {"name": name})
 
 
-async def test_many_overlaps_are_cut_in_the_event_and_stored_whole(bench: Bench) -> None:
+async def test_overlaps_are_truncated_and_stored_in_full(bench: WriterHarness) -> None:
     tags = [tag(f"shared-{number}", description="x" * 40) for number in range(900)]
-    bench.ledger.foreign = [_written_by_another(each) for each in tags]
+    bench.ledger.foreign = [_add_foreign_write(each) for each in tags]
     bench.commit(tags)
     assert (await bench.drain()).ending == "run.applied"
     body = bench.ledger.body("run.started")
@@ -128,17 +124,17 @@ async def test_many_overlaps_are_cut_in_the_event_and_stored_whole(bench: Bench)
     assert body["cut"]["sha256"] in bench.ledger.details
 
 
-async def test_what_this_run_already_applied_is_not_checked_again_when_it_resumes(bench: Bench) -> None:
+async def test_resume_ignores_applied_operations(bench: WriterHarness) -> None:
     operations = bench.commit([port("eth0"), tag("b")])
     bench.destination.answers = {operations[1].operation_id: [refused()]}
     await bench.drain()
-    bench.ledger.foreign = [_written_by_another(port("eth0"), position=999)]
+    bench.ledger.foreign = [_add_foreign_write(port("eth0"), position=999)]
     bench.ledger.resume("run-1")
     assert (await bench.drain()).ending == "run.applied"
 
 
 @pytest.mark.rules("P36", "P37", "H27")
-async def test_a_plan_older_than_an_applied_one_of_its_source_is_stale(bench: Bench) -> None:
+async def test_older_plan_of_same_source_is_stale(bench: WriterHarness) -> None:
     bench.ledger.newer = 12
     bench.commit([tag("a")], commit={"ledger_position": 5})
     outcome = await bench.drain()
@@ -148,13 +144,13 @@ async def test_a_plan_older_than_an_applied_one_of_its_source_is_stale(bench: Be
     assert bench.destination.received == []
 
 
-async def test_allow_stale_applies_it_on_purpose(bench: Bench) -> None:
+async def test_allow_stale_applies_stale_plan(bench: WriterHarness) -> None:
     bench.ledger.newer = 12
     bench.commit([tag("a")], commit={"ledger_position": 5}, policy=Policy(allow_stale=True))
     assert (await bench.drain()).ending == "run.applied"
 
 
-async def test_a_resume_may_allow_what_the_commit_did_not(bench: Bench) -> None:
+async def test_resume_can_allow_stale(bench: WriterHarness) -> None:
     bench.ledger.newer = 12
     bench.commit([tag("a")], commit={"ledger_position": 5})
     await bench.drain()
@@ -165,9 +161,7 @@ async def test_a_resume_may_allow_what_the_commit_did_not(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(("minutes", "ending"), [(5, "plan.refused"), (-5, "run.applied")])
-async def test_without_a_ledger_position_the_manifests_times_decide_and_the_refusal_says_so(
-    bench: Bench, minutes: int, ending: str
-) -> None:
+async def test_staleness_falls_back_to_created_at(bench: WriterHarness, minutes: int, ending: str) -> None:
     last = CREATED_AT + timedelta(minutes=minutes)
     bench.ledger.last_manifest = canonical_json_bytes(
         {"run_id": "newer-run", "created_at": last.isoformat(timespec="microseconds")}
@@ -188,15 +182,15 @@ async def test_without_a_ledger_position_the_manifests_times_decide_and_the_refu
         ("2026-11-29 17:59:59+00:00", "run.applied"),
     ],
 )
-async def test_times_are_compared_as_times_whatever_their_spelling(bench: Bench, last: str, ending: str) -> None:
-    """A plan made elsewhere may spell its time in another way; CREATED_AT is 18:00."""
+async def test_timestamps_are_compared_across_formats(bench: WriterHarness, last: str, ending: str) -> None:
+    """Other tools may format timestamps differently. CREATED_AT is 18:00."""
     bench.ledger.last_manifest = canonical_json_bytes({"run_id": "newer-run", "created_at": last})
     bench.commit([tag("a")], commit={"ledger_position": None})
     assert (await bench.drain()).ending == ending
 
 
 @pytest.mark.parametrize("of", [(1, "another-source"), (2, "from-netbox")])
-async def test_the_times_of_another_source_or_binding_make_no_plan_stale(bench: Bench, of: tuple[int, str]) -> None:
+async def test_other_source_or_binding_does_not_make_plan_stale(bench: WriterHarness, of: tuple[int, str]) -> None:
     last = CREATED_AT + timedelta(minutes=5)
     bench.ledger.last_manifest = canonical_json_bytes(
         {"run_id": "newer-run", "created_at": last.isoformat(timespec="microseconds")}
@@ -206,7 +200,7 @@ async def test_the_times_of_another_source_or_binding_make_no_plan_stale(bench: 
     assert (await bench.drain()).ending == "run.applied"
 
 
-async def test_a_stale_plan_is_told_with_its_source_and_both_times(bench: Bench) -> None:
+async def test_stale_error_shows_source_and_timestamps(bench: WriterHarness) -> None:
     last = (CREATED_AT + timedelta(minutes=5)).isoformat(timespec="microseconds")
     bench.ledger.last_manifest = canonical_json_bytes({"run_id": "newer-run", "created_at": last})
     bench.commit([tag("a")], commit={"ledger_position": None})
@@ -220,10 +214,8 @@ async def test_a_stale_plan_is_told_with_its_source_and_both_times(bench: Bench)
     ("theirs", "told"),
     [("theirs", "(position 7): the values differ in description"), ("ours", "(position 7): no value differs")],
 )
-async def test_g11_a_refused_overlap_names_the_fields_that_differ_or_says_that_none_does(
-    bench: Bench, theirs: str, told: str
-) -> None:
-    bench.ledger.foreign = [_written_by_another(tag("shared", description=theirs))]
+async def test_g11_overlap_error_lists_differing_fields(bench: WriterHarness, theirs: str, told: str) -> None:
+    bench.ledger.foreign = [_add_foreign_write(tag("shared", description=theirs))]
     bench.commit([tag("shared", description="ours")], policy=Policy(on_overlap="refuse"))
     (finding,) = (await bench.drain()).findings
     assert finding.found == f"source from-library wrote it in run their-run {told}"

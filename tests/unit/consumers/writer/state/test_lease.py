@@ -1,4 +1,4 @@
-"""Keeping a lease: renewals, the deadline of its holder, and appends that nobody can tear."""
+"""Lease renewal, the local deadline and shielded appends."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consumers.writer.state.lease import LeaseGuard, LeaseKeeper, run_to_complet
 from consumers.writer.state.settings import WriterSettings
 from ledger.store.db.errors import FencedWriterError, LedgerUnavailableError, UnexpectedDatabaseError
 from tests.support.fakes.memory_ledger import MemoryLedger
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.waiting import until
 
 
@@ -21,18 +21,18 @@ async def _keeper(ledger: MemoryLedger, settings: WriterSettings) -> LeaseKeeper
     return LeaseKeeper(ledger, lease, settings, claim_sent_at=sent_at, clock=ledger.clock)
 
 
-def _gone() -> LedgerUnavailableError:
+def _unavailable_error() -> LedgerUnavailableError:
     return LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
 
 
 @pytest.mark.rules("G2")
-async def test_g02_the_deadline_counts_from_before_the_claim_was_sent(bench: Bench) -> None:
+async def test_g02_deadline_starts_before_claim(bench: WriterHarness) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     assert keeper.deadline == bench.ledger.clock.now + 60
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_renewal_moves_the_deadline_from_before_it_was_sent(bench: Bench) -> None:
+async def test_g02_deadline_starts_before_renewal(bench: WriterHarness) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.clock.now += 10
     before = bench.ledger.clock.now
@@ -43,9 +43,7 @@ async def test_g02_a_renewal_moves_the_deadline_from_before_it_was_sent(bench: B
 
 @pytest.mark.rules("G2")
 @pytest.mark.parametrize(("left", "may_send"), [(25.1, True), (24.9, False), (0.0, False), (-5.0, False)])
-async def test_g02_a_request_is_begun_only_when_its_time_out_ends_before_the_deadline(
-    bench: Bench, left: float, may_send: bool
-) -> None:
+async def test_g02_request_must_fit_before_deadline(bench: WriterHarness, left: float, may_send: bool) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     guard = LeaseGuard(keeper)
     bench.ledger.clock.now = keeper.deadline - left
@@ -59,7 +57,7 @@ async def test_g02_a_request_is_begun_only_when_its_time_out_ends_before_the_dea
 
 
 @pytest.mark.rules("G2")
-async def test_g02_the_lease_is_renewed_at_a_third_of_its_time_while_it_is_held(bench: Bench) -> None:
+async def test_g02_lease_is_renewed_periodically(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 0.06, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(bench.ledger, bench.settings)
     async with keeper:
@@ -69,7 +67,7 @@ async def test_g02_the_lease_is_renewed_at_a_third_of_its_time_while_it_is_held(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_fenced_renewal_is_never_tried_again(bench: Bench) -> None:
+async def test_g02_fenced_renewal_is_not_retried(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.owner, bench.ledger.epoch = "other", 2
@@ -85,10 +83,10 @@ async def test_g02_a_fenced_renewal_is_never_tried_again(bench: Bench) -> None:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_ledger_that_stays_away_until_the_deadline_costs_the_lease(bench: Bench) -> None:
+async def test_g02_outage_past_deadline_loses_lease(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _gone()
+    bench.ledger.fail_renewals = _unavailable_error()
     async with keeper:
         await until(lambda: bench.ledger.renewals >= 1)
         assert not keeper.is_lost
@@ -96,10 +94,10 @@ async def test_g02_a_ledger_that_stays_away_until_the_deadline_costs_the_lease(b
         await until(lambda: keeper.is_lost)
 
 
-async def test_a_ledger_that_comes_back_in_time_costs_nothing(bench: Bench) -> None:
+async def test_short_outage_keeps_lease(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _gone()
+    bench.ledger.fail_renewals = _unavailable_error()
     async with keeper:
         await until(lambda: bench.ledger.renewals >= 1)
         bench.ledger.fail_renewals = None
@@ -108,7 +106,7 @@ async def test_a_ledger_that_comes_back_in_time_costs_nothing(bench: Bench) -> N
 
 
 @pytest.mark.rules("G2")
-async def test_g02_after_a_fenced_append_nothing_more_is_sent_to_the_ledger(bench: Bench) -> None:
+async def test_g02_nothing_is_appended_after_fencing(bench: WriterHarness) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.owner, bench.ledger.epoch = "other", 2
     with pytest.raises(FencedWriterError):
@@ -119,7 +117,7 @@ async def test_g02_after_a_fenced_append_nothing_more_is_sent_to_the_ledger(benc
         await keeper.renew_if_needed()
 
 
-async def test_a_failed_release_does_not_hide_what_ended_the_block(bench: Bench) -> None:
+async def test_failed_release_does_not_mask_error(bench: WriterHarness) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
     with pytest.raises(ValueError, match="the first error"):
         async with keeper:
@@ -128,8 +126,8 @@ async def test_a_failed_release_does_not_hide_what_ended_the_block(bench: Bench)
 
 
 @pytest.mark.rules("G2")
-async def test_g02_room_is_made_before_it_is_needed(bench: Bench) -> None:
-    """60 s of lease, 25 s for a request: with less than 42.5 s left it is renewed, long before a request would wait."""
+async def test_g02_lease_is_renewed_before_it_gets_short(bench: WriterHarness) -> None:
+    """With a TTL of 60 s and 25 s per request, the lease is renewed below 42.5 s."""
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.clock.now += 17
     await keeper.renew_if_needed()
@@ -139,9 +137,9 @@ async def test_g02_room_is_made_before_it_is_needed(bench: Bench) -> None:
     assert bench.ledger.renewals == 1
 
 
-async def test_a_renewal_that_fails_early_costs_nothing(bench: Bench) -> None:
+async def test_early_renewal_failure_is_tolerated(bench: WriterHarness) -> None:
     keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _gone()
+    bench.ledger.fail_renewals = _unavailable_error()
     bench.ledger.clock.now += 20
     await keeper.renew_if_needed()
     bench.ledger.clock.now += 16
@@ -149,18 +147,18 @@ async def test_a_renewal_that_fails_early_costs_nothing(bench: Bench) -> None:
         await keeper.renew_if_needed()
 
 
-def test_the_clock_goes_on() -> None:
+def test_clock_is_monotonic() -> None:
     first = suspend_clock()
     assert suspend_clock() >= first
 
 
-def test_a_lease_that_is_shorter_than_a_request_is_refused(bench: Bench) -> None:
+def test_ttl_must_exceed_request_timeout(bench: WriterHarness) -> None:
     bench.changes |= {"lease_ttl": 25.0}
     with pytest.raises(ValueError, match="lease_ttl"):
         _ = bench.settings
 
 
-async def test_work_is_done_to_its_end_although_its_task_is_cancelled_twice() -> None:
+async def test_shielded_work_survives_two_cancellations() -> None:
     release = asyncio.Event()
     done: list[str] = []
 
@@ -182,7 +180,7 @@ async def test_work_is_done_to_its_end_although_its_task_is_cancelled_twice() ->
     assert done == ["done"]
 
 
-async def test_the_failure_of_the_work_itself_is_raised() -> None:
+async def test_shielded_work_raises_its_error() -> None:
     async def work() -> None:
         raise KeyError("x")
 
@@ -191,10 +189,10 @@ async def test_the_failure_of_the_work_itself_is_raised() -> None:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_whatever_a_renewal_fails_with_it_is_asked_for_again_until_the_lease_has_run_out(
-    bench: Bench,
+async def test_g02_any_store_error_is_retried_until_deadline(
+    bench: WriterHarness,
 ) -> None:
-    """An unforeseen state of the database must not end the renewals of an idle writer in silence."""
+    """An unexpected database error must not silently end an idle writer's renewals."""
     bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(bench.ledger, bench.settings)
     bench.ledger.fail_renewals = UnexpectedDatabaseError(
@@ -205,6 +203,6 @@ async def test_g02_whatever_a_renewal_fails_with_it_is_asked_for_again_until_the
         bench.ledger.fail_renewals = None
         await until(lambda: bench.ledger.renewals > 2)
         assert not keeper.is_lost
-        bench.ledger.fail_renewals = _gone()
+        bench.ledger.fail_renewals = _unavailable_error()
         bench.ledger.clock.now += 60
         await until(lambda: keeper.is_lost)

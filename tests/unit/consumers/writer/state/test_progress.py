@@ -1,19 +1,19 @@
-"""Whoever counts what a writer records gets every event that the ledger has of it, and no other."""
+"""The append observer receives exactly the events that were stored."""
 
 from __future__ import annotations
 
 import pytest
 
 from ledger.store.db.errors import LedgerUnavailableError
-from tests.support.harness.memory_writer import Bench
+from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
-def _counted(bench: Bench) -> list[str]:
+def _counted(bench: WriterHarness) -> list[str]:
     return [event.kind for event in bench.recorded]
 
 
-async def test_every_event_of_a_run_is_counted_once(bench: Bench) -> None:
+async def test_every_event_of_a_run_is_counted_once(bench: WriterHarness) -> None:
     bench.commit([tag("a"), tag("b")])
     assert (await bench.drain()).ending == "run.applied"
     by_others = {"plan.committed", "writer.opened"}
@@ -21,13 +21,13 @@ async def test_every_event_of_a_run_is_counted_once(bench: Bench) -> None:
     assert _counted(bench).count("operation.applied") == 2
 
 
-async def test_a_refused_plan_is_counted(bench: Bench) -> None:
+async def test_a_refused_plan_is_counted(bench: WriterHarness) -> None:
     bench.commit([tag("a")], commit={"plan_checksum": "0" * 64})
     assert (await bench.drain()).ending == "plan.refused"
     assert _counted(bench) == ["plan.refused"]
 
 
-async def test_what_the_ledger_did_not_take_is_not_counted(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_append_is_not_counted(bench: WriterHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.commit([tag("a")])
 
     async def refuse(*_: object, **__: object) -> None:

@@ -1,4 +1,4 @@
-"""Lists that are too long for an event, and lists that are too long for anything."""
+"""Truncation of lists that exceed the size of an event or of a detail row."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FINDINGS = [
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_list_that_does_not_fit_an_event_stands_whole_beside_it() -> None:
+async def test_g11_long_list_is_stored_as_detail() -> None:
     ledger = MemoryLedger()
     kept, cut = await cuts.truncate_list(ledger, FINDINGS)
     assert cut is not None
@@ -30,8 +30,8 @@ async def test_g11_a_list_that_does_not_fit_an_event_stands_whole_beside_it() ->
 
 
 @pytest.mark.rules("G10", "G11")
-async def test_g10_a_list_that_nothing_can_hold_is_cut_and_its_length_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An append or a detail that is refused for its size would be asked for again for ever, and block the binding."""
+async def test_g10_list_above_detail_limit_keeps_its_total(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An oversized append would be retried forever and block the binding."""
     limit = 300_000
     monkeypatch.setattr(cuts, "MAX_DETAIL_BYTES", limit)
     ledger = MemoryLedger()
@@ -44,7 +44,7 @@ async def test_g10_a_list_that_nothing_can_hold_is_cut_and_its_length_is_told(mo
     assert [item["checked"] for item in items] == [finding.checked for finding in FINDINGS[: len(items)]]
 
 
-async def test_a_list_that_fits_is_not_stored_twice() -> None:
+async def test_short_list_stores_no_detail() -> None:
     ledger = MemoryLedger()
     assert await cuts.truncate_list(ledger, FINDINGS[:3]) == (FINDINGS[:3], None)
     assert await cuts.truncate_list(ledger, []) == ([], None)
