@@ -81,7 +81,7 @@ LINES = (
     LoadBearing(
         "C15 duplicate id refusal",
         "ledger/plan/artifact/operations.py",
-        "if this in seen and number not in named:",
+        "if numeric_id in seen and number not in self._reported_lines:",
         "if False:",
         "tests/unit/plan",
     ),
@@ -218,7 +218,7 @@ LINES = (
     LoadBearing(
         "a living process keeps its folder",
         "ledger/plan/storage/private_folder.py",
-        "fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # an OSError where its process lives",
+        "fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # Raises if the owner is alive.",
         "pass",
         "tests/unit/plan/storage/test_private_folder.py",
     ),

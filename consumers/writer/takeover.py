@@ -79,7 +79,7 @@ async def _find_operation_id(lines: AsyncIterator[bytes], marker: InFlight) -> s
     ordinal = 0
     async for line in lines:
         if ordinal == marker.ordinal:
-            return str(decode_json(line, what="a stored plan line")["operation_id"])
+            return str(decode_json(line, label="a stored plan line")["operation_id"])
         ordinal += 1
     raise _unknown_marker_error(marker, f"a stored plan of {ordinal} operations")
 

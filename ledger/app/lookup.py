@@ -12,7 +12,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.core.text import escape_text, with_close_match
 from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable_error
-from ledger.review import EndpointCount, PlanOrigin
+from ledger.review.origin import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
 from producers.runs.run_directory import read_run_record
 

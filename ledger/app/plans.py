@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -30,7 +30,8 @@ from ledger.destination import IncompleteExtractionError
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS
-from ledger.review import LastWriter, PlanOrigin, ReviewContext
+from ledger.review.context import LastWriter, ReviewContext
+from ledger.review.origin import PlanOrigin
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -38,7 +39,7 @@ from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.loader import LoadedConfiguration, find_configuration, load_configuration
 from producers.errors import RunDirectoryError
 from producers.runs.guards import count_snapshot_rows
-from producers.runs.run_directory import EndpointRows, read_run_record
+from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
 
 if TYPE_CHECKING:
     from producers.planning.sync import PlannedRun
@@ -189,6 +190,11 @@ class Plans:
         """
         run_dir = find_run_directory(self._settings.cache_dir, run)
         plan = await asyncio.to_thread(read_saved_plan, run_dir)
+        if (run_dir / RUN_FILE).exists():  # A plan from another tool may have none.
+            try:
+                read_run_record(run_dir)
+            except RunDirectoryError as exc:
+                plan = replace(plan, problems=(*plan.problems, *exc.findings))
         return Review(get_run_name(run_dir), plan, await self._load_review_context(plan), read_plan_origin(run_dir))
 
     def _resolve_binding(self, loaded: LoadedConfiguration, branch: str | None) -> DestinationBinding:

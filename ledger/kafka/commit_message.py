@@ -188,7 +188,7 @@ def _check_version(headers: Headers) -> None:
 
 def _parse_commit(value: bytes) -> PlanCommit:
     try:
-        document = decode_json(value, what="the body of the message")
+        document = decode_json(value, label="the body of the message")
     except JsonDocumentError as exc:
         raise MessageNotJsonError(
             "The message body is not valid JSON.",

@@ -141,7 +141,7 @@ def _unreadable_error(subject: str, expected: str, found: str) -> UnreadableEven
 
 def _decode_key(key: bytes) -> DestinationBinding:
     try:
-        names = decode_json(key, what="the key of the message")
+        names = decode_json(key, label="the key of the message")
     except JsonDocumentError:
         names = None
     if isinstance(names, list) and len(names) == 2 and all(isinstance(name, str) for name in names):

@@ -1,7 +1,6 @@
-"""The plan artifact: format, writer, reader, verification, review.
+"""Plan artifacts: their format, storage, verification and validation.
 
-The names below are the public surface (A80). They are loaded when first asked for: most users need one module, and
-verification and review bring pyarrow and rich with them.
+The names below are the public API (A80). They load lazily, so that importing one submodule stays cheap.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ __all__ = [
     "read_saved_plan",
 ]
 
-_HOME = {
+_MODULES = {
     "PlanManifest": "format.model",
     "PlanSummary": "artifact.saved_plan",
     "PlannedOperation": "format.model",
@@ -38,6 +37,6 @@ _HOME = {
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _HOME:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.{_HOME[name]}"), name)
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

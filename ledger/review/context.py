@@ -1,4 +1,4 @@
-"""Facts from the ledger that a review shows and that the files of a plan do not contain."""
+"""Information from the ledger that a review displays alongside the plan."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ledger.core.errors import Finding
 
-if TYPE_CHECKING:  # see review_frame
+if TYPE_CHECKING:
     from ledger.events.catalog import Overlap
 
 
 class LastWriter(NamedTuple):
-    """Who applied something to an object last: the source, its run, and the event's position."""
+    """The source, run and ledger position of the latest write to an object."""
 
     source: str
     run_id: str
@@ -22,13 +22,13 @@ class LastWriter(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ReviewContext:
-    """All of it is empty where no ledger was asked.
+    """The ledger's view of a plan. All fields are empty if no ledger is available.
 
     Attributes:
-        last_writers: object key to who wrote it last; None where no ledger was asked.
-        overlaps: what other sources applied to the same objects since the plan was made.
-        stale: what the gate would say because the same source has applied a newer plan since.
-        committed: whether the run of this plan was committed already.
+        last_writers: The latest write by object key, or None without a ledger.
+        overlaps: Writes by other sources to the plan's objects since it was made.
+        stale: Findings about a newer applied plan of the same source.
+        committed: Whether the run has been committed.
     """
 
     last_writers: Mapping[bytes, LastWriter] | None = None

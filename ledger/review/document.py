@@ -1,7 +1,4 @@
-"""A review for programs: the same facts as the printed one, as one JSON document (H22).
-
-Values of secret fields are replaced. Everything else is shown in full: nothing is cut, whatever its size.
-"""
+"""The JSON form of a review (H22). Secret values are masked, and nothing is truncated."""
 
 from __future__ import annotations
 
@@ -32,10 +29,10 @@ def build_review_document(
     origin: PlanOrigin | None = None,
     schema: DestinationSchema | None = None,
 ) -> dict[str, Any]:
-    """A plan as a document of plain JSON values; arguments as for :func:`ledger.review.render.render_review`.
+    """Return a review as plain JSON values. See :func:`ledger.review.render.render_review` for the arguments.
 
-    ``counts`` are of the whole plan; ``groups`` and ``resources`` are of ``kind`` where one is given. A change without
-    ``observed`` is one of which the plan records no observed value.
+    ``kind`` filters ``groups``, ``resources`` and ``overlaps``, but not ``counts``. A change has no ``observed`` key if
+    the plan does not record that value.
     """
     secrets = SecretFields(schema)
     resources = saved.resources(kind)
@@ -43,7 +40,7 @@ def build_review_document(
     return {
         "document": DOCUMENT,
         "version": DOCUMENT_VERSION,
-        "plan": _header(saved),
+        "plan": _build_header(saved),
         "origin": None if origin is None else origin.record(),
         "counts": summary.counts,
         "coverage_recorded": summary.coverage_recorded,
@@ -53,12 +50,12 @@ def build_review_document(
         "stale": [finding.model_dump() for finding in ledger.stale],
         "overlaps": [item.model_dump() for item in ledger.overlaps if kind is None or item.kind == kind],
         "kind": kind,
-        "groups": _groups(resources),
-        "resources": [_resource(resource, secrets, ledger) for resource in resources],
+        "groups": _build_groups(resources),
+        "resources": [_build_resource(resource, secrets, ledger) for resource in resources],
     }
 
 
-def _header(saved: SavedPlan) -> dict[str, Any]:
+def _build_header(saved: SavedPlan) -> dict[str, Any]:
     manifest = saved.manifest
     binding = manifest.destination_binding
     return {
@@ -75,15 +72,15 @@ def _header(saved: SavedPlan) -> dict[str, Any]:
     }
 
 
-def _groups(resources: Sequence[Resource]) -> list[dict[str, Any]]:
-    found = Counter((resource.tier, resource.kind, resource.action) for resource in resources)
+def _build_groups(resources: Sequence[Resource]) -> list[dict[str, Any]]:
+    counts = Counter((resource.tier, resource.kind, resource.action) for resource in resources)
     return [
-        {"tier": tier, "kind": kind, "counts": {action: found[tier, kind, action] for action in COVERAGE_ACTIONS}}
-        for tier, kind in sorted({(tier, kind) for tier, kind, _ in found})
+        {"tier": tier, "kind": kind, "counts": {action: counts[tier, kind, action] for action in COVERAGE_ACTIONS}}
+        for tier, kind in sorted({(tier, kind) for tier, kind, _ in counts})
     ]
 
 
-def _resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) -> dict[str, Any]:
+def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) -> dict[str, Any]:
     line, operation = resource.line, resource.operation
     record: dict[str, Any] = {
         "action": resource.action,
@@ -94,7 +91,7 @@ def _resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) 
         "operation_id": None if operation is None else operation.operation_id,
         "destination_id": resource.destination_id,
         "executed": resource.action in ("create", "update"),
-        "changes": _changes(resource, secrets),
+        "changes": _build_changes(resource, secrets),
         "also_sent": {
             name: mask_value(resource.kind, name, value, secrets)
             for name, value in get_other_sent_fields(resource).items()
@@ -105,13 +102,13 @@ def _resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) 
         "providers": None if line is None else line.providers.model_dump(),
     }
     if resource.action in ("create", "update", "remove") and ledger.last_writers is not None:
-        found = get_last_writer(resource, ledger)
-        record["last_writer"] = None if found is None else found.source
-        record["last_write"] = None if found is None else {"run_id": found.run_id, "position": found.position}
+        writer = get_last_writer(resource, ledger)
+        record["last_writer"] = None if writer is None else writer.source
+        record["last_write"] = None if writer is None else {"run_id": writer.run_id, "position": writer.position}
     return record
 
 
-def _changes(resource: Resource, secrets: SecretFields) -> list[dict[str, Any]]:
+def _build_changes(resource: Resource, secrets: SecretFields) -> list[dict[str, Any]]:
     changes = []
     for change in get_field_changes(resource):
         record = {"field": change.field}

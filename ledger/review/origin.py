@@ -1,4 +1,4 @@
-"""What a plan was made from, as ``run.json`` beside it says: no part of the plan, and not covered by its checksum."""
+"""The inputs of a plan as recorded in ``run.json``, which the plan checksum does not cover."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ledger.review.page import Page
 
 @dataclass(frozen=True, slots=True)
 class EndpointCount:
-    """How many rows an endpoint had, and how many of them the filters of all its entries left out."""
+    """The number of rows read from an endpoint, and the number excluded by filters."""
 
     read: int
     left_out: int
@@ -24,14 +24,14 @@ class EndpointCount:
 
 @dataclass(frozen=True, slots=True)
 class PlanOrigin:
-    """All of it is empty for a plan that was made elsewhere.
+    """The inputs of a plan. All fields are empty for a plan written by another tool.
 
     Attributes:
-        configuration: the path of the configuration file.
-        location: where the source read, as it tells itself.
-        overrides: source settings of the command line.
-        rows: rows by endpoint, in the order in which they were read.
-        warnings: what the plan maker warned about.
+        configuration: The path of the configuration file.
+        location: The directory or URL that the source read from.
+        overrides: Source settings given on the command line.
+        rows: Row counts by endpoint, in reading order.
+        warnings: Warnings raised during planning.
     """
 
     configuration: str | None = None
@@ -40,61 +40,61 @@ class PlanOrigin:
     rows: Mapping[str, EndpointCount] = field(default_factory=dict)
     warnings: Sequence[str] = ()
 
-    def lines(self) -> dict[str, str]:
-        """The lines of a review's header."""
+    def format_header(self) -> dict[str, str]:
+        """Return the rows of the review header, by label."""
         if self.configuration is None:
-            return {"file": "not recorded: there is no run.json beside this plan"}
-        told = {"file": format_name(self.configuration)}
+            return {"file": "not recorded (no run.json)"}
+        header = {"file": format_name(self.configuration)}
         if self.location is not None:
-            told["read from"] = _harmless(self.location)
+            header["read from"] = sanitize_message(self.location)
         if self.overrides:
-            told["overrides"] = ", ".join(f"{name}={value}" for name, value in self._shown_overrides().items())
-        return told
+            header["overrides"] = ", ".join(f"{name}={value}" for name, value in self._mask_overrides().items())
+        return header
 
     def record(self) -> dict[str, Any]:
-        """The same for programs."""
+        """Return the origin as plain JSON values."""
         return {
             "configuration": self.configuration,
-            "location": None if self.location is None else _harmless(self.location),
-            "source_settings": self._shown_overrides(),
-            "source_rows": {name: {"read": it.read, "left_out": it.left_out} for name, it in self.rows.items()},
-            "warnings": [_harmless(warning) for warning in self.warnings],
+            "location": None if self.location is None else sanitize_message(self.location),
+            "source_settings": self._mask_overrides(),
+            "source_rows": {
+                name: {"read": count.read, "left_out": count.left_out} for name, count in self.rows.items()
+            },
+            "warnings": [sanitize_message(warning) for warning in self.warnings],
         }
 
-    def _shown_overrides(self) -> dict[str, str]:
-        """A plan refuses credentials among its overrides; the file may have been written by anybody (G12)."""
+    def _mask_overrides(self) -> dict[str, str]:
+        """Return the overrides with secrets masked, because ``run.json`` is untrusted (G12)."""
         secrets = SecretFields()
         return {
-            format_name(name): SENSITIVE if secrets.is_secret("", name) else _harmless(value)
+            format_name(name): SENSITIVE if secrets.is_secret("", name) else sanitize_message(value)
             for name, value in self.overrides.items()
         }
 
 
 def print_warnings(page: Page, origin: PlanOrigin | None) -> None:
-    """What the plan maker warned about, such as a field of which no row has the column."""
+    """Print the warnings raised during planning."""
     warnings = origin.warnings if origin is not None else ()
     if not warnings:
         return
-    page.line(Text(f"Warnings when this plan was made ({len(warnings):,})", style="bold yellow"))
+    page.add_line(Text(f"Warnings from planning ({len(warnings):,})", style="bold yellow"))
     for warning in warnings:
-        page.line(Text(f"* {_harmless(warning)}"), 2)
-    page.blank()
+        page.add_line(Text(f"* {sanitize_message(warning)}"), 2)
+    page.add_blank()
 
 
-def print_rows_left_out(page: Page, origin: PlanOrigin | None, resources: Sequence[Resource], kind: str | None) -> None:
-    """How many rows of the source the filters left out, by endpoint; with a kind, of its endpoints alone."""
+def print_filtered_rows(page: Page, origin: PlanOrigin | None, resources: Sequence[Resource], kind: str | None) -> None:
+    """Print the number of filtered source rows per endpoint, optionally only for the endpoints of ``kind``."""
     counts = {name: count for name, count in (origin.rows if origin is not None else {}).items() if count.left_out}
     if kind is not None:
-        of_kind = {item.line.entry.name for item in resources if item.line is not None and item.line.entry is not None}
-        counts = {name: count for name, count in counts.items() if name in of_kind}
+        endpoints = {
+            item.line.entry.name for item in resources if item.line is not None and item.line.entry is not None
+        }
+        counts = {name: count for name, count in counts.items() if name in endpoints}
     if not counts:
         return
     total = sum(count.left_out for count in counts.values())
-    page.line(Text(f"Rows of the source left out by filters ({total:,})", style="bold"))
+    page.add_line(Text(f"Source rows excluded by filters ({total:,})", style="bold"))
     for name, count in counts.items():
-        page.line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
-    page.blank()
-
-
-def _harmless(text: str) -> str:
-    return sanitize_message(text)
+        page.add_line(Text(f"{count.left_out:,} of {count.read:,} rows of {format_name(name)}"), 2)
+    page.add_blank()

@@ -1,4 +1,4 @@
-"""A page of lines and blocks on a rich console: cheap for the many short lines of a long review."""
+"""Buffered, indented output on a rich console."""
 
 from __future__ import annotations
 
@@ -6,56 +6,56 @@ from rich.console import Console, RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
-LINES_AT_ONCE = 200
-"""Lines that are handed to the console together: its own cost for each call is that of writing several lines."""
+BUFFER_LINES = 200
+"""The number of lines per console call. Printing lines one by one is several times slower."""
 
 
 class Page:
-    """Prints in order; what is pending is printed by :meth:`flush`."""
+    """A line buffer. Call :meth:`finish` to print the remaining lines."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._width = console.width
         self._pending: list[Text] = []
 
-    def line(self, text: Text, columns: int = 0) -> None:
-        """One line moved to the right; where it does not fit, its wrapped lines too."""
-        if columns + text.cell_len > self._width:
-            self._add(Padding(text, (0, 0, 0, columns), expand=False))
+    def add_line(self, text: Text, indent: int = 0) -> None:
+        """Add an indented line, wrapping it if necessary."""
+        if indent + text.cell_len > self._width:
+            self.add_indented(text, indent)
             return
-        self._pending.append(Text(" " * columns).append_text(text) if columns else text)
-        if len(self._pending) >= LINES_AT_ONCE:
+        self._pending.append(Text(" " * indent).append_text(text) if indent else text)
+        if len(self._pending) >= BUFFER_LINES:
             self.flush()
 
-    def blank(self) -> None:
-        """An empty line."""
+    def add_blank(self) -> None:
+        """Add an empty line."""
         self._pending.append(Text())
 
-    def block(self, content: RenderableType, columns: int) -> None:
-        """A table moved to the right, with an empty line below."""
-        self._add(Padding(content, (0, 0, 1, columns), expand=False))
+    def add_block(self, content: RenderableType, indent: int) -> None:
+        """Add an indented block followed by an empty line."""
+        self._add_wrapped(Padding(content, (0, 0, 1, indent), expand=False))
 
-    def indented(self, content: RenderableType, columns: int) -> None:
-        """A renderable moved to the right, without an empty line below."""
-        self._add(Padding(content, (0, 0, 0, columns), expand=False))
+    def add_indented(self, content: RenderableType, indent: int) -> None:
+        """Add an indented block."""
+        self._add_wrapped(Padding(content, (0, 0, 0, indent), expand=False))
 
-    def last_line(self, text: Text) -> None:
-        """One line that is never wrapped, whatever the width."""
+    def finish(self, text: Text) -> None:
+        """Add a final line that is never wrapped, and flush."""
         self._pending.append(text)
         self.flush()
 
     def flush(self) -> None:
-        """Print what is pending."""
+        """Print the buffered lines."""
         if self._pending:
-            # Each of these lines fits, so that nothing is wrapped.
+            # The lines are already wrapped.
             self._console.print(Text("\n").join(self._pending), soft_wrap=True)
             self._pending = []
 
-    def _add(self, content: RenderableType) -> None:
-        """Break the content into lines that fit, without the blanks with which rich fills them up to the width."""
+    def _add_wrapped(self, content: RenderableType) -> None:
+        """Wrap the content and strip the padding that rich adds to each line."""
         for segments in self._console.render_lines(content, pad=False):
             line = Text.assemble(*((segment.text, segment.style or "") for segment in segments))
             line.rstrip()
             self._pending.append(line)
-        if len(self._pending) >= LINES_AT_ONCE:
+        if len(self._pending) >= BUFFER_LINES:
             self.flush()

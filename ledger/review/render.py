@@ -1,7 +1,6 @@
-"""A review for people, at two depths, on a rich console (C38, C39, H11 to H22).
+"""The terminal form of a review (C38, C39, H11 to H22).
 
-Every colour has a sign as well: ``+`` create, ``~`` update, ``-`` recorded delete, ``=`` none, ``!`` skip. Nothing from
-a plan is printed as markup, and no text of it reaches the terminal unescaped (:mod:`ledger.plan.format.describe`).
+Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.plan.artifact.saved_plan import SavedPlan
 from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, ReviewContext
-from ledger.review.origin import PlanOrigin, print_rows_left_out, print_warnings
+from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
 from ledger.review.page import Page
 from ledger.review.resources import ResourceLists
 from ledger.review.summary import (
@@ -38,17 +37,17 @@ def render_review(
     origin: PlanOrigin | None = None,
     schema: DestinationSchema | None = None,
 ) -> None:
-    """Print a plan; the last line is always the five counts of the whole plan.
+    """Print a plan. The last line always has the five action counts of the whole plan.
 
     Args:
-        saved: the plan.
-        console: where to print; width and colours are the console's.
-        detail: also the fields of each resource, and every resource.
-        listed: False leaves the lists out: header, counts by kind, recorded deletes.
-        kind: show only resources of this kind.
-        ledger: what the ledger knows beside the plan.
-        origin: what the plan was made from; None leaves it out.
-        schema: the destination's schema where it is known, to recognise secret fields by kind.
+        saved: The plan.
+        console: The console to print to.
+        detail: List every resource with its fields.
+        listed: If False, list only recorded deletes.
+        kind: Show only resources of this kind.
+        ledger: Information about the plan from the ledger.
+        origin: The inputs of the plan, if they should be shown.
+        schema: The destination's schema, to identify secret fields.
     """
     page = Page(console)
     resources = saved.resources(kind)
@@ -58,11 +57,11 @@ def render_review(
     print_warnings(page, origin)
     print_overlaps(page, ledger.overlaps, kind)
     print_table(page, resources)
-    print_rows_left_out(page, origin, resources, kind)
+    print_filtered_rows(page, origin, resources, kind)
     print_other_writers(page, resources, ledger, saved.manifest.source)
     lists = ResourceLists(page, SecretFields(schema), ledger, saved.manifest.source, detail=detail)
     if listed:
         lists.print_groups(resources)
     lists.print_deletes(resources)
     print_notes(page, saved, resources, kind)
-    page.last_line(Text(saved.summary.line, style="bold"))
+    page.finish(Text(saved.summary.line, style="bold"))

@@ -1,4 +1,4 @@
-"""The lists of a printed review: resources by tier, kind and action, and the recorded deletes by their last writer."""
+"""The resource lists of a terminal review."""
 
 from __future__ import annotations
 
@@ -30,16 +30,15 @@ from ledger.review.writers import describe_last_writer, get_last_writer, get_oth
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 SUMMARY_LIMIT = 20
-"""Resources of one tier, kind and action that a summary lists; the number of omitted ones is reported."""
+"""The number of resources listed per tier, kind and action without ``--detail``."""
 
 
 class ResourceLists:
-    """Prints the resources of one plan."""
+    """A printer for the resources of a plan made by ``source``."""
 
     def __init__(
         self, page: Page, secrets: SecretFields, ledger: ReviewContext, source: str | None, *, detail: bool
     ) -> None:
-        """``source`` is the plan's; ``detail`` lists every resource with its fields."""
         self._page = page
         self._secrets = secrets
         self._ledger = ledger
@@ -47,77 +46,76 @@ class ResourceLists:
         self._detail = detail
 
     def print_groups(self, resources: Iterable[Resource]) -> None:
-        """Everything but the recorded deletes, in the order of writing; what is unchanged in detail only."""
+        """Print all resources except deletes, by tier and kind. Unchanged ones appear only with ``detail``."""
         listed = [r for r in resources if r.action != "remove" and (self._detail or r.action != "none")]
-        ordered = sorted(listed, key=lambda r: (r.tier, r.kind, COVERAGE_ACTIONS.index(r.action), self._order(r)))
-        for (tier, kind), found in groupby(ordered, key=lambda r: (r.tier, r.kind)):
-            group = list(found)
-            origin = _common_origin(group) if self._detail else None
+        ordered = sorted(listed, key=lambda r: (r.tier, r.kind, COVERAGE_ACTIONS.index(r.action), self._sort_key(r)))
+        for (tier, kind), members in groupby(ordered, key=lambda r: (r.tier, r.kind)):
+            group = list(members)
+            origin = _find_common_origin(group) if self._detail else None
             heading = Text(f"tier {tier} · {format_name(kind)}", style="bold")
             if origin:
                 heading.append(f"  {origin}", style="not bold dim")
-            self._page.line(heading)
-            for action, same in groupby(group, key=lambda r: r.action):
-                self._print_resources(list(same), action, origins=origin is None)
-            self._page.blank()
+            self._page.add_line(heading)
+            for action, items in groupby(group, key=lambda r: r.action):
+                self._print_resources(list(items), action, origins=origin is None)
+            self._page.add_blank()
 
     def print_deletes(self, resources: Iterable[Resource]) -> None:
-        """The recorded deletes, by the source that wrote the object last.
+        """Print the recorded deletes, grouped by the source that last wrote each object.
 
-        Every object that only another source has is one of them, with each plan again. So those are no more than
-        counted unless every resource is asked for.
+        Objects of other sources appear as deletes in every plan, so they are only counted unless ``detail`` is set.
         """
         deletes = [resource for resource in resources if resource.action == "remove"]
         if not deletes:
             return
-        title = f"Deletes ({len(deletes):,}): recorded, not executed; an apply leaves these objects alone"
-        self._page.line(Text(title, style="bold red"))
-        ordered = sorted(deletes, key=lambda r: (describe_last_writer(r, self._ledger), r.kind, self._order(r)))
+        title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."
+        self._page.add_line(Text(title, style="bold red"))
+        ordered = sorted(deletes, key=lambda r: (describe_last_writer(r, self._ledger), r.kind, self._sort_key(r)))
         for writer, group in groupby(ordered, key=lambda r: describe_last_writer(r, self._ledger)):
-            same = list(group)
-            last = get_last_writer(same[0], self._ledger)
+            items = list(group)
+            last = get_last_writer(items[0], self._ledger)
             if last is not None and last.source != self._source and not self._detail:
-                self._count_deletes(writer, same)
+                self._count_deletes(writer, items)
             else:
-                self._list_deletes(writer, same)
-        self._page.blank()
+                self._list_deletes(writer, items)
+        self._page.add_blank()
 
     def _count_deletes(self, writer: str, deletes: Sequence[Resource]) -> None:
         kinds = Counter(resource.kind for resource in deletes)
-        counted = ", ".join(f"{format_name(kind)} {count:,}" for kind, count in kinds.items())
-        line = Text.assemble((writer, "bold"), f": {counted}", ("; --detail lists them", "dim"))
-        self._page.line(line, 2)
+        totals = ", ".join(f"{format_name(kind)} {count:,}" for kind, count in kinds.items())
+        line = Text.assemble((writer, "bold"), f": {totals}", ("; --detail lists them", "dim"))
+        self._page.add_line(line, 2)
 
     def _list_deletes(self, writer: str, deletes: Sequence[Resource]) -> None:
-        self._page.line(Text(writer, style="bold"), 2)
-        shown = deletes if self._detail else deletes[:SUMMARY_LIMIT]
-        for resource in shown:
+        self._page.add_line(Text(writer, style="bold"), 2)
+        visible = deletes if self._detail else deletes[:SUMMARY_LIMIT]
+        for resource in visible:
             name = format_object(resource.kind, resource.identity, secrets=self._secrets)
             text = Text(f"- {name}", style=STYLES["remove"])
             if resource.destination_id is not None:
                 text.append(f"  id {format_name(resource.destination_id)}", style="dim")
-            self._page.line(text, 4)
+            self._page.add_line(text, 4)
             if self._detail:
                 self._print_fields(resource, origin=True)
-        if len(deletes) > len(shown):
-            rest = Text(f"- … {len(deletes) - len(shown):,} more; --detail lists all", style=STYLES["remove"])
-            self._page.line(rest, 4)
+        if len(deletes) > len(visible):
+            rest = Text(f"- … {len(deletes) - len(visible):,} more; --detail lists all", style=STYLES["remove"])
+            self._page.add_line(rest, 4)
 
     def _print_resources(self, resources: Sequence[Resource], action: CoverageAction, *, origins: bool) -> None:
-        shown = resources if self._detail else resources[:SUMMARY_LIMIT]
-        for resource in shown:
+        visible = resources if self._detail else resources[:SUMMARY_LIMIT]
+        for resource in visible:
             self._print_resource(resource)
             if self._detail:
                 self._print_fields(resource, origin=origins)
-        hidden = len(resources) - len(shown)
+        hidden = len(resources) - len(visible)
         if hidden:
             text = f"{SIGNS[action]} … {hidden:,} more to {action}; --detail lists all"
-            self._page.line(Text(text, style=STYLES[action]), 2)
+            self._page.add_line(Text(text, style=STYLES[action]), 2)
 
     def _print_resource(self, resource: Resource) -> None:
         line = Text()
         line.append(f"{SIGNS[resource.action]} ", style=STYLES[resource.action])
-        line.append(self._name(resource), style=STYLES[resource.action])
+        line.append(self._format_identity(resource), style=STYLES[resource.action])
         if resource.destination_id is not None:
             line.append(f"  id {format_name(resource.destination_id)}", style="dim")
         elif resource.action == "update":
@@ -130,53 +128,53 @@ class ResourceLists:
         writer = get_other_writer(resource, self._ledger, self._source)
         if writer is not None and not self._detail:
             line.append(f"  last written by {format_name(writer.source)}", style="yellow")
-        self._page.line(line, 2)
+        self._page.add_line(line, 2)
         if writer is not None and self._detail:
             where = f"run {format_name(writer.run_id)}, position {writer.position:,}"
-            self._page.line(Text(f"last written by {format_name(writer.source)}, {where}", style="yellow"), 6)
+            self._page.add_line(Text(f"last written by {format_name(writer.source)}, {where}", style="yellow"), 6)
 
     def _print_fields(self, resource: Resource, *, origin: bool) -> None:
         for change in get_field_changes(resource):
-            told = format_change(resource, change, self._secrets)
-            self._page.line(Text.assemble((format_name(change.field), "bold"), f": {told.line}"), 6)
-            for excerpt in told.excerpt:
-                self._page.line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
+            formatted = format_change(resource, change, self._secrets)
+            self._page.add_line(Text.assemble((format_name(change.field), "bold"), f": {formatted.line}"), 6)
+            for excerpt in formatted.excerpt:
+                self._page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
         unchanged = get_other_sent_fields(resource)
         if unchanged:
             kind, secrets = resource.kind, self._secrets
             parts = (f"{format_name(n)}={format_field(kind, n, v, secrets=secrets)}" for n, v in unchanged.items())
-            self._page.line(Text(f"also sent: {shorten_text(', '.join(parts))}", style="dim"), 6)
+            self._page.add_line(Text(f"also sent: {shorten_text(', '.join(parts))}", style="dim"), 6)
         if origin and resource.line is not None:
-            self._page.line(Text(_origin(resource), style="dim"), 6)
+            self._page.add_line(Text(_describe_origin(resource), style="dim"), 6)
 
-    def _order(self, resource: Resource) -> tuple[tuple[int, int, str], ...]:
-        """People expect ``port2`` before ``port10``."""
-        parts = re.split(r"([0-9]{1,18})", self._name(resource))
+    def _sort_key(self, resource: Resource) -> tuple[tuple[int, int, str], ...]:
+        """Return a natural sort key, so that ``port2`` sorts before ``port10``."""
+        parts = re.split(r"([0-9]{1,18})", self._format_identity(resource))
         return tuple((1, int(part), "") if part.isascii() and part.isdigit() else (0, 0, part) for part in parts)
 
-    def _name(self, resource: Resource) -> str:
+    def _format_identity(self, resource: Resource) -> str:
         return format_identity(resource.kind, resource.identity, secrets=self._secrets)
 
 
-def _common_origin(resources: Sequence[Resource]) -> str | None:
-    """Where all of a group come from, said once; None where they come from different entries."""
-    origins = {_origin(resource) for resource in resources}
+def _find_common_origin(resources: Sequence[Resource]) -> str | None:
+    """Return the origin that all resources share, or None if they differ."""
+    origins = {_describe_origin(resource) for resource in resources}
     return origins.pop() if len(origins) == 1 else None
 
 
-def _origin(resource: Resource) -> str:
-    """The mapping entry and filters that selected a resource, and the providers of both sides (H17, H18)."""
+def _describe_origin(resource: Resource) -> str:
+    """Describe the mapping entry, filters and adapters that produced a resource (H17, H18)."""
     line = resource.line
     if line is None:
         return ""
     providers = f"through {format_name(line.providers.source)} → {format_name(line.providers.destination)}"
     if line.entry is None:
         return providers
-    filters = " and ".join(_filter(item) for item in line.filters[:MAX_PARTS])
+    filters = " and ".join(_format_filter(item) for item in line.filters[:MAX_PARTS])
     where = f" where {filters}" if filters else ""
     return f"from mapping entry {line.entry.index} ({format_name(line.entry.name)}){where}, {providers}"
 
 
-def _filter(item: Mapping[str, Any]) -> str:
-    told = f"{format_name(str(item.get('field')))} {format_name(str(item.get('operation')))}"
-    return f"{told} {format_value(item['value'])}" if "value" in item else told
+def _format_filter(item: Mapping[str, Any]) -> str:
+    condition = f"{format_name(str(item.get('field')))} {format_name(str(item.get('operation')))}"
+    return f"{condition} {format_value(item['value'])}" if "value" in item else condition

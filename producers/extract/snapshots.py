@@ -16,14 +16,13 @@ from ledger.core.schema import Attribute
 from ledger.plan.format.errors import SchemaMismatchError, SnapshotValueError
 from ledger.plan.format.layout import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.format.model import SourceSnapshotRecord
-from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
+from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
 from ledger.plan.storage.snapshot_rows import get_column_type
 from ledger.plan.validation.attribute_values import check_value
 from producers.extract.mapping import CompiledMapping
-from producers.extract.records import LocalId, ObservedRecord, PeerToken, SourceRecord
+from producers.extract.records import LocalId, ObservedRecord, SourceRecord
 
 _INT64 = range(-(2**63), 2**63)
-_REMEMBERED_REFERENCES = 10_000
 _PYTHON_TYPES = {ColumnType.INTEGER: int, ColumnType.BOOLEAN: bool, ColumnType.TEXT: str}
 
 
@@ -37,7 +36,6 @@ class SnapshotSet:
         self._stack = ExitStack()
         self._source: dict[str, SnapshotWriter] = {}
         self._types: dict[str, dict[str, type | None]] = {}
-        self._reference_cells: dict[tuple[PeerToken, ...], EncodedCell] = {}
         self._destination: dict[str, SnapshotWriter] = {}
         for kind in sorted(mapping.kinds):
             self._source[kind] = self._open(SOURCE_SIDE, kind, mapping.kinds[kind].fields)
@@ -76,7 +74,7 @@ class SnapshotSet:
             return
         row: dict[str, Any] = dict(record.values)
         for name, tokens in record.tokens.items():
-            row[name] = self._reference_cell(tokens, record.kind, name)
+            row[name] = [{"id" if isinstance(token, LocalId) else "unique_id": token.text} for token in tokens]
         source_id = record.local_id if record.local_id is not None else str(record.row)
         self._source[record.kind].write(source_id, row)
 
@@ -93,16 +91,6 @@ class SnapshotSet:
         for name, items in record.many.items():
             row[name] = [item.id for item in items]
         writer.write(record.id, row)
-
-    def _reference_cell(self, tokens: tuple[PeerToken, ...], kind: str, name: str) -> EncodedCell:
-        """Many rows refer to the same peers, one after the other mostly."""
-        cell = self._reference_cells.get(tokens)
-        if cell is None:
-            if len(self._reference_cells) >= _REMEMBERED_REFERENCES:
-                self._reference_cells.clear()
-            value = [{"id" if isinstance(token, LocalId) else "unique_id": token.text} for token in tokens]
-            cell = self._reference_cells[tokens] = EncodedCell.of(value, kind=kind, field=name)
-        return cell
 
     def close(self) -> list[SourceSnapshotRecord]:
         """Close all files and return the manifest records of the source snapshots, sorted by path (A61)."""

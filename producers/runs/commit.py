@@ -15,8 +15,8 @@ from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.plan.artifact.reader import PlanArtifact, parse_artifact, read_raw_artifact, require_applicable
 from ledger.plan.format.errors import ManifestInvalidError
-from ledger.plan.format.layout import REPLAN, SOURCE_SIDE
-from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from ledger.plan.format.layout import REPLAN, SOURCE_SIDE, short_repr
+from ledger.plan.format.manifest import decode_manifest, parse_manifest, require_canonical_manifest
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import resolve_inside
 from producers.config.loader import load_configuration
@@ -99,7 +99,8 @@ def build_commit(
 
 
 def _require_unaltered(artifact: PlanArtifact) -> None:
-    """Verify the checksum before using any value from the manifest. The writer verifies it again (G1)."""
+    """Verify the manifest before using any of its values. The writer verifies it again (G1)."""
+    require_canonical_manifest(artifact.raw.manifest_bytes, artifact.manifest_document)
     computed = plan_checksum(artifact.manifest_document, artifact.raw.operations)
     if computed != artifact.manifest.plan_checksum:
         raise AlteredPlanError(
@@ -108,6 +109,16 @@ def _require_unaltered(artifact: PlanArtifact) -> None:
             expected=artifact.manifest.plan_checksum,
             found=computed,
             next_action=REPLAN,
+        )
+    # The checksum excludes the run id, so compare it with the directory (A58).
+    run_id = artifact.raw.run_dir.name
+    if artifact.manifest.run_id != run_id:
+        raise AlteredPlanError(
+            f"The plan in run {run_id} belongs to run {short_repr(artifact.manifest.run_id)}.",
+            checked="the run id in the manifest",
+            expected=run_id,
+            found=short_repr(artifact.manifest.run_id),
+            next_action="use the original run directory, or make a fresh plan",
         )
 
 

@@ -160,7 +160,7 @@ def _parse_row(line: bytes, position: str) -> Mapping[str, Any]:
     if not line.strip():
         raise _invalid_line_error(position, "a blank line")
     try:
-        value = decode_json(line, what=position, any_values=True)
+        value = decode_json(line, label=position, any_values=True)
     except JsonDocumentError as exc:
         raise _invalid_line_error(position, exc.found) from exc
     if not isinstance(value, dict):

@@ -28,7 +28,7 @@ from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, read_raw_
 from ledger.plan.format.errors import PathOutsideRunError, PlanArtifactError
 from ledger.plan.format.model import PlanManifest, PlannedOperation
 from ledger.plan.storage.files import require_inside, resolve_inside
-from ledger.plan.validation.validate import unsent_nulls
+from ledger.plan.validation.validate import find_unsent_nulls
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class AdmittedPlan:
     def build_note(self, operation: PlannedOperation) -> str | None:
         """Return the note for an applied operation, including the null relationships that were not sent."""
         kind = self.schema.kinds.get(operation.kind)
-        omitted = () if kind is None else unsent_nulls(operation, kind)
+        omitted = () if kind is None else find_unsent_nulls(operation, kind)
         return add_omitted_fields(self.notes.get(operation.operation_id), omitted)
 
 

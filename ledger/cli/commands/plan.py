@@ -28,7 +28,8 @@ from ledger.cli.terminal.output import (
 )
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.review import build_review_document, render_review
+from ledger.review.document import build_review_document
+from ledger.review.render import render_review
 
 if TYPE_CHECKING:
     from ledger.app import Application

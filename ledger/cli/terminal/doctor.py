@@ -38,8 +38,8 @@ class DoctorPage:
         page, diagnosis = self._page, result.diagnosis
         if result.subject != self._subject:
             if self._subject is not None:
-                page.blank()
-            page.line(Text(shorten_text(result.subject), style="bold"))
+                page.add_blank()
+            page.add_line(Text(shorten_text(result.subject), style="bold"))
             self._subject = result.subject
         head = Text.assemble(
             (f"{_LABELS[diagnosis.verdict]:<{_LABEL_WIDTH}}", _STYLES[diagnosis.verdict]),
@@ -52,14 +52,14 @@ class DoctorPage:
             )
         table = diagnosis.facts.get("table")
         if isinstance(table, Sequence) and table:
-            page.block(_build_kinds_table(table, wide=self._width >= _WIDE), 2 + _LABEL_WIDTH)
+            page.add_block(_build_kinds_table(table, wide=self._width >= _WIDE), 2 + _LABEL_WIDTH)
         page.flush()
 
     def end(self, counts: Mapping[Verdict, int]) -> None:
         """Print the totals."""
-        self._page.blank()
+        self._page.add_blank()
         totals = " · ".join(f"{counts.get(verdict, 0)} {name}" for verdict, name in _NAMES.items())
-        self._page.last_line(Text(totals, style="bold"))
+        self._page.finish(Text(totals, style="bold"))
 
     def _print_row(self, head: Text, text: str, style: str) -> None:
         """Print ``text`` to the right of ``head`` with a hanging indent."""
@@ -67,7 +67,7 @@ class DoctorPage:
         grid.add_column(width=_LABEL_WIDTH + _CHECK_WIDTH)
         grid.add_column(overflow="fold")
         grid.add_row(head, Text(text, style=style))
-        self._page.indented(grid, 2)
+        self._page.add_indented(grid, 2)
 
 
 def _build_kinds_table(rows: Sequence[Mapping[str, Any]], *, wide: bool) -> Table:

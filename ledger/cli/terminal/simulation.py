@@ -87,27 +87,29 @@ def _serialize_effect(effect: Effect, secrets: SecretFields) -> dict[str, Any]:
 
 def _print_dry_run(result: DryRunResult, secrets: SecretFields, *, detail: bool) -> None:
     page, baseline, summary = Page(get_stdout_console()), result.baseline, result.summary
-    page.line(Text(shorten_text(f"Dry run of {result.run} for {result.commit.binding}"), style="bold"))
-    page.line(Text(shorten_text(f"schema:  from {baseline.schema_source}"), style="dim"), 2)
-    page.line(Text(shorten_text(f"objects: {len(baseline.objects):,} from {baseline.objects_source}"), style="dim"), 2)
-    page.blank()
+    page.add_line(Text(shorten_text(f"Dry run of {result.run} for {result.commit.binding}"), style="bold"))
+    page.add_line(Text(shorten_text(f"schema:  from {baseline.schema_source}"), style="dim"), 2)
+    page.add_line(
+        Text(shorten_text(f"objects: {len(baseline.objects):,} from {baseline.objects_source}"), style="dim"), 2
+    )
+    page.add_blank()
     refused = [effect for effect in result.effects if effect.outcome == "refused"]
     if listed := result.effects if detail else refused[:MAX_REFUSALS]:
         for effect in listed:
             _print_effect(page, effect, secrets)
         if len(refused) > len(listed):
-            page.line(Text(f"… and {len(refused) - len(listed):,} more; use --detail to list all.", style="dim"))
-        page.blank()
+            page.add_line(Text(f"… and {len(refused) - len(listed):,} more; use --detail to list all.", style="dim"))
+        page.add_blank()
     if result.effects:
-        page.block(_build_table(result.effects), 0)
+        page.add_block(_build_table(result.effects), 0)
     for note in result.notes:
-        page.line(Text(shorten_text(f"note: {note}"), style="yellow"))
+        page.add_line(Text(shorten_text(f"note: {note}"), style="yellow"))
     if result.passed:
-        page.line(Text("The plan would apply without errors. Nothing was written.", style="green"))
+        page.add_line(Text("The plan would apply without errors. Nothing was written.", style="green"))
     else:
         stop = f"operation {summary.reached:,} of {summary.operations:,} ({summary.stopped_at})"
-        page.line(Text(f"An apply would stop at {stop}. Nothing was written.", style="red"))
-    page.last_line(Text(" · ".join(f"{count:,} {outcome}" for outcome, count in summary.counts.items()), "bold"))
+        page.add_line(Text(f"An apply would stop at {stop}. Nothing was written.", style="red"))
+    page.finish(Text(" · ".join(f"{count:,} {outcome}" for outcome, count in summary.counts.items()), "bold"))
     if result.passed and summary.operations:
         print_next(f"apply-ledger apply {result.run} --expected-checksum {result.commit.plan_checksum}")
 
@@ -120,15 +122,15 @@ def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:
         line.append("  (already exists)", style="yellow")
     if effect.after_stop:
         line.append("  (would not be reached)", style="dim")
-    page.line(line)
+    page.add_line(line)
     for field in effect.fields:
         if effect.outcome != "created" or field.after not in (None, []):
             before = f"{_format_field(field.before)} → " if field.has_before else ""
-            page.line(Text(f"{shorten_text(field.field)}: {before}{_format_field(field.after)}"), 4)
+            page.add_line(Text(f"{shorten_text(field.field)}: {before}{_format_field(field.after)}"), 4)
     if effect.refusal is not None:
-        page.line(Text(f"{effect.refusal.summary} ({effect.refusal.name})", style="red"), 4)
+        page.add_line(Text(f"{effect.refusal.summary} ({effect.refusal.name})", style="red"), 4)
         hint = f"it depends on the refused operation {effect.follows}" if effect.follows else effect.refusal.next_action
-        page.line(Text(format_sentence(hint)), 4)
+        page.add_line(Text(format_sentence(hint)), 4)
 
 
 def _build_table(effects: Sequence[Effect]) -> Table:

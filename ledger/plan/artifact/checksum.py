@@ -1,4 +1,4 @@
-"""The digests of a plan artifact (A66 to A70, C29, C30, design 5)."""
+"""Digests of a plan artifact (A66 to A70)."""
 
 from __future__ import annotations
 
@@ -11,23 +11,22 @@ from ledger.plan.storage.private_copy import PrivateCopy
 
 
 def encode_checksum_body(manifest_document: Mapping[str, Any]) -> bytes:
-    """Canonical bytes of the manifest without ``plan_checksum``, ``run_id`` and ``created_at`` (A68).
+    """Return the canonical manifest without ``plan_checksum``, ``run_id`` and ``created_at`` (A68).
 
-    The three keys are removed, whatever they hold; keys that this program does not know stay (A67). These bytes are
-    equal for two plans of an unchanged world, so the ledger stores them once per checksum.
+    Unknown keys are kept (A67). Two plans of unchanged data have the same body, so the ledger stores it once.
     """
     return canonical_json_bytes({k: v for k, v in manifest_document.items() if k not in CHECKSUM_EXCLUDED})
 
 
 def plan_checksum(manifest_document: Mapping[str, Any], operations_bytes: bytes | PrivateCopy) -> str:
-    """Lower-case sha256 over :func:`encode_checksum_body`, then the raw bytes of the operations, no separator (A69)."""
-    return _content(operations_bytes).digest(encode_checksum_body(manifest_document))
+    """Return the SHA-256 hex digest of the checksum body followed by the raw operations (A69)."""
+    return _as_copy(operations_bytes).digest(encode_checksum_body(manifest_document))
 
 
 def artifact_digest(manifest_bytes: bytes, operations_bytes: bytes | PrivateCopy) -> str:
-    """Lower-case sha256 over the raw bytes of both files: what a commit names beside the checksum (G1)."""
-    return _content(operations_bytes).digest(manifest_bytes)
+    """Return the SHA-256 hex digest of the raw manifest followed by the raw operations (G1)."""
+    return _as_copy(operations_bytes).digest(manifest_bytes)
 
 
-def _content(operations_bytes: bytes | PrivateCopy) -> PrivateCopy:
+def _as_copy(operations_bytes: bytes | PrivateCopy) -> PrivateCopy:
     return operations_bytes if isinstance(operations_bytes, PrivateCopy) else PrivateCopy(operations_bytes)

@@ -1,21 +1,15 @@
-"""Operations and lines of a checked plan as sequences that are read on demand.
-
-A plan of a million operations is a file and sixteen bytes for each operation: where its line begins, and the number in
-its identifier. Everything else is made from the line when somebody looks, and gone when nobody does any more. The lines
-were checked before; nothing is judged here.
-"""
+"""Lazy sequences over the operations file of a plan that has already been validated."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, overload
 
-from ledger.plan.artifact.operation_check import kind_and_identity
-from ledger.plan.format.canonical import object_key
+from ledger.plan.format.canonical import canonical_json_bytes, object_key
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
 from ledger.plan.storage.private_copy import PrivateCopy
 
@@ -24,20 +18,20 @@ _Item = TypeVar("_Item")
 
 @dataclass(frozen=True, slots=True)
 class LineIndex:
-    """Where each line begins, and the number in the identifier of its operation."""
+    """The byte offset of each line, and its operation id as an integer."""
 
     starts: array[int]
     numbers: array[int]
 
 
-class _FromLines(Sequence[_Item], Generic[_Item]):
-    """A sequence with one item for each line of a copy. It equals every sequence of equal items."""
+class _LineSequence(Sequence[_Item], Generic[_Item]):
+    """A sequence with one item per line, decoded on access. It compares equal to any sequence of equal items."""
 
     def __init__(self, copy: PrivateCopy, index: LineIndex) -> None:
         self._copy = copy
         self._index = index
 
-    def _made(self, line: bytes) -> _Item:
+    def _decode(self, line: bytes) -> _Item:
         raise NotImplementedError
 
     def __len__(self) -> int:
@@ -45,39 +39,39 @@ class _FromLines(Sequence[_Item], Generic[_Item]):
 
     def __iter__(self) -> Iterator[_Item]:
         with self._copy.open_at() as reader:
-            yield from map(self._made, reader)
+            yield from map(self._decode, reader)
 
     @overload
-    def __getitem__(self, place: int) -> _Item: ...
+    def __getitem__(self, position: int) -> _Item: ...
 
     @overload
-    def __getitem__(self, place: slice) -> Sequence[_Item]: ...
+    def __getitem__(self, position: slice) -> Sequence[_Item]: ...
 
-    def __getitem__(self, place: int | slice) -> _Item | Sequence[_Item]:
-        places = range(len(self))[place]
-        if isinstance(places, int):
-            return self._made(self._line(places))
-        if places.step == 1:
-            return [self._made(line) for line in self._run(places)]
-        return [self._made(self._line(one)) for one in places]
+    def __getitem__(self, position: int | slice) -> _Item | Sequence[_Item]:
+        positions = range(len(self))[position]
+        if isinstance(positions, int):
+            return self._decode(self._read_line(positions))
+        if positions.step == 1:
+            return [self._decode(line) for line in self._read_range(positions)]
+        return [self._decode(self._read_line(item)) for item in positions]
 
-    def _line(self, place: int) -> bytes:
+    def _read_line(self, position: int) -> bytes:
         starts = self._index.starts
-        stop = starts[place + 1] if place + 1 < len(starts) else len(self._copy)
-        return self._copy.read(starts[place], stop - starts[place])
+        stop = starts[position + 1] if position + 1 < len(starts) else len(self._copy)
+        return self._copy.read(starts[position], stop - starts[position])
 
-    def _run(self, places: range) -> Iterator[bytes]:
-        """Lines that stand one after the other, read at once; a caller who cares for memory asks for few."""
-        if not places:
+    def _read_range(self, positions: range) -> Iterator[bytes]:
+        """Yield consecutive lines from a single reader."""
+        if not positions:
             return
-        with self._copy.open_at(self._index.starts[places.start]) as reader:
-            for _ in places:
+        with self._copy.open_at(self._index.starts[positions.start]) as reader:
+            for _ in positions:
                 yield reader.readline()
 
     def __eq__(self, other: object) -> bool:
         if isinstance(other, str | bytes) or not isinstance(other, Sequence):
             return NotImplemented
-        return len(self) == len(other) and all(one == another for one, another in zip(self, other, strict=True))
+        return len(self) == len(other) and all(left == right for left, right in zip(self, other, strict=True))
 
     __hash__ = None  # type: ignore[assignment]  # like a list: equality is by content
 
@@ -85,35 +79,48 @@ class _FromLines(Sequence[_Item], Generic[_Item]):
         return f"<{type(self).__name__} of {len(self)} lines>"
 
 
-class StoredLines(_FromLines[bytes]):
+class StoredLines(_LineSequence[bytes]):
     """The exact bytes of each operation with its newline, in stored order."""
 
-    def _made(self, line: bytes) -> bytes:
+    def _decode(self, line: bytes) -> bytes:
         return line
 
 
-class StoredOperations(_FromLines[PlannedOperation]):
-    """Operations in stored order. A new item is made each time."""
+class StoredOperations(_LineSequence[PlannedOperation]):
+    """Operations in stored order. Each access builds a new object."""
 
-    def _made(self, line: bytes) -> PlannedOperation:
-        return _operation(line)
+    def _decode(self, line: bytes) -> PlannedOperation:
+        return _load_operation(line)
 
-    def identifiers(self) -> Iterator[str]:
-        """The identifiers in stored order, without reading a line."""
+    def iter_ids(self) -> Iterator[str]:
+        """Yield the operation ids in stored order, without reading the file."""
         return (f"op_{number:016x}" for number in self._index.numbers)
 
     def object_keys(self) -> Sequence[bytes]:
-        """For each operation the 32 bytes by which the ledger's tables find its object."""
+        """Return the object key of each operation, as a lazy sequence."""
         return _ObjectKeys(self._copy, self._index)
 
 
-class _ObjectKeys(_FromLines[bytes]):
-    def _made(self, line: bytes) -> bytes:
+class _ObjectKeys(_LineSequence[bytes]):
+    def _decode(self, line: bytes) -> bytes:
         return hashlib.sha256(b"[" + kind_and_identity(line, json.loads(line)) + b"]").digest()
 
 
-def _operation(line: bytes) -> PlannedOperation:
-    """The operation of a checked line; ``model_construct`` leaves out what the check has done."""
+def kind_and_identity(line: bytes, record: Mapping[str, Any]) -> bytes:
+    """Return the canonical bytes of ``<kind>,<identity>``, sliced from the record's canonical line.
+
+    Quotes inside strings are escaped, so the first ``,"identity":`` is the record's own key. If ``,"kind":`` also
+    occurs in a nested object, the values are encoded again instead.
+    """
+    parts = line.split(b',"kind":')
+    if len(parts) != 2:
+        return canonical_json_bytes([record["kind"], record["identity"]])[1:-1]
+    before, after = parts
+    return after.partition(b',"operation_id":')[0] + b"," + before.partition(b',"identity":')[2]
+
+
+def _load_operation(line: bytes) -> PlannedOperation:
+    """Build an operation without validating it again."""
     record: dict[str, Any] = json.loads(line)
     references = record.get("relationships")
     if references is not None:
@@ -122,14 +129,14 @@ def _operation(line: bytes) -> PlannedOperation:
 
 
 def iter_operation_ids(operations: Sequence[PlannedOperation]) -> Iterator[str]:
-    """The identifiers of operations in their order; of a stored plan without making its operations."""
+    """Yield the ids of ``operations`` in order, without decoding stored operations."""
     if isinstance(operations, StoredOperations):
-        return operations.identifiers()
+        return operations.iter_ids()
     return (operation.operation_id for operation in operations)
 
 
 def get_object_keys(operations: Sequence[PlannedOperation]) -> Sequence[bytes]:
-    """For each operation the 32 bytes by which its object is found; of a stored plan made as they are asked for."""
+    """Return the 32-byte object key of each operation, lazily for stored operations."""
     if isinstance(operations, StoredOperations):
         return operations.object_keys()
     return [object_key(operation.kind, operation.identity) for operation in operations]

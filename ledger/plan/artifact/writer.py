@@ -1,7 +1,7 @@
-"""Writing a plan artifact: coverage, then operations, then the manifest, whose presence is the commit point (A5, C32).
+"""Writing plan artifacts.
 
-Everything that can be refused about the operations is refused before the first byte is written, and a run that has a
-``plan/`` is never written again: what a person reviewed stays what it was.
+The manifest is written last, so its presence marks a complete plan (A5, C32). An existing ``plan/`` directory is never
+overwritten, because it may have been reviewed.
 """
 
 from __future__ import annotations
@@ -16,10 +16,9 @@ from ledger.core.binding import DestinationBinding
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.coverage import ActionCounter
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
-from ledger.plan.format.decode import MAX_LINE_BYTES, require_bounded
+from ledger.plan.format.decode import require_bounded_line
 from ledger.plan.format.errors import (
     DuplicateOperationIdError,
-    LineTooLongError,
     ManifestInvalidError,
     PlanOperationInvalidError,
     SnapshotValueError,
@@ -36,14 +35,13 @@ from ledger.plan.format.layout import (
 from ledger.plan.format.manifest import parse_manifest
 from ledger.plan.format.model import (
     FORMAT_VERSION,
-    REGISTRY_KEYS,
     PlanManifest,
     PlannedOperation,
     SourceSnapshotRecord,
 )
 from ledger.plan.storage.files import already_written_error, sync_directory, translate_write_errors, write_durably
 
-_OWN_KEYS = frozenset(PlanManifest.model_fields)
+_RESERVED_KEYS = frozenset(PlanManifest.model_fields)
 
 
 def write_plan_artifact(
@@ -61,43 +59,40 @@ def write_plan_artifact(
     delete_operations_computed: bool,
     extra: Mapping[str, Any] | None = None,
 ) -> PlanManifest:
-    """Write ``plan/`` of a run and return its manifest.
+    """Write the ``plan/`` directory of a run and return its manifest.
 
     Args:
-        run_dir: the run directory, named like the run; it already contains the snapshots.
-        operations: in any order; they are stored by (tier, operation_id).
-        coverage_lines: canonical lines with newlines in stored order, or None for a plan without coverage.
-        coverage_counts: a count for each of the five actions; given exactly where the lines are.
-        run_id: one path segment.
-        created_at: with a zone; stored in UTC.
-        config_version: see :mod:`ledger.plan.format.config_version`.
-        source: the sync's name.
-        binding: the destination, without credentials; the spelling is kept.
-        source_snapshot: one record for each snapshot, in any order.
-        delete_operations_computed: false where the destination was not read completely (A63, C37).
-        extra: further keys of the manifest; inside the checksum, so they must not change between equal plans.
+        run_dir: The run directory, named after the run. It already contains the snapshots.
+        operations: The operations, in any order.
+        coverage_lines: Canonical lines with newlines in stored order, or None to write no coverage report.
+        coverage_counts: The count of each action. Required with ``coverage_lines``.
+        run_id: The id of the run.
+        created_at: An aware datetime, stored in UTC.
+        config_version: The version of the configuration.
+        source: The name of the sync.
+        binding: The destination, without credentials.
+        source_snapshot: One record per source snapshot, in any order.
+        delete_operations_computed: False if the destination was not read completely (A63, C37).
+        extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 
     Raises:
-        PlanArtifactError: before anything is written: RunIdInvalidError, DuplicateOperationIdError (A55, C15),
-            PlanOperationInvalidError (an update without its object's id), LineTooLongError, TooManyValuesError,
-            ManifestInvalidError, PlanAlreadyWrittenError; later, and then without a manifest: ManifestInvalidError
-            (counts of the coverage), LineTooLongError and TooManyValuesError (of the coverage), PlanWriteFailedError.
+        PlanArtifactError: An argument is invalid, the run already has a plan, or a write fails. No manifest is written.
     """
-    _require_own_directory(run_dir, run_id)
-    lines = _ordered_lines(operations)
+    _check_directory_name(run_dir, run_id)
+    lines = _encode_operations(operations)
     document = {
         "format_version": FORMAT_VERSION,
         "run_id": run_id,
-        "created_at": _utc(created_at).isoformat(timespec="microseconds"),
+        "created_at": _to_utc(created_at).isoformat(timespec="microseconds"),
         "config_version": config_version,
-        "source_snapshot": [dict(record) for record in _ordered_snapshots(source_snapshot)],
+        "source_snapshot": [dict(record) for record in _sort_snapshots(source_snapshot)],
         "operations_count": len(lines),
         "delete_operations_computed": delete_operations_computed,
-        **_optional("source", source),
-        **_optional("destination_binding", None if binding is None else dict(binding)),
-        **_further_keys(extra or {}),
+        **_omit_if_none("source", source),
+        **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
+        **_validate_extra_keys(extra or {}),
     }
-    # A first look with a checksum in the place of the real one: what can be refused is refused before any write.
+    # Validate with a placeholder checksum, so that an invalid manifest fails before anything is written.
     parse_manifest({**document, "plan_checksum": "0" * 64})
     _create_plan_directory(run_dir)
     if coverage_lines is not None:
@@ -110,10 +105,11 @@ def write_plan_artifact(
     return manifest
 
 
-def _require_own_directory(run_dir: Path, run_id: str) -> None:
+def _check_directory_name(run_dir: Path, run_id: str) -> None:
     require_run_id(run_id)
     if run_dir.name != run_id:
         raise ManifestInvalidError(
+            f"The plan of run {run_id} cannot be written to the directory {short_repr(run_dir.name)}.",
             checked=f"the run directory of run {run_id}",
             expected="a directory named like the run",
             found=short_repr(run_dir.name),
@@ -121,85 +117,77 @@ def _require_own_directory(run_dir: Path, run_id: str) -> None:
         )
 
 
-def _ordered_lines(operations: Iterable[PlannedOperation]) -> list[bytes]:
+def _encode_operations(operations: Iterable[PlannedOperation]) -> list[bytes]:
     ordered = sorted(operations, key=lambda operation: (operation.tier, operation.operation_id))
     seen: dict[str, PlannedOperation] = {}
     for operation in ordered:
         other = seen.setdefault(operation.operation_id, operation)
         if other is not operation:
             raise DuplicateOperationIdError(
+                f"The plan has two operations to {_describe_operation(operation)}.",
                 checked=f"the operations {operation.operation_id}",
                 expected="one operation for each action, kind and identity",
-                found=f"two: {_object(other)} and {_object(operation)}",
-                next_action="make the identities of the two source objects differ, or leave one of them out",
+                found=f"two: {_describe_operation(other)} and {_describe_operation(operation)}",
+                next_action="give the two source objects different identities, or filter one out",
             )
         if operation.action == "update" and operation.destination_id is None:
             raise PlanOperationInvalidError(
-                checked=f"the update {operation.operation_id} of {_object(operation)}",
-                expected="the id that the destination gave its object",
+                f"The operation to {_describe_operation(operation)} has no destination id.",
+                checked=f"operation {operation.operation_id}",
+                expected="a destination_id",
                 found="none",
                 next_action="read the destination again and make a fresh plan",
             )
-    return [_line(operation) for operation in ordered]
+    return [_encode_operation(operation) for operation in ordered]
 
 
-def _line(operation: PlannedOperation) -> bytes:
+def _encode_operation(operation: PlannedOperation) -> bytes:
     line = operation.line()
-    _require_readable(line, f"the {operation.action} {operation.operation_id} of {operation.kind}")
+    require_bounded_line(line, f"the {operation.action} {operation.operation_id} of {operation.kind}")
     return line
 
 
-def _require_readable(line: bytes, what: str) -> None:
-    """A line that no reader would accept is not written: its size, its depth, the number of its values."""
-    if len(line) > MAX_LINE_BYTES:
-        raise LineTooLongError(
-            checked=what,
-            expected=f"at most {MAX_LINE_BYTES} bytes",
-            found=f"{len(line)} bytes",
-            next_action="leave the oversized value out of the source or the mapping",
-        )
-    require_bounded(line, what)
-
-
-def _object(operation: PlannedOperation) -> str:
-    """Kind and identity of an operation; an identity is what a reviewer reads, and holds no secret."""
+def _describe_operation(operation: PlannedOperation) -> str:
     return f"{operation.action} {operation.kind} {short_repr(canonical_json_bytes(operation.identity).decode())}"
 
 
-def _utc(moment: datetime) -> datetime:
-    if moment.tzinfo is None:
+def _to_utc(timestamp: datetime) -> datetime:
+    if timestamp.tzinfo is None:
         raise ManifestInvalidError(
-            checked="created_at", expected="a time with a zone", found="a time without one", next_action="add the zone"
+            "The creation time of the plan has no time zone.",
+            checked="created_at",
+            expected="an aware datetime",
+            found="a naive datetime",
+            next_action="add a time zone",
         )
-    return moment.astimezone(UTC)
+    return timestamp.astimezone(UTC)
 
 
-def _ordered_snapshots(records: Sequence[SourceSnapshotRecord]) -> list[SourceSnapshotRecord]:
+def _sort_snapshots(records: Sequence[SourceSnapshotRecord]) -> list[SourceSnapshotRecord]:
     for record in records:
         if not record.path.startswith(f"{SOURCE_SIDE}/"):
             raise SnapshotValueError(
+                f"The file {short_repr(record.path)} is not a source snapshot.",
                 checked=f"the snapshot {short_repr(record.path)}",
-                expected=f"a snapshot of the source side, in {SOURCE_SIDE}/",
-                found="another place",
+                expected=f"a path in {SOURCE_SIDE}/",
+                found="another directory",
                 next_action="record only source snapshots in a plan",
             )
     return sorted(records, key=lambda record: record.path)
 
 
-def _optional(name: str, value: Any) -> dict[str, Any]:
+def _omit_if_none(name: str, value: Any) -> dict[str, Any]:
     return {} if value is None else {name: value}
 
 
-def _further_keys(extra: Mapping[str, Any]) -> dict[str, Any]:
-    taken = sorted(name for name in extra if name in _OWN_KEYS)
-    if taken:
-        why = (
-            "; the registry's keys are another program's" if set(taken) & {*REGISTRY_KEYS, "schema_fingerprint"} else ""
-        )
+def _validate_extra_keys(extra: Mapping[str, Any]) -> dict[str, Any]:
+    reserved = ", ".join(sorted(_RESERVED_KEYS & extra.keys()))
+    if reserved:
         raise ManifestInvalidError(
-            checked=f"the further manifest keys {', '.join(taken)}",
-            expected=f"names that the format does not use{why}",
-            found="names of the format",
+            f"These manifest keys are reserved: {reserved}.",
+            checked="the extra manifest keys",
+            expected="names that the format does not use",
+            found=reserved,
             next_action="choose other names",
         )
     return {name: canonical_value(value, kind="manifest", field=str(name)) for name, value in extra.items()}
@@ -209,31 +197,32 @@ def _create_plan_directory(run_dir: Path) -> None:
     plan = run_dir / PLAN_DIRECTORY
     with translate_write_errors(plan):
         try:
-            # Creating it decides between two planners of one run; a torn plan stays as it is, for a person to see.
+            # mkdir is atomic, so only one of two concurrent planners succeeds.
             plan.mkdir()
         except FileExistsError:
             raise already_written_error(plan) from None
         sync_directory(run_dir)
 
 
-def _write_coverage(run_dir: Path, lines: Iterable[bytes], stated: Mapping[str, int] | None) -> dict[str, Any]:
+def _write_coverage(run_dir: Path, lines: Iterable[bytes], expected_counts: Mapping[str, int] | None) -> dict[str, Any]:
     digest = hashlib.sha256()
     counter = ActionCounter()
 
-    def counted() -> Iterator[bytes]:
+    def track_lines() -> Iterator[bytes]:
         for number, line in enumerate(lines, start=1):
-            _require_readable(line, f"{COVERAGE_FILE} line {number}")
+            require_bounded_line(line, f"{COVERAGE_FILE} line {number}")
             digest.update(line)
             counter.add(line)
             yield line
 
-    write_durably(run_dir / COVERAGE_FILE, counted(), replace=False)
+    write_durably(run_dir / COVERAGE_FILE, track_lines(), replace=False)
     counts = counter.counts()
-    if counts is None or dict(stated or {}) != counts:
+    if counts is None or dict(expected_counts or {}) != counts:
         raise ManifestInvalidError(
+            "The coverage counts do not match the coverage lines.",
             checked=f"the counts of {COVERAGE_FILE}",
-            expected="the number of lines with each of the five actions",
-            found="other numbers, or a line without one of the five actions",
-            next_action="report this as a defect of the plan maker",
+            expected="the number of lines per action",
+            found="different counts or an unknown action",
+            next_action="report this as a bug",
         )
     return {"digest": digest.hexdigest(), "counts": counts}

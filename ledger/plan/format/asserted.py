@@ -1,7 +1,6 @@
-"""The values that an operation writes to an object, and those that its plan had observed before.
+"""The values that an operation writes, and the values that its plan observed before.
 
-A plan's line says the first, its account (coverage) the second; an event says whether anything was written. All of it
-is read as in an audit: it may contain anything.
+Audits call these functions on records that may be corrupt, so malformed input gives an empty result, not an error.
 """
 
 from __future__ import annotations
@@ -15,25 +14,22 @@ from ledger.plan.format.canonical import canonical_json_text, operation_id
 
 
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of an operation's record and the values that it asserts, in the order of their names.
+    """Return the values that an operation record writes, sorted by field name.
 
-    A relationship stands as ``{"identity": ..., "peer_kind": ...}``, one of cardinality many as a list of those: the
-    form in which coverage tells what was observed, so that both can be compared. The record may be anything that
-    stands where an operation should; what cannot be read asserts nothing.
+    A relationship is ``{"identity": ..., "peer_kind": ...}``, or a list of those for cardinality many, as in the
+    coverage report.
     """
     payload = record.get("payload")
-    fields: dict[str, Any] = dict(payload) if type(payload) is dict or isinstance(payload, Mapping) else {}
+    fields: dict[str, Any] = dict(payload) if isinstance(payload, Mapping) else {}
     relationships = record.get("relationships")
-    if not relationships:
-        return fields  # in the order of a canonical line, which is that of the names
     for reference in relationships if isinstance(relationships, list) else ():
         if isinstance(reference, Mapping) and isinstance(reference.get("field"), str):
-            fields[reference["field"]] = _peers(reference)
+            fields[reference["field"]] = _get_peers(reference)
     return dict(sorted(fields.items()))
 
 
 def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
-    """The values that were observed, of the fields that differed; empty where nothing is known of them."""
+    """Return the observed values of the changed fields in a coverage record."""
     differences = (coverage or {}).get("differences")
     if not isinstance(differences, Mapping):
         return {}
@@ -45,43 +41,43 @@ def observed_values(coverage: Mapping[str, Any] | None) -> dict[str, Any]:
 
 
 def get_sort_key(record: Mapping[str, Any]) -> tuple[int, str] | None:
-    """Tier and identifier, by which both files are ordered; what has no operation stands where it would (H24)."""
-    tier, own = record.get("tier"), record.get("operation_id")
+    """Return the tier and id by which operations and coverage lines are sorted (H24), or None if malformed."""
+    tier, record_id = record.get("tier"), record.get("operation_id")
     action, kind, identity = record.get("action"), record.get("kind"), record.get("identity")
-    if own is None and isinstance(action, str) and isinstance(kind, str) and isinstance(identity, Mapping):
+    if record_id is None and isinstance(action, str) and isinstance(kind, str) and isinstance(identity, Mapping):
         try:
-            own = operation_id(action, kind, identity)
+            record_id = operation_id(action, kind, identity)
         except ApplyLedgerError:
             return None
-    return (tier, own) if type(tier) is int and isinstance(own, str) else None
+    return (tier, record_id) if type(tier) is int and isinstance(record_id, str) else None
 
 
 def join_coverage(
     lines: Iterable[bytes], coverage: Iterable[bytes]
 ) -> Iterator[tuple[dict[str, Any], dict[str, Any] | None]]:
-    """Each operation's record and its coverage record, both files read once, side by side."""
-    accounts = iter(coverage)
-    account: dict[str, Any] | None = None
+    """Yield each operation record with its coverage record, reading both sorted files once."""
+    coverage_lines = iter(coverage)
+    candidate: dict[str, Any] | None = None
     for line in lines:
-        record = _object(line)
+        record = _parse_record(line)
         order = get_sort_key(record)
-        while order is not None and (account is None or (get_sort_key(account) or order) < order):
-            following = next(accounts, None)
-            if following is None:
+        while order is not None and (candidate is None or (get_sort_key(candidate) or order) < order):
+            next_line = next(coverage_lines, None)
+            if next_line is None:
                 break
-            account = _object(following)
-        same = account is not None and account.get("operation_id") == record.get("operation_id") is not None
-        yield record, account if same else None
+            candidate = _parse_record(next_line)
+        matches = candidate is not None and candidate.get("operation_id") == record.get("operation_id") is not None
+        yield record, candidate if matches else None
 
 
 def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | None) -> tuple[str, str]:
-    """What was observed before (updates alone) and what is asserted (creates and updates), as JSON or empty text."""
+    """Return the observed and the written values of an operation as JSON, each empty if there are none."""
     action = record.get("action")
     old, new = observed_values(coverage) if action == "update" else {}, asserted_fields(record)
-    return _json(old), _json(new) if action in ("create", "update") else ""
+    return _encode(old), _encode(new) if action in ("create", "update") else ""
 
 
-def _object(line: bytes) -> dict[str, Any]:
+def _parse_record(line: bytes) -> dict[str, Any]:
     try:
         value = json.loads(line)
     except (ValueError, RecursionError):
@@ -89,14 +85,14 @@ def _object(line: bytes) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def _peers(reference: Mapping[str, Any]) -> Any:
+def _get_peers(reference: Mapping[str, Any]) -> Any:
     peers = reference.get("peers")
-    pointers = [
+    references = [
         {"identity": peer, "peer_kind": reference.get("peer_kind")}
         for peer in (peers if isinstance(peers, list) else ())
     ]
-    return pointers[0] if reference.get("cardinality") == "one" and pointers else pointers
+    return references[0] if reference.get("cardinality") == "one" and references else references
 
 
-def _json(values: Mapping[str, Any]) -> str:
+def _encode(values: Mapping[str, Any]) -> str:
     return canonical_json_text(dict(values)) if values else ""

@@ -1,9 +1,6 @@
-"""Strict decoding of JSON: one meaning for each document, and a named refusal for everything else (design 4.2).
+"""Strict decoding of untrusted JSON and JSON Lines.
 
-:func:`decode_json` is for documents whose spelling is free (the manifest), :func:`decode_canonical_line` for lines
-that must be canonical. The second takes a short way for ordinary lines: a line that re-encodes to itself cannot hold
-duplicate keys, NaN, other number spellings or surrogates, so that only the few properties that survive re-encoding
-(U+0000, depth, length of integers) are looked for in the bytes.
+Ambiguous or oversized input, such as duplicate keys, NaN or extreme nesting, raises an error that states the reason.
 """
 
 from __future__ import annotations
@@ -13,168 +10,158 @@ import math
 import re
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from pydantic import ValidationError
 
 from ledger.core.errors import Finding
 from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, canonical_json_text
 from ledger.plan.format.errors import (
-    BlankLineError,
-    ByteOrderMarkError,
-    CarriageReturnError,
-    DuplicateJsonKeyError,
-    IntegerTooLongError,
-    InvalidUtf8Error,
+    InvalidLineError,
     JsonDocumentError,
-    LineTooLongError,
-    LoneSurrogateError,
-    MalformedJsonError,
-    NestingTooDeepError,
     NonCanonicalLineError,
-    NonFiniteNumberError,
-    NullCharacterError,
     PlanArtifactError,
-    TooManyValuesError,
-    UnterminatedLineError,
 )
 from ledger.plan.format.layout import REPLAN, short_repr
 
 MAX_NESTING = 100
-"""Levels of lists and objects in one document; decided by counting, before any parser recurses."""
+"""The maximum depth of a document. It is checked before parsing, so the parser cannot overflow the stack."""
 
 MAX_LINE_BYTES = 16 * 1024 * 1024
-"""Largest record of a JSON Lines file, newline left out."""
+"""The maximum size of a line, excluding its newline."""
 
 MAX_VALUES = 500_000
-"""Values in one document. Three bytes, ``[],``, cost a hundred in memory: unlimited, a small file is a large one."""
+"""The maximum number of values in a document. Three bytes of input, ``[],``, take about 100 bytes of memory."""
 
 _BOM = b"\xef\xbb\xbf"
-# Possessive, with an optional end, and with a look-behind: hostile bytes are scanned once, never once per start.
+# Possessive quantifiers and the optional closing quote keep the scan linear on malicious input.
 _STRUCTURE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[\[{]|[\]}]|,', re.DOTALL)
-_LONG_NUMBER = re.compile(rb"(?<![0-9])[0-9]{%d}" % (MAX_INTEGER_DIGITS + 1))
 _SURROGATE = re.compile("[\ud800-\udfff]")
-_parse_text = json.JSONDecoder().raw_decode
 
 
-def decode_json(data: bytes, *, what: str, any_values: bool = False) -> Any:
-    """The value of one JSON document.
+_SYNTAX_ERRORS = {
+    "Expecting value": "a missing value",
+    "Expecting property name": "a missing or unquoted key",
+    "Illegal trailing comma": "a trailing comma",
+    "Expecting ':'": "a missing colon",
+    "Expecting ','": "a missing comma or closing bracket",
+    "Extra data": "extra data",
+    "Unterminated string": "an unterminated string",
+    "Invalid control character": "an unescaped control character",
+    "Invalid \\": "an invalid escape",
+}
+"""Descriptions of syntax errors, by the start of the message of Python's parser."""
+
+
+def decode_json(data: bytes, *, label: str, any_values: bool = False) -> Any:
+    """Decode one JSON document.
 
     Args:
-        data: the whole document.
-        what: how a message names it, such as ``plan/manifest.json``.
-        any_values: NaN, infinities, lone surrogates and escaped U+0000 pass: the caller names them by their field.
+        data: The whole document.
+        label: The name of the document in error messages, such as ``plan/manifest.json``.
+        any_values: Accept NaN, infinities, lone surrogates and escaped U+0000, for callers that report them by field.
 
     Raises:
-        JsonDocumentError: one of its subclasses, naming the reason; never ``ValueError`` or ``RecursionError``.
+        JsonDocumentError: The document is malformed, ambiguous or too large.
     """
-    text = _utf8_text(data, what)
-    require_bounded(data, what)
-    hooks = _Hooks(what)
+    text = _decode_utf8(data, label)
+    _check_structure(data, label)
+    hooks = _ParserHooks(label)
+    parse_float = float if any_values else hooks.parse_float
     try:
         value = json.loads(
             text,
-            object_pairs_hook=hooks.pairs,
-            parse_int=hooks.integer if _LONG_NUMBER.search(data) else None,
-            parse_float=float if any_values else hooks.number,
-            parse_constant=float if any_values else hooks.constant,
+            object_pairs_hook=hooks.build_object,
+            parse_int=hooks.parse_int,
+            parse_float=parse_float,
+            parse_constant=parse_float,
         )
     except json.JSONDecodeError as exc:
-        _refuse(MalformedJsonError, what, "one JSON value", _malformed(exc))
+        raise _json_error(label, "one JSON value", _describe_syntax_error(exc)) from None
     if b"\\u" in data and not any_values:
-        _require_storable_text(value, what)
+        _check_escapes(value, label)
     return value
 
 
-def _malformed(exc: json.JSONDecodeError) -> str:
-    """What a parser stumbled over, in words that do not change with the parser."""
-    if not exc.doc.strip():
-        return "nothing"
-    reason = next((words for start, words in _MALFORMED.items() if exc.msg.startswith(start)), "something else")
-    return f"{reason} at line {exc.lineno}, column {exc.colno}"
-
-
-_MALFORMED = {
-    "Expecting value": "no value where one belongs",
-    "Expecting property name": "no key in double quotes where one belongs",
-    "Illegal trailing comma": "a comma with nothing behind it",
-    "Expecting ':'": "no colon behind a key",
-    "Expecting ','": "neither a comma nor a closing bracket",
-    "Extra data": "more behind the value",
-    "Unterminated string": "a text that is not closed",
-    "Invalid control character": "an unescaped control character in a text",
-    "Invalid \\": "an escape that JSON does not have",
-}
-"""By how the messages of Python's parser begin; all of them, on 3.11 to 3.13."""
-
-
-def decode_canonical_line(line: bytes, *, what: str) -> Any:
-    """The value of one line, newline left out, whose bytes must be the canonical encoding of that value.
+def decode_canonical_line(line: bytes, *, label: str) -> Any:
+    """Decode a line, given without its newline, that must be canonical JSON.
 
     Raises:
-        JsonDocumentError: the line is refused as JSON.
-        LineTooLongError: more than :data:`MAX_LINE_BYTES`.
-        NonCanonicalLineError: the value's canonical encoding has other bytes.
+        JsonDocumentError: The line is not valid JSON.
+        InvalidLineError: The line is too long.
+        NonCanonicalLineError: The line is not in the canonical encoding.
     """
-    if not _needs_care(line):
-        try:
-            text = line.decode()
-            value, end = _parse_text(text)
-            if end == len(text) and canonical_json_text(value) == text:
-                return value
-        except (ValueError, RecursionError):
-            pass  # The slow way below finds the reason and names it.
-    if len(line) > MAX_LINE_BYTES:
-        raise line_too_long(what, f"{len(line)} bytes")
-    value = decode_json(line, what=what)
+    _check_length(len(line), label)
+    value = decode_json(line, label=label)
     if canonical_json_text(value).encode() != line:
         raise NonCanonicalLineError(
-            checked=what,
-            expected="the canonical encoding: sorted keys, no blanks, one spelling of each number and text",
-            found="other bytes for the same value",
+            f"The JSON at {label} was reformatted.",
+            checked=label,
+            expected="canonical JSON",
+            found="different whitespace, key order, escapes or number format",
             next_action=REPLAN,
         )
     return value
 
 
-def line_too_long(what: str, found: str) -> LineTooLongError:
-    """The refusal of a record that is larger than a reader has to accept."""
-    return LineTooLongError(
-        checked=what,
-        expected=f"at most {MAX_LINE_BYTES} bytes",
-        found=found,
-        next_action="leave the oversized value out of the source or the mapping, and make a fresh plan",
-    )
+def strip_newline(line: bytes, label: str) -> bytes:
+    """Return a line without its newline.
+
+    Raises:
+        InvalidLineError: The line is too long, is blank, or does not end with a single line feed.
+    """
+    _check_length(len(line) - 1, label)
+    if not line.endswith(b"\n"):
+        raise _line_error(label, "a line feed at the end", "an unterminated line")
+    if line.endswith(b"\r\n"):
+        raise _line_error(label, "an LF line ending", "a CRLF line ending")
+    if line.isspace():
+        raise _line_error(label, "one record", "a blank line")
+    return line[:-1]
 
 
-def _needs_care(line: bytes) -> bool:
-    """Whether a property that re-encoding would not show may be present; cheap, and may err towards yes."""
-    return (
-        b"\\u0000" in line
-        or line.count(b"[") + line.count(b"{") > MAX_NESTING
-        or (len(line) > MAX_VALUES and line.count(b",") >= MAX_VALUES - MAX_NESTING)
-        or (len(line) > MAX_INTEGER_DIGITS and (len(line) > MAX_LINE_BYTES or _LONG_NUMBER.search(line) is not None))
-    )
+def require_bounded_line(line: bytes, label: str) -> None:
+    """Check that a line about to be written is within the limits of the decoder.
+
+    Raises:
+        InvalidLineError: The line is too long.
+        JsonDocumentError: The line is nested too deeply or has too many values.
+    """
+    _check_length(len(line), label)
+    _check_structure(line, label)
 
 
-def _utf8_text(data: bytes, what: str) -> str:
+def _check_length(size: int, label: str) -> None:
+    if size > MAX_LINE_BYTES:
+        raise InvalidLineError(
+            f"The size of {label} exceeds the limit of {MAX_LINE_BYTES // 1024**2} MiB.",
+            checked=label,
+            expected=f"at most {MAX_LINE_BYTES} bytes",
+            found="a longer line",
+            next_action="remove the oversized value from the source or the mapping, and make a fresh plan",
+        )
+
+
+def _describe_syntax_error(exc: json.JSONDecodeError) -> str:
+    if not exc.doc.strip():
+        return "an empty document"
+    reason = next((text for start, text in _SYNTAX_ERRORS.items() if exc.msg.startswith(start)), "a syntax error")
+    return f"{reason} at line {exc.lineno}, column {exc.colno}"
+
+
+def _decode_utf8(data: bytes, label: str) -> str:
     if data.startswith(_BOM):
-        _refuse(ByteOrderMarkError, what, "UTF-8 without a byte order mark", "a byte order mark")
+        raise _json_error(label, "UTF-8 without a byte order mark", "a byte order mark")
     if b"\x00" in data:
-        _refuse(NullCharacterError, what, "text without U+0000", f"a zero byte at offset {data.index(0)}")
+        raise _json_error(label, "text without U+0000", f"a zero byte at offset {data.index(0)}")
     try:
         return data.decode("utf-8")
     except UnicodeDecodeError as exc:
-        _refuse(InvalidUtf8Error, what, "UTF-8", f"bytes that are not UTF-8 at offset {exc.start}")
+        raise _json_error(label, "UTF-8", f"bytes that are not UTF-8 at offset {exc.start}") from None
 
 
-def require_bounded(data: bytes, what: str) -> None:
-    """Depth and number of values, counted before any parser makes objects of them.
-
-    Raises:
-        NestingTooDeepError: more than :data:`MAX_NESTING` levels.
-        TooManyValuesError: more than :data:`MAX_VALUES`.
-    """
+def _check_structure(data: bytes, label: str) -> None:
+    """Enforce the limits on depth and number of values without building any objects."""
     openings = data.count(b"[") + data.count(b"{")
     if openings <= MAX_NESTING and openings + data.count(b",") < MAX_VALUES:
         return
@@ -185,17 +172,17 @@ def require_bounded(data: bytes, what: str) -> None:
             depth += 1
             values += 1
             if depth > MAX_NESTING:
-                _refuse(NestingTooDeepError, what, f"at most {MAX_NESTING} levels of nesting", "more levels")
+                raise _json_error(label, f"at most {MAX_NESTING} levels of nesting", "too many levels of nesting")
         elif token in (b"]", b"}"):
             depth -= 1
         elif token == b",":
             values += 1
         if values > MAX_VALUES:
-            _refuse(TooManyValuesError, what, f"at most {MAX_VALUES:,} values", "more values")
+            raise _json_error(label, f"at most {MAX_VALUES:,} values", "too many values")
 
 
-def _require_storable_text(value: Any, what: str) -> None:
-    """Escapes can spell what no byte of the document shows: U+0000 and halves of surrogate pairs."""
+def _check_escapes(value: Any, label: str) -> None:
+    """Reject escaped U+0000 and lone surrogates, which PostgreSQL cannot store."""
     pending = [value]
     while pending:
         item = pending.pop()
@@ -206,150 +193,123 @@ def _require_storable_text(value: Any, what: str) -> None:
             pending.extend(item)
         elif isinstance(item, str):
             if "\x00" in item:
-                _refuse(NullCharacterError, what, "text without U+0000", "an escaped U+0000")
+                raise _json_error(label, "text without U+0000", "an escaped U+0000")
             if _SURROGATE.search(item):
-                _refuse(LoneSurrogateError, what, "text of whole characters", "an escaped lone surrogate")
+                raise _json_error(label, "valid Unicode", "an escaped lone surrogate")
 
 
-class _Hooks:
-    """What the parser asks while it reads one document."""
+class _ParserHooks:
+    """Callbacks for :func:`json.loads` that reject duplicate keys and out-of-range numbers."""
 
-    def __init__(self, what: str) -> None:
-        self._what = what
+    def __init__(self, label: str) -> None:
+        self._label = label
 
-    def pairs(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    def build_object(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         mapping = dict(pairs)
         if len(mapping) != len(pairs):
-            twice = Counter(name for name, _ in pairs).most_common(1)[0][0]
-            _refuse(
-                DuplicateJsonKeyError, self._what, "each key once in an object", f"the key {short_repr(twice)} twice"
-            )
+            duplicate = Counter(name for name, _ in pairs).most_common(1)[0][0]
+            raise _json_error(self._label, "unique keys", f"the key {short_repr(duplicate)} twice")
         return mapping
 
-    def integer(self, text: str) -> int:
-        if len(text.lstrip("-")) > MAX_INTEGER_DIGITS:
-            _refuse(IntegerTooLongError, self._what, f"integers of at most {MAX_INTEGER_DIGITS} digits", f"{len(text)}")
+    def parse_int(self, text: str) -> int:
+        digits = len(text.lstrip("-"))
+        if digits > MAX_INTEGER_DIGITS:
+            raise _json_error(self._label, f"at most {MAX_INTEGER_DIGITS} digits", f"an integer of {digits} digits")
         return int(text)
 
-    def number(self, text: str) -> float:
+    def parse_float(self, text: str) -> float:
         value = float(text)
         if not math.isfinite(value):
-            _refuse(NonFiniteNumberError, self._what, "finite numbers", short_repr(text))
+            raise _json_error(self._label, "finite numbers", f"the non-finite number {short_repr(text)}")
         return value
 
-    def constant(self, text: str) -> NoReturn:
-        _refuse(NonFiniteNumberError, self._what, "finite numbers", text)
+
+def _json_error(label: str, expected: str, found: str) -> JsonDocumentError:
+    message = f"Invalid JSON in {label}: found {found}."
+    return JsonDocumentError(message, checked=label, expected=expected, found=found, next_action=REPLAN)
 
 
-def _refuse(error: type[JsonDocumentError], what: str, expected: str, found: str) -> NoReturn:
-    raise error(checked=what, expected=expected, found=found, next_action=REPLAN)
+def _line_error(label: str, expected: str, found: str) -> InvalidLineError:
+    message = f"There is {found} at {label}."
+    return InvalidLineError(message, checked=label, expected=expected, found=found, next_action=REPLAN)
 
 
 MAX_FAULTS = 100
-"""Faults of one artifact that are kept in full; the rest is counted, so that a hostile file costs no memory."""
+"""The number of errors per file that are kept. Further errors are only counted."""
 
 MAX_COUNTED = 10_000
-"""Faulty lines after which reading stops: describing a fault takes a hundred times as long as reading a line."""
-
-
-def line_body(line: bytes, *, what: str) -> bytes:
-    """A line without its newline.
-
-    Raises:
-        UnterminatedLineError: there is no newline.
-        CarriageReturnError: there is a carriage return before it.
-        BlankLineError: there is nothing before it.
-    """
-    if line[-1:] != b"\n":
-        raise _fault(UnterminatedLineError, what, "a line feed at the end", "none; the file may have been cut")
-    if line[-2:-1] == b"\r":
-        raise _fault(CarriageReturnError, what, "a line feed alone at the end", "a carriage return before it")
-    body = line[:-1]
-    if not body or body.isspace():
-        raise _fault(BlankLineError, what, "one record", "a blank line")
-    return body
-
-
-def _fault(error: type[PlanArtifactError], what: str, expected: str, found: str) -> PlanArtifactError:
-    return error(checked=what, expected=expected, found=found, next_action=REPLAN)
+"""The number of errors after which reading stops, to bound the time spent on a corrupt file."""
 
 
 class FaultList:
-    """Faults by line; at most :data:`MAX_FAULTS` are kept, all are counted."""
+    """A bounded collection of errors by line number."""
 
     def __init__(self) -> None:
-        self._kept: list[tuple[int, PlanArtifactError]] = []
+        self._errors: list[tuple[int, PlanArtifactError]] = []
         self.total = 0
 
     @property
-    def is_enough(self) -> bool:
-        """Whether there are so many that the rest of the file need not be looked at."""
+    def limit_reached(self) -> bool:
+        """Whether the reader should stop."""
         return self.total >= MAX_COUNTED
 
     @property
     def has_room(self) -> bool:
-        """Whether the next fault will be kept."""
-        return len(self._kept) < MAX_FAULTS
+        """Whether the next error will be kept."""
+        return len(self._errors) < MAX_FAULTS
 
     def add(self, error: PlanArtifactError, number: int) -> None:
-        """Count a fault of a line, and keep it while there is room."""
+        """Count an error on line ``number``, and keep it if there is room."""
         self.total += 1
         if self.has_room:
-            self._kept.append((number, error))
+            self._errors.append((number, error))
 
     @property
     def findings(self) -> list[Finding]:
-        """What is kept, in the order of the lines."""
-        ordered = sorted(self._kept, key=lambda kept: kept[0])
+        """The findings of the kept errors, in line order."""
+        ordered = sorted(self._errors, key=lambda item: item[0])
         return [finding for _, error in ordered for finding in error.findings]
 
     def summary(self) -> str:
-        """The first faults in one line, and how many there are besides."""
-        first = "; ".join(f"{fault.checked}: {fault.name}, found {fault.found}" for fault in self.findings[:3])
-        rest = self.total - min(self.total, 3)
-        unread = ", behind which nothing was looked at" if self.is_enough else ""
-        return f"{first}; and {rest} more{unread}" if rest else first
+        """Return the first three errors and the number of others, on one line."""
+        first = "; ".join(f"{finding.checked}: {finding.found}" for finding in self.findings[:3])
+        unread = " (the rest of the file was not checked)" if self.limit_reached else ""
+        return f"{first}; and {self.total - 3} more{unread}" if self.total > 3 else first
 
 
-_SHOWN_PROBLEMS: Final = 10
-_SHOWN_MESSAGE: Final = 400
+_MAX_PROBLEMS: Final = 10
+_MAX_MESSAGE_LENGTH: Final = 400
 
-_WORDS: Final[Mapping[str, str]] = {
+_FIELD_MESSAGES: Final[Mapping[str, str]] = {
     "missing": "is missing",
-    "extra_forbidden": "is no key of the format",
-    "string_type": "is no text",
-    "int_type": "is no whole number",
-    "bool_type": "is neither true nor false",
-    "dict_type": "is no object",
-    "model_type": "is no object",
-    "list_type": "is no list",
+    "extra_forbidden": "is not a known key",
+    "string_type": "must be a string",
+    "int_type": "must be an integer",
+    "bool_type": "must be true or false",
+    "dict_type": "must be an object",
+    "model_type": "must be an object",
+    "list_type": "must be a list",
     "string_too_short": "is empty",
-    "string_pattern_mismatch": "is not of the form {pattern}",
-    "literal_error": "is none of {expected}",
+    "string_pattern_mismatch": "must match {pattern}",
+    "literal_error": "must be {expected}",
     "greater_than_equal": "is less than {ge}",
 }
-"""By the type of the validator's error. What is in braces comes from our own models, never from the input."""
+"""Messages by pydantic error type. Placeholders are filled from the model, never from the input."""
 
 
 def format_validation_error(exc: ValidationError) -> str:
-    """What a validation found, by field; at most ten of them, and how many there are besides."""
-    problems = [_problem(error) for error in exc.errors(include_url=False, include_input=False)[:_SHOWN_PROBLEMS]]
-    rest = exc.error_count() - _SHOWN_PROBLEMS
-    return "; ".join(problems) + (f"; and {rest} more" if rest > 0 else "")
+    """Describe up to ten invalid fields and count the rest. Input values are never included (G12)."""
+    errors = exc.errors(include_url=False, include_input=False)[:_MAX_PROBLEMS]
+    omitted = exc.error_count() - len(errors)
+    return "; ".join(map(_format_field_error, errors)) + (f"; and {omitted} more" if omitted else "")
 
 
-def _problem(error: Any) -> str:
-    place = ".".join(_part(part) for part in error["loc"])
-    known = _WORDS.get(error["type"])
-    if known is not None:
-        return f"{place or 'it'} {known.format_map(error.get('ctx', {}))}"
-    return f"{place}: {_cut(error['msg'])}" if place else _cut(error["msg"])
-
-
-def _part(part: str | int) -> str:
-    return str(part) if isinstance(part, int) else short_repr(part).strip("'\"")
-
-
-def _cut(message: str) -> str:
-    text = message.removeprefix("Value error, ")
-    return text if len(text) <= _SHOWN_MESSAGE else f"{text[:_SHOWN_MESSAGE]}..."
+def _format_field_error(error: Any) -> str:
+    path = ".".join(short_repr(part).strip("'\"") for part in error["loc"])
+    template = _FIELD_MESSAGES.get(error["type"])
+    if template is not None:
+        return f"{path or 'the record'} {template.format_map(error.get('ctx', {}))}"
+    message: str = error["msg"].removeprefix("Value error, ")
+    if len(message) > _MAX_MESSAGE_LENGTH:
+        message = f"{message[:_MAX_MESSAGE_LENGTH]}..."
+    return f"{path}: {message}" if path else message

@@ -1,4 +1,4 @@
-"""Paths of the files of a run, and valid run names (A4, C4, C32)."""
+"""File paths inside a run directory, and validation of run ids (A4, C4, C32)."""
 
 from __future__ import annotations
 
@@ -13,32 +13,33 @@ COVERAGE_FILE = "plan/coverage.jsonl"
 SOURCE_SIDE = "A"
 DESTINATION_SIDE = "B"
 
-REPLAN = "make a fresh plan of this source and commit that run"
+REPLAN = "make a fresh plan"
 
 _RUN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-_SHOWN = 80
+_MAX_REPR_LENGTH = 80
 
 
 def require_run_id(run_id: str) -> str:
-    """``run_id`` unchanged, when it is one path segment.
+    """Validate a run id and return it.
 
     Raises:
-        RunIdInvalidError: anything else; a separator or ``..`` would name a directory elsewhere.
+        RunIdInvalidError: The id is not a single, plain path segment.
     """
     if not _RUN_ID.fullmatch(run_id):
         raise RunIdInvalidError(
+            f"The run id {short_repr(run_id)} is invalid.",
             checked="the run id",
-            expected="one path segment of at most 128 letters, digits, '.', '_' and '-', not beginning with a sign",
+            expected="at most 128 letters, digits, '.', '_' and '-', starting with a letter or digit",
             found=short_repr(run_id),
-            next_action="give the run id as the plan command printed it",
+            next_action="use the run id that the plan command printed",
         )
     return run_id
 
 
 def short_repr(value: object) -> str:
-    """A value for a message: one line, escaped, cut to 80 characters. Never pass a secret."""
-    text = ascii(value[:_SHOWN]) if isinstance(value, str) else type(value).__name__
+    """Return an escaped representation of at most 80 characters, for an error message. Never pass a secret."""
+    text = ascii(value[:_MAX_REPR_LENGTH]) if isinstance(value, str) else type(value).__name__
     if isinstance(value, bool | int | float | None):
-        # An integer of thousands of digits cannot always be turned into text, and nobody reads it.
+        # Python refuses to convert very long integers to text.
         text = repr(value) if not isinstance(value, int) or value.bit_length() < 256 else "a very long integer"
-    return text if len(text) <= _SHOWN else f"{text[: _SHOWN - 3]}..."
+    return text if len(text) <= _MAX_REPR_LENGTH else f"{text[: _MAX_REPR_LENGTH - 3]}..."

@@ -1,4 +1,4 @@
-"""The manifest of an artifact: strict decoding, the gate of the format version, and the rules of its fields."""
+"""Decoding and validation of ``plan/manifest.json``."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.decode import decode_json, format_validation_error
 from ledger.plan.format.errors import (
     JsonDocumentError,
@@ -17,67 +18,81 @@ from ledger.plan.format.layout import MANIFEST_FILE, REPLAN, short_repr
 from ledger.plan.format.model import READABLE_FORMATS, PlanManifest
 
 MAX_MANIFEST_BYTES = 16 * 1024 * 1024
-"""Larger files in a manifest's place are not read into memory. A snapshot takes about 150 bytes of it."""
+"""The maximum size of a manifest. Each snapshot takes about 150 bytes."""
 
 
 def describe_readable_formats() -> str:
-    """The format versions that can be read, as words for a message."""
+    """Return the readable format versions as text, such as ``2 or 3``."""
     return " or ".join(str(version) for version in sorted(READABLE_FORMATS))
 
 
 def decode_manifest(manifest_bytes: bytes | None) -> dict[str, Any]:
-    """The manifest as a mapping, whose format version is one that can be read.
-
-    Args:
-        manifest_bytes: the raw file, or None if there is none.
+    """Decode a manifest and check its format version. Pass None if the file is missing.
 
     Raises:
-        TornPlanArtifactError: no file, no JSON object, or no format version (A8).
-        UnrecognisedPlanFormatError: another format version; nothing else of the manifest was looked at (A11, A86).
+        TornPlanArtifactError: The file is missing, is not a JSON object or has no format version (A8).
+        UnrecognisedPlanFormatError: The format version is unknown (A11, A86).
     """
     if manifest_bytes is None:
-        raise _torn("a manifest, which is written last", "none: the plan was never completed, or the file was removed")
+        raise _torn_error("is missing", "a manifest", "none: the plan was never completed, or the file was removed")
     try:
-        document = decode_json(manifest_bytes, what=MANIFEST_FILE)
+        document = decode_json(manifest_bytes, label=MANIFEST_FILE)
     except JsonDocumentError as exc:
-        raise TornPlanArtifactError(
-            checked=exc.checked,
-            expected=exc.expected,
-            found=f"{exc.found} ({type(exc).__name__})",
-            next_action=exc.next_action,
-            faults=exc.findings,
-        ) from exc
+        raise TornPlanArtifactError.from_error(exc) from exc
     if not isinstance(document, dict):
-        raise _torn("a JSON object", f"a JSON value of type {short_repr(document)}")
+        raise _torn_error("is not a JSON object", "a JSON object", short_repr(document))
     if "format_version" not in document:
-        raise _torn("a format_version", "no such key")
+        raise _torn_error("has no format_version", "a format_version", "no such key")
     version = document["format_version"]
     if type(version) is not int or version not in READABLE_FORMATS:
         raise UnrecognisedPlanFormatError(
+            f"Plan format {short_repr(version)} is not supported.",
             checked=f"format_version of {MANIFEST_FILE}",
             expected=f"plan format {describe_readable_formats()}",
             found=short_repr(version),
-            next_action="read it with a version of apply-ledger that knows this format, or make a fresh plan",
+            next_action="use a version of apply-ledger that supports this format, or make a fresh plan",
         )
     return document
 
 
-def _torn(expected: str, found: str) -> TornPlanArtifactError:
-    return TornPlanArtifactError(checked=MANIFEST_FILE, expected=expected, found=found, next_action=REPLAN)
+def _torn_error(problem: str, expected: str, found: str) -> TornPlanArtifactError:
+    message = f"The file {MANIFEST_FILE} {problem}."
+    return TornPlanArtifactError(message, checked=MANIFEST_FILE, expected=expected, found=found, next_action=REPLAN)
+
+
+def require_canonical_manifest(manifest_bytes: bytes, document: dict[str, Any]) -> None:
+    """Check that a manifest's bytes are the canonical encoding of its decoded ``document`` (A14, G1).
+
+    The plan checksum covers decoded values, so it cannot detect reformatting. This check is separate from decoding
+    because version 0.1.0 accepted reformatted manifests, and those stored in a ledger must stay readable.
+
+    Raises:
+        ManifestInvalidError: The manifest was reformatted.
+    """
+    if manifest_bytes != canonical_json_bytes(document):
+        raise ManifestInvalidError(
+            f"The file {MANIFEST_FILE} was reformatted after the plan was saved.",
+            checked=MANIFEST_FILE,
+            expected="canonical JSON without a trailing newline",
+            found="different whitespace, key order, escapes or number format",
+            next_action="restore the original file, or make a fresh plan",
+        )
 
 
 def parse_manifest(document: dict[str, Any]) -> PlanManifest:
-    """The manifest as a model.
+    """Validate a decoded manifest.
 
     Raises:
-        ManifestInvalidError: every field that is missing or has no permitted value, by name; values are not shown.
+        ManifestInvalidError: Fields are missing or invalid. The error names them without their values.
     """
     try:
         return PlanManifest.model_validate(document)
     except ValidationError as exc:
+        problems = format_validation_error(exc)
         raise ManifestInvalidError(
+            f"The manifest is invalid: {problems}.",
             checked=MANIFEST_FILE,
-            expected="every field present and with a permitted value",
-            found=format_validation_error(exc),
+            expected="valid fields",
+            found=problems,
             next_action=REPLAN,
         ) from None

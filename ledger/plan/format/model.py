@@ -1,8 +1,7 @@
-"""The records of a plan artifact: operations and manifest (A23 to A67).
+"""The models of operations and manifests (A23 to A67).
 
-Records are strict: nothing is coerced, and an operation with an unknown key is refused (C31). The manifest keeps keys
-that it does not know, because they are inside the checksum (A67). A record made in a program is brought into canonical
-form (values, order of peers); one that was decoded from a canonical line must have it already, so nothing is changed.
+Validation is strict: nothing is coerced, and unknown keys are rejected everywhere but in the manifest (C31, A67).
+Records built in code are converted to canonical form. Records decoded from a file must already be canonical.
 """
 
 from __future__ import annotations
@@ -43,10 +42,10 @@ Action = Literal["create", "update", "delete"]
 ACTIONS: tuple[Action, ...] = ("create", "update", "delete")
 CHECKSUM_EXCLUDED = ("plan_checksum", "run_id", "created_at")
 REGISTRY_KEYS = ("config_id", "registry_version", "package_checksum")
-"""Manifest keys of infrahub-sync's package registry: checked when read, never written here (design 4.2)."""
+"""Manifest keys that only infrahub-sync writes. They are validated when present."""
 
 DECODED: Final[Mapping[str, bool]] = {"decoded": True}
-"""Validation context of records that come from canonical lines: their values are canonical, nothing is rewritten."""
+"""The validation context for records whose values are already canonical and must not be converted."""
 
 OperationId = Annotated[str, Field(pattern=r"^op_[0-9a-f]{16}$")]
 Sha256Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -54,22 +53,18 @@ ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
 MAX_KEYS: Final = 64
-"""Keys of a record whose keys the format fixes. Each key too many costs a thousand bytes to be named."""
+"""The maximum number of keys in a record. It bounds the memory needed to report unknown keys."""
 
 
 def limit_keys(value: Any) -> Any:
-    """``value`` unchanged.
-
-    Raises:
-        ValueError: a mapping with more keys than any record of the format has.
-    """
+    """Return ``value``, or raise ``ValueError`` if it is a mapping with too many keys."""
     if isinstance(value, Mapping) and len(value) > MAX_KEYS:
-        raise ValueError(f"it has {len(value):,} keys")
+        raise ValueError(f"too many keys ({len(value):,})")
     return value
 
 
-# Values may be secrets of a foreign plan, so no message of a validation quotes its input (G12).
-_CLOSED = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+# Validation errors never quote their input, which may be secret (G12).
+_STRICT = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
 
 
 def _is_decoded(info: ValidationInfo) -> bool:
@@ -77,23 +72,29 @@ def _is_decoded(info: ValidationInfo) -> bool:
 
 
 class RelationshipReference(BaseModel):
-    """Peers of one relationship, by kind and identity, never by an id of the destination (A47, C19).
+    """The peers of one relationship, given by kind and identity rather than by destination id (A47, C19).
 
-    ``peers`` of cardinality many are a set: ordered by their canonical bytes, each once (A21). An empty list means
-    that the destination's set is to be empty (A32).
+    With cardinality many, ``peers`` is unique and sorted by canonical bytes (A21). An empty list clears the
+    relationship (A32).
     """
 
-    model_config = _CLOSED
+    model_config = _STRICT
 
     field: NonEmptyText
     peer_kind: NonEmptyText
     cardinality: Literal["one", "many"]
-    # Of a list the first fault is named: a fault costs a thousand bytes, an item may cost two.
+    # Stop at the first invalid item, because an error takes far more memory than the item.
     peers: Annotated[list[Identity], Field(fail_fast=True)]
+
+    @property
+    def value(self) -> Any:
+        """The peer as ``{"identity": ..., "peer_kind": ...}``, or a list of those for cardinality many."""
+        peers = [{"identity": peer, "peer_kind": self.peer_kind} for peer in self.peers]
+        return peers[0] if self.cardinality == "one" else peers
 
     @model_validator(mode="before")
     @classmethod
-    def _bring_into_canonical_form(cls, data: Any, info: ValidationInfo) -> Any:
+    def _canonicalise(cls, data: Any, info: ValidationInfo) -> Any:
         if _is_decoded(info) or not isinstance(data, Mapping) or not isinstance(data.get("peers"), list):
             return data
         kind = str(data.get("peer_kind"))
@@ -104,22 +105,22 @@ class RelationshipReference(BaseModel):
         return {**data, "peers": peers}
 
     @model_validator(mode="after")
-    def _peers_fit(self) -> Self:
+    def _validate_peers(self) -> Self:
         if self.cardinality == "one" and len(self.peers) != 1:
             raise ValueError(f"relationship {self.field!r} has cardinality one and {len(self.peers)} peers")  # A34
         if not all(self.peers):
             raise ValueError(f"relationship {self.field!r} has a peer with an empty identity")
         if len(self.peers) > 1:
             encoded = [canonical_json_bytes(peer) for peer in self.peers]
-            if any(one >= other for one, other in pairwise(encoded)):
-                raise ValueError(f"the peers of {self.field!r} are not ordered by canonical bytes, each once")  # A21
+            if any(left >= right for left, right in pairwise(encoded)):
+                raise ValueError(f"the peers of {self.field!r} must be sorted and unique")  # A21
         return self
 
 
 class PlannedOperation(BaseModel):
-    """One change to one object. ``tier`` orders writes; ``destination_id`` keys an update (P24) and nothing else."""
+    """One change to one object. ``tier`` orders the writes, and ``destination_id`` is the target of an update (P24)."""
 
-    model_config = _CLOSED
+    model_config = _STRICT
 
     operation_id: OperationId
     action: Action
@@ -134,13 +135,13 @@ class PlannedOperation(BaseModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _bring_into_canonical_form(cls, data: Any, info: ValidationInfo) -> Any:
+    def _canonicalise(cls, data: Any, info: ValidationInfo) -> Any:
         if not isinstance(limit_keys(data), Mapping):
             return data
         if _is_decoded(info):
             for name in ("payload", "relationships", "destination_id"):
                 if name in data and data[name] is None:
-                    raise ValueError(f"{name} is null; where it has no value it is left out")  # A28, A29
+                    raise ValueError(f"{name} must be omitted instead of null")  # A28, A29
             return data
         kind = str(data.get("kind"))
         canonical = dict(data)
@@ -150,43 +151,43 @@ class PlannedOperation(BaseModel):
         return canonical
 
     @model_validator(mode="after")
-    def _shape(self) -> Self:
-        problems = self._problems()
+    def _validate(self) -> Self:
+        problems = self._find_problems()
         if problems:
             raise ValueError("; ".join(problems))
         return self
 
-    def _problems(self) -> list[str]:
-        problems = [*self._key_problems(), *self._action_problems()]
+    def _find_problems(self) -> list[str]:
+        problems = [*self._check_id(), *self._check_action()]
         if self.relationships is not None and not self.relationships:
-            problems.append("relationships is present and empty; it must be left out")  # A29
+            problems.append("relationships must be omitted instead of empty")  # A29
         fields = Counter(reference.field for reference in self.relationships or ())
         problems += [f"relationship {name!r} occurs twice" for name in sorted(fields) if fields[name] > 1]
         if self.action != "delete":
-            problems += self._identity_problems()
+            problems += self._check_identity()
         return problems
 
-    def _key_problems(self) -> list[str]:
+    def _check_id(self) -> list[str]:
         if not self.identity:
-            return ["identity is empty; it names no object"]  # A26
+            return ["identity is empty"]  # A26
         if self.operation_id != canonical_operation_id(self.action, self.kind, self.identity):
             return ["operation_id does not match action, kind and identity"]  # A56
         return []
 
-    def _action_problems(self) -> list[str]:
+    def _check_action(self) -> list[str]:
         problems = []
         if self.action == "delete" and self.payload is not None:
-            problems.append("a delete carries no payload")  # A28
+            problems.append("a delete must not have a payload")  # A28
         if self.action != "delete" and self.payload is None:
-            problems.append(f"a {self.action} needs a payload")  # A28
+            problems.append(f"action {self.action} needs a payload")  # A28
         if self.action == "update" and self.destination_id is not None and not self.destination_id.strip():
             problems.append("destination_id is blank")
         if self.action != "update" and self.destination_id is not None:
-            problems.append(f"a {self.action} carries no destination_id")  # A41
+            problems.append(f"a {self.action} must not have a destination_id")  # A41
         return problems
 
-    def _identity_problems(self) -> list[str]:
-        """Every identity component has exactly one write source, and it says the same bytes (A38, A39, A46)."""
+    def _check_identity(self) -> list[str]:
+        """Check that each identity field is written exactly once, with the same value (A38, A39, A46)."""
         payload = self.payload or {}
         references = {reference.field: reference for reference in self.relationships or ()}
         problems = [f"field {name!r} is in the payload and in a relationship" for name in references if name in payload]
@@ -194,8 +195,7 @@ class PlannedOperation(BaseModel):
             if name in payload:
                 written: Any = payload[name]
             elif name in references:
-                pairs = [{"identity": peer, "peer_kind": references[name].peer_kind} for peer in references[name].peers]
-                written = pairs[0] if references[name].cardinality == "one" else pairs
+                written = references[name].value
             else:
                 problems.append(f"identity component {name!r} is neither in the payload nor in a relationship")  # A46
                 continue
@@ -204,21 +204,21 @@ class PlannedOperation(BaseModel):
         return problems
 
     def record(self) -> dict[str, Any]:
-        """The record as it is in a plan line: absent keys left out, not null."""
+        """Return the operation as a JSON object, without absent fields."""
         values: dict[str, Any] = {name: value for name, value in self if value is not None}
         if self.relationships is not None:
             values["relationships"] = [dict(reference) for reference in self.relationships]
         return values
 
     def line(self) -> bytes:
-        """The canonical line with its newline (A14, A15)."""
+        """Return the canonical line with its newline (A14, A15)."""
         return canonical_json_bytes(self.record()) + b"\n"
 
 
 class SourceSnapshotRecord(BaseModel):
-    """One source snapshot that the plan is bound to (A61). ``row_count`` counts the rows under ``digest``."""
+    """The path, digest and row count of one source snapshot (A61)."""
 
-    model_config = _CLOSED
+    model_config = _STRICT
 
     path: NonEmptyText
     digest: Sha256Hex
@@ -226,9 +226,9 @@ class SourceSnapshotRecord(BaseModel):
 
 
 class CoverageRecord(BaseModel):
-    """What the manifest says of ``plan/coverage.jsonl``: digest of its bytes and a count for each action (H12)."""
+    """The digest of ``plan/coverage.jsonl`` and the count of each action (H12)."""
 
-    model_config = _CLOSED
+    model_config = _STRICT
 
     digest: Sha256Hex
     counts: Annotated[dict[str, Annotated[int, Field(ge=0)]], BeforeValidator(limit_keys)]
@@ -236,30 +236,30 @@ class CoverageRecord(BaseModel):
 
 def _require_utc(value: str) -> str:
     try:
-        moment = datetime.fromisoformat(value)
+        timestamp = datetime.fromisoformat(value)
     except ValueError:
-        raise ValueError("it is not a time in ISO 8601") from None  # A59
-    if moment.utcoffset() != timedelta(0):
-        raise ValueError("it is not a time in UTC")  # A59
+        raise ValueError("must be an ISO 8601 timestamp") from None  # A59
+    if timestamp.utcoffset() != timedelta(0):
+        raise ValueError("must be in UTC")  # A59
     return value
 
 
 def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
-    """A recorded address must not hold what would then be stored and shown (C24 to C26)."""
+    """Reject a URL that may contain credentials, because manifests are stored and displayed (C24 to C26)."""
     try:
         binding.normalised()
         parts = urlsplit(binding.url)
     except (ConfigurationError, ValueError):
         raise ValueError("url is not an absolute http or https URL") from None  # A64
     if parts.username is not None or parts.password is not None or parts.fragment:
-        raise ValueError("url holds user information or a fragment")  # C24
+        raise ValueError("url contains user information or a fragment")  # C24
     if parts.query and not QUERY_FINGERPRINT.fullmatch(parts.query):
-        raise ValueError("url holds a query that is not a fingerprint")  # C25
+        raise ValueError("url contains a query that is not a fingerprint")  # C25
     return binding
 
 
 class PlanManifest(BaseModel):
-    """The header of a plan. Keys that are not declared here are kept, and are inside the checksum (A67)."""
+    """The manifest of a plan. Unknown keys are kept and covered by the checksum (A67)."""
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, hide_input_in_errors=True)
 
@@ -284,18 +284,18 @@ class PlanManifest(BaseModel):
     schema_fingerprint: Sha256Hex | None = None
 
     @model_validator(mode="after")
-    def _snapshots_are_ordered(self) -> Self:
+    def _validate_snapshot_order(self) -> Self:
         paths = [record.path for record in self.source_snapshot]
         if paths != sorted(set(paths)):
-            raise ValueError("source_snapshot is not ordered by path, each once")  # A61
+            raise ValueError("source_snapshot must be sorted by path, without duplicates")  # A61
         return self
 
     @model_validator(mode="after")
-    def _registry_keys_are_whole(self) -> Self:
+    def _validate_registry_keys(self) -> Self:
         present = [name for name in REGISTRY_KEYS if getattr(self, name) is not None]
         if present and len(present) < len(REGISTRY_KEYS):
             missing = sorted(set(REGISTRY_KEYS) - set(present))
-            raise ValueError(f"{', '.join(present)} without {', '.join(missing)}: they come all or none")
+            raise ValueError(f"{', '.join(missing)} must be given with {', '.join(present)}")
         if present and self.schema_fingerprint is None:
-            raise ValueError(f"{', '.join(present)} without schema_fingerprint, which is required with them")
+            raise ValueError(f"schema_fingerprint must be given with {', '.join(present)}")
         return self

@@ -1,8 +1,7 @@
-"""``plan.parquet``: one row for each change of a plan, for ad-hoc queries (C40 to C47).
+"""The ``plan.parquet`` table, with one row per operation, for ad-hoc queries (C40 to C47).
 
-It is derived from the operations and the account beside them and is read by nothing that applies a plan. Names, order
-and types of the columns are those of infrahub-sync; what is reserved there is empty here. Old values are what the plan
-observed of the fields that differ, new values what it asserts.
+It is derived from the plan and never used to apply it. The columns match those of infrahub-sync, and the ones that it
+reserves are empty.
 """
 
 from __future__ import annotations
@@ -39,15 +38,15 @@ _KEY_SEPARATOR = "__"
 
 
 def iter_plan_rows(lines: Iterable[bytes], coverage: Iterable[bytes]) -> Iterator[dict[str, str]]:
-    """The rows of the table, in the plan's order."""
-    for record, account in join_coverage(lines, coverage):
-        old, new = encode_old_and_new(record, account)
+    """Yield the rows of the table in plan order."""
+    for record, coverage_record in join_coverage(lines, coverage):
+        old, new = encode_old_and_new(record, coverage_record)
         row = dict.fromkeys(PLAN_COLUMNS.names, "")
         identity = record.get("identity")
         row |= {
             "action": str(record.get("action")),
             "resource": str(record.get("kind")),
-            "source_id": _unique_id(identity) if isinstance(identity, Mapping) else "",
+            "source_id": _format_unique_id(identity) if isinstance(identity, Mapping) else "",
             "old_value": old,
             "new_value": new,
         }
@@ -62,24 +61,19 @@ def write_table(
     row_group_size: int,
     on_progress: Callable[[], None] | None = None,
 ) -> int:
-    """Write a table in row groups of bounded size, durably; returns how many rows it has.
+    """Write a Parquet table atomically and return its number of rows.
 
-    Args:
-        path: of the table.
-        rows: one mapping a row.
-        columns: of the table.
-        group: rows in a row group.
-        tell: called behind each row group; what it raises ends the writing, and no table is left.
+    ``on_progress`` is called after each row group. If it raises, no file is written.
 
     Raises:
-        PlanWriteFailedError: the operating system refused.
+        PlanWriteFailedError: The write fails.
     """
-    left, count = iter(rows), 0
+    remaining, count = iter(rows), 0
     with DurableFile(path) as durable:
         with pq.ParquetWriter(durable.file, columns, compression="zstd") as writer:
-            while some := list(islice(left, row_group_size)):
-                writer.write_table(pa.Table.from_pylist(some, schema=columns), row_group_size=row_group_size)
-                count += len(some)
+            while batch := list(islice(remaining, row_group_size)):
+                writer.write_table(pa.Table.from_pylist(batch, schema=columns), row_group_size=row_group_size)
+                count += len(batch)
                 if on_progress is not None:
                     on_progress()
         durable.commit()
@@ -89,13 +83,13 @@ def write_table(
 def write_plan_table(
     run_dir: Path, operations: Path, coverage: Path, *, on_progress: Callable[[], None] | None = None
 ) -> int:
-    """Write ``plan.parquet`` into a folder from the files of a plan, as :func:`write_table` does."""
+    """Write ``plan.parquet`` into ``run_dir`` and return its number of rows."""
     rows = iter_plan_rows(iter_file_lines(operations), iter_file_lines(coverage))
     return write_table(run_dir / PLAN_TABLE, rows, PLAN_COLUMNS, row_group_size=ROW_GROUP_SIZE, on_progress=on_progress)
 
 
 def iter_file_lines(path: Path) -> Iterator[bytes]:
-    """The lines of a file with their ends; one that is not there has none, because a plan may have no account."""
+    """Yield the lines of a file with their newlines, or nothing if the file does not exist."""
     try:
         file = path.open("rb")
     except FileNotFoundError:
@@ -104,12 +98,12 @@ def iter_file_lines(path: Path) -> Iterator[bytes]:
         yield from file
 
 
-def _unique_id(identity: Mapping[str, Any]) -> str:
-    """The key parts joined as DiffSync joins them; a part that is a reference by the key of its peer."""
-    return _KEY_SEPARATOR.join(_key_part(value) for value in identity.values())
+def _format_unique_id(identity: Mapping[str, Any]) -> str:
+    """Join the values of an identity in the format of a DiffSync unique id."""
+    return _KEY_SEPARATOR.join(_format_key_part(value) for value in identity.values())
 
 
-def _key_part(value: Any) -> str:
+def _format_key_part(value: Any) -> str:
     if isinstance(value, Mapping) and isinstance(value.get("identity"), Mapping):
-        return _unique_id(value["identity"])
+        return _format_unique_id(value["identity"])
     return value if isinstance(value, str) else canonical_json_text(value)

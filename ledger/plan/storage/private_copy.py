@@ -1,9 +1,7 @@
-"""The bytes of a file as they were read, once: what is hashed, parsed and applied later comes from here (G1, A84).
+"""Immutable copies of plan files, so that verified bytes cannot change before they are applied (G1, A84).
 
-A small file is held in memory. A large one is copied while it is read into a file without a name, which nobody can
-open by a path, replace or shorten, and which is gone when the process ends, however it ends. From then on everything is
-read from that descriptor; the path is never opened again. So a plan of any size costs a few megabytes of memory, and
-reading it five times still means that it was read once.
+A small file is held in memory. A large one is copied to an anonymous temporary file, which has no path and disappears
+with the process. The original is never opened again.
 """
 
 from __future__ import annotations
@@ -22,40 +20,31 @@ from ledger.plan.format.errors import PlanCopyFailedError
 from ledger.plan.storage.files import open_regular, unreadable_error
 
 MAX_IN_MEMORY_BYTES: Final = 8 * 1024 * 1024
-"""Files of up to so many bytes are not copied to a disk: ordinary plans need no folder for temporary files."""
+"""Larger files are copied to the temporary directory."""
 
 MAX_COPIED_BYTES: Final = 960 * 1024 * 1024
-"""Larger files of lines are refused: PostgreSQL hashes a plan as one value, and a value ends at 1 GiB."""
+"""The maximum size of a plan file. PostgreSQL hashes it as one value, which is limited to 1 GiB."""
 
 _CHUNK: Final = 1024 * 1024
 
 
 class PrivateCopy:
-    """Bytes that nobody else can change. Any number of readers may stand at different places of one copy.
-
-    Args:
-        data: the whole content, to be held in memory.
-    """
+    """Immutable bytes that support any number of independent readers."""
 
     def __init__(self, data: bytes = b"") -> None:
         self._data = data
         self._descriptor: int | None = None
         self._size = len(data)
-        self._feeds = data.count(b"\n")
-        self._ends_with_feed = data.endswith(b"\n")
+        self._newlines = data.count(b"\n")
+        self._ends_with_newline = data.endswith(b"\n")
 
     @classmethod
     def read_from(cls, file: IO[bytes], *, path: Path, max_size: int = MAX_COPIED_BYTES) -> PrivateCopy:
-        """Read an open file to its end.
-
-        Args:
-            file: where to read; left at its end.
-            path: how messages name it.
-            at_most: the largest size in bytes.
+        """Copy an open file. ``path`` is used in error messages.
 
         Raises:
-            PlanArtifactUnreadableError: reading failed, or there are more than ``max_size`` bytes.
-            PlanCopyFailedError: the folder for temporary files has no room, or cannot be written.
+            PlanArtifactUnreadableError: The file cannot be read or exceeds ``max_size`` bytes.
+            PlanCopyFailedError: The temporary directory is full or not writable.
         """
         start = _read(file, MAX_IN_MEMORY_BYTES + 1, path)
         if len(start) > max_size:
@@ -63,47 +52,47 @@ class PrivateCopy:
         if len(start) <= MAX_IN_MEMORY_BYTES:
             return cls(start)
         copy = cls()
-        copy._take(start, file, path, max_size)
+        copy._copy_to_disk(start, file, path, max_size)
         return copy
 
-    def _take(self, start: bytes, file: IO[bytes], path: Path, at_most: int) -> None:
+    def _copy_to_disk(self, start: bytes, file: IO[bytes], path: Path, at_most: int) -> None:
         folder = get_temp_folder()
-        with _copy_failures(folder, path):
-            self._descriptor = _nameless_file(folder)
+        with translate_copy_errors(folder, path):
+            self._descriptor = _open_anonymous_file(folder)
         weakref.finalize(self, os.close, self._descriptor)
         data = start
         while data:
             if self._size + len(data) > at_most:
                 raise unreadable_error(path, f"more than {at_most} bytes")
-            with _copy_failures(folder, path):
+            with translate_copy_errors(folder, path):
                 _write_all(self._descriptor, data)
             self._size += len(data)
-            self._feeds += data.count(b"\n")
-            self._ends_with_feed = data.endswith(b"\n")
+            self._newlines += data.count(b"\n")
+            self._ends_with_newline = data.endswith(b"\n")
             data = _read(file, _CHUNK, path)
 
     def __len__(self) -> int:
-        """Size in bytes."""
+        """Return the size in bytes."""
         return self._size
 
     @property
     def in_memory(self) -> bool:
-        """Whether the bytes are held in memory; otherwise they are in a file without a name."""
+        """Whether the content is in memory rather than in a temporary file."""
         return self._descriptor is None
 
     @property
     def line_count(self) -> int:
-        """How many lines there are, cut at the line feed alone; an unterminated rest counts as one."""
-        return self._feeds + (1 if self._size and not self._ends_with_feed else 0)
+        """The number of LF-separated lines, including an unterminated last line."""
+        return self._newlines + (1 if self._size and not self._ends_with_newline else 0)
 
     def read(self, start: int = 0, size: int | None = None) -> bytes:
-        """``size`` bytes from ``start`` on, fewer at the end; by default everything, which may be large."""
+        """Return up to ``size`` bytes from offset ``start``, or all of them by default."""
         stop = self._size if size is None else min(start + size, self._size)
         if self._descriptor is None:
             return self._data if (start, stop) == (0, self._size) else self._data[start:stop]
         parts = []
         while start < stop:
-            # One call gives at most 2 GiB, and may be interrupted before.
+            # pread may return fewer bytes than requested.
             part = os.pread(self._descriptor, stop - start, start)
             if not part:
                 raise EOFError(f"the private copy of {self._size} bytes ends at {start}")
@@ -112,32 +101,43 @@ class PrivateCopy:
         return b"".join(parts)
 
     def chunks(self) -> Iterator[bytes]:
-        """The content in pieces of about one megabyte."""
+        """Yield the content in chunks of 1 MiB."""
         for start in range(0, self._size, _CHUNK):
             yield self.read(start, _CHUNK)
 
     def open_at(self, start: int = 0) -> io.BufferedReader | io.BytesIO:
-        """A reader of its own that begins at ``start``; closing it leaves the copy open."""
+        """Return a new reader at offset ``start``. Closing it does not close the copy."""
         if self._descriptor is not None:
-            return io.BufferedReader(_Window(self, start), _CHUNK)
+            return io.BufferedReader(_CopyReader(self, start), _CHUNK)
         reader = io.BytesIO(self._data)
         reader.seek(start)
         return reader
 
     def lines(self) -> CopiedLines:
-        """The lines with their newlines, read as they are asked for."""
+        """Return a lazy collection of the lines, with their newlines."""
         return CopiedLines(self)
 
-    def digest(self, before: bytes) -> str:
-        """Lower-case sha256 over ``before`` and then the whole content."""
-        digest = hashlib.sha256(before)
+    def iter_bounded_lines(self, max_size: int) -> Iterator[bytes]:
+        """Yield untrusted lines with their newlines, in bounded memory.
+
+        A line with more than ``max_size`` bytes before its newline is truncated, but remains over the limit.
+        """
+        with self.open_at() as reader:
+            while line := reader.readline(max_size + 2):
+                yield line
+                while line and not line.endswith(b"\n"):
+                    line = reader.readline(_CHUNK)
+
+    def digest(self, prefix: bytes) -> str:
+        """Return the SHA-256 hex digest of ``prefix`` followed by the content."""
+        digest = hashlib.sha256(prefix)
         for chunk in self.chunks():
             digest.update(chunk)
         return digest.hexdigest()
 
 
 class CopiedLines(Collection[bytes]):
-    """The lines of a copy, cut at the line feed alone. Made for lines that were checked: each is held whole."""
+    """The lines of a copy. Line length is not limited, so use this only on validated content."""
 
     def __init__(self, copy: PrivateCopy) -> None:
         self._copy = copy
@@ -150,33 +150,32 @@ class CopiedLines(Collection[bytes]):
             yield from reader
 
     def __contains__(self, line: object) -> bool:
-        return any(line == one for one in self)
+        return any(line == candidate for candidate in self)
 
 
-class _Window(io.RawIOBase):
-    """Reads a copy from a place on, without a file position that another reader could move."""
+class _CopyReader(io.RawIOBase):
+    """A raw reader of a copy, with its own position."""
 
     def __init__(self, copy: PrivateCopy, start: int) -> None:
         self._copy = copy
-        self._at = start
+        self._offset = start
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]  # typeshed's Buffer is 3.12's
-        data = self._copy.read(self._at, len(buffer))
+        data = self._copy.read(self._offset, len(buffer))
         buffer[: len(data)] = data
-        self._at += len(data)
+        self._offset += len(data)
         return len(data)
 
 
 def private_copy(path: Path, *, max_size: int = MAX_COPIED_BYTES) -> PrivateCopy | None:
-    """The bytes of a regular file, read once; None if there is nothing at that path.
+    """Copy a regular file, or return None if it does not exist.
 
     Raises:
-        PlanArtifactUnreadableError: see :func:`ledger.plan.storage.files.open_regular`; also a file of more than ``max_size``
-            bytes, found by its size before anything is copied.
-        PlanCopyFailedError: a large file could not be copied.
+        PlanArtifactUnreadableError: The file cannot be read or exceeds ``max_size`` bytes.
+        PlanCopyFailedError: The temporary directory is full or not writable.
     """
     file = open_regular(path)
     if file is None:
@@ -188,27 +187,27 @@ def private_copy(path: Path, *, max_size: int = MAX_COPIED_BYTES) -> PrivateCopy
 
 
 def get_temp_folder() -> Path:
-    """Where large files are copied to: ``TMPDIR`` where it is set, else ``/var/tmp``, else what Python finds.
+    """Return ``TMPDIR`` if it is set, else ``/var/tmp`` if it is writable, else Python's default.
 
-    ``/var/tmp`` comes before ``/tmp``, because on many systems the latter is memory.
+    ``/var/tmp`` is preferred because ``/tmp`` is often backed by memory.
     """
-    named = os.environ.get("TMPDIR")
-    if named:
-        return Path(named)
-    usual = Path("/var/tmp")  # noqa: S108 - the file has no name there, so nobody can foresee or take it
-    return usual if os.access(usual, os.W_OK | os.X_OK) else Path(tempfile.gettempdir())
+    configured = os.environ.get("TMPDIR")
+    if configured:
+        return Path(configured)
+    default = Path("/var/tmp")  # noqa: S108 - no predictable name is created there
+    return default if os.access(default, os.W_OK | os.X_OK) else Path(tempfile.gettempdir())
 
 
-def _nameless_file(folder: Path) -> int:
-    # TemporaryFile asks for O_TMPFILE and, where a file system has none, makes a file of mode 0600 and unlinks it.
+def _open_anonymous_file(folder: Path) -> int:
+    # TemporaryFile uses O_TMPFILE if possible, and otherwise unlinks a file of mode 0600.
     with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
         return os.dup(file.fileno())
 
 
 def _write_all(descriptor: int, data: bytes) -> None:
-    left = memoryview(data)
-    while left:
-        left = left[os.write(descriptor, left) :]
+    remaining = memoryview(data)
+    while remaining:
+        remaining = remaining[os.write(descriptor, remaining) :]
 
 
 def _read(file: IO[bytes], size: int, path: Path) -> bytes:
@@ -219,13 +218,15 @@ def _read(file: IO[bytes], size: int, path: Path) -> bytes:
 
 
 @contextlib.contextmanager
-def _copy_failures(folder: Path, path: Path) -> Iterator[None]:
+def translate_copy_errors(folder: Path, path: Path) -> Iterator[None]:
+    """Convert an ``OSError`` to a ``PlanCopyFailedError`` for copying ``path`` into ``folder``."""
     try:
         yield
     except OSError as exc:
         raise PlanCopyFailedError(
-            checked=f"copying {path} into the folder for temporary files {folder}",
-            expected="room for a private copy, from which the plan is then read",
+            f"Cannot copy {path.name} to the temporary directory {folder}.",
+            checked=f"copying {path} to {folder}",
+            expected="a writable directory with free space",
             found=exc.strerror or type(exc).__name__,
-            next_action=f"make space in {folder}, or name another folder in TMPDIR, and run the command again",
+            next_action=f"free space in {folder}, or set TMPDIR to another directory",
         ) from exc

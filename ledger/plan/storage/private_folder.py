@@ -1,10 +1,8 @@
-"""A private folder for temporary files that somebody removes, however its process ends.
+"""Private temporary folders that are cleaned up even after SIGKILL.
 
-A process that is killed with SIGKILL removes nothing. So every folder holds a file that its process keeps locked for as
-long as it lives (``flock``: the kernel gives the lock back with the last descriptor, whatever ended the process), and
-whoever makes the next folder removes those whose lock is free. Process ids prove nothing: they are used again, and
-another container has others. The lock proves it only where all who could hold it have the same kernel, so folders on
-any other file system than a local one are left alone, as is everything that is not ours.
+Each folder contains a file that its process locks with ``flock``. The kernel releases the lock when the process ends,
+so the next process can remove every folder whose lock is free. Process ids would not work, because they are reused and
+differ between containers.
 """
 
 from __future__ import annotations
@@ -25,27 +23,24 @@ PREFIX: Final = "apply-ledger-run-"
 _LOCK: Final = "held-while-its-process-lives"
 _ROOT: Final = "files"
 _MOUNTS: Final = "/proc/self/mountinfo"
-_LOCAL: Final = frozenset(
+_LOCAL_FILE_SYSTEMS: Final = frozenset(
     ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "ramfs", "tmpfs", "xfs", "zfs")
 )
-"""File systems whose locks are this kernel's own. A share may be mounted elsewhere, under other locks."""
+"""Local file systems. On any other, a lock may be held by another host, so nothing is cleaned up."""
 
-_TRIES: Final = 100
+_MAX_ATTEMPTS: Final = 100
 _READ_WRITE: Final = os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW
 
 
 @contextmanager
 def private_folder(within: Path) -> Iterator[Path]:
-    """An empty folder for this user alone, gone at the end of the block; what killed processes left is removed first.
-
-    Args:
-        within: where to make it.
+    """Yield an empty private folder inside ``within`` and remove it on exit. Remove abandoned folders first.
 
     Raises:
-        OSError: it cannot be made there.
+        OSError: The folder cannot be created.
     """
     remove_abandoned(within)
-    folder, lock = _made(within)
+    folder, lock = _create_locked_folder(within)
     try:
         yield folder / _ROOT
     finally:
@@ -54,8 +49,8 @@ def private_folder(within: Path) -> Iterator[Path]:
 
 
 def remove_abandoned(within: Path) -> None:
-    """Remove the private folders in a folder whose processes are dead. What cannot be looked at is left there."""
-    if _file_system(within) not in _LOCAL:
+    """Remove the private folders of dead processes, skipping any that are inaccessible."""
+    if _get_file_system_type(within) not in _LOCAL_FILE_SYSTEMS:
         return
     with suppress(OSError), os.scandir(within) as entries:
         for entry in entries:
@@ -64,46 +59,46 @@ def remove_abandoned(within: Path) -> None:
                     _remove_if_abandoned(within / entry.name)
 
 
-def _made(within: Path) -> tuple[Path, int]:
-    """A folder and the descriptor of its lock; another one where somebody took the first for abandoned meanwhile."""
-    for _ in range(_TRIES):
+def _create_locked_folder(within: Path) -> tuple[Path, int]:
+    """Create a folder and return it with its lock descriptor. Retry if a concurrent cleanup removes it."""
+    for _ in range(_MAX_ATTEMPTS):
         folder = Path(tempfile.mkdtemp(prefix=PREFIX, dir=within))
         try:
             lock = os.open(folder / _LOCK, _READ_WRITE | os.O_CREAT | os.O_EXCL, 0o600)
         except FileNotFoundError:
             continue
-        if _is_ours_now(lock):
+        if _try_lock(lock):
             (folder / _ROOT).mkdir(mode=0o700)
             return folder, lock
         os.close(lock)
-    raise FileNotFoundError(f"a private folder in {within} is removed as soon as it is made")
+    raise FileNotFoundError(f"new private folders in {within} keep being removed")
 
 
-def _is_ours_now(lock: int) -> bool:
-    """Lock a file that was made a moment ago; False where it was removed, or is being removed, in that moment."""
+def _try_lock(lock: int) -> bool:
+    """Lock a new lock file. Return False if a concurrent cleanup got to it first."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     except OSError:
-        return True  # no locks on this file system: then nobody takes the folder for abandoned either
+        return True  # Without lock support, no cleanup can remove the folder either.
     return os.fstat(lock).st_nlink > 0
 
 
 def _remove_if_abandoned(path: Path) -> None:
-    """Everything goes through a descriptor of the folder that was looked at, whatever the path means meanwhile."""
+    """Remove an unlocked folder, using a directory descriptor in case the path is replaced meanwhile."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
-        found = os.fstat(folder)
-        if found.st_uid != os.geteuid() or stat.S_IMODE(found.st_mode) != 0o700:
+        status = os.fstat(folder)
+        if status.st_uid != os.geteuid() or stat.S_IMODE(status.st_mode) != 0o700:
             return
         try:
             lock = os.open(_LOCK, _READ_WRITE, dir_fd=folder)
         except FileNotFoundError:
-            path.rmdir()  # only an empty one goes: one that is being made is made again
+            path.rmdir()  # Succeeds only if empty. A process that is still creating it will retry.
             return
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # an OSError where its process lives
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # Raises if the owner is alive.
             shutil.rmtree(_ROOT, ignore_errors=True, dir_fd=folder)
             os.unlink(_LOCK, dir_fd=folder)
             path.rmdir()
@@ -113,18 +108,18 @@ def _remove_if_abandoned(path: Path) -> None:
         os.close(folder)
 
 
-def _file_system(folder: Path) -> str | None:
-    """The type of the file system that a folder is on; None where nothing tells."""
+def _get_file_system_type(folder: Path) -> str | None:
+    """Return the type of the file system that contains ``folder``, or None if it is unknown."""
     try:
-        place = os.path.realpath(folder)
+        real_path = os.path.realpath(folder)
         with open(_MOUNTS, encoding="utf-8", errors="surrogateescape") as mounts:
             lines = [line.split() for line in mounts]
     except OSError:
         return None
-    best, found = -1, None
+    longest, fs_type = -1, None
     for fields in lines:
-        point = re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), fields[4])
-        holds = place == point or place.startswith(point.rstrip("/") + "/")
-        if holds and len(point) >= best:  # of two at one place the later one covers the earlier
-            best, found = len(point), fields[fields.index("-") + 1]
-    return found
+        mount_point = re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), fields[4])
+        contains = real_path == mount_point or real_path.startswith(mount_point.rstrip("/") + "/")
+        if contains and len(mount_point) >= longest:  # A later mount hides an earlier one.
+            longest, fs_type = len(mount_point), fields[fields.index("-") + 1]
+    return fs_type

@@ -1,9 +1,7 @@
-"""Snapshots of a side in Parquet: columns from the model, a digest over logical rows, a read-back (A74 to A76, FF04).
+"""Writing Parquet snapshots of the source and the destination (A74 to A76).
 
-The digest is the sha256 over each row's canonical bytes, rows in file order, joined by one line feed; ``_extract_ts``
-is left out, because it differs in each run (A75). A column has one type for all rows. Anything that the type would
-change is refused; a field whose values have several types is kept as canonical JSON text. Absent and null are both
-null in a column: a snapshot binds a plan to what was read, the plan itself keeps the two apart.
+Each column has one type, and a value that the type would alter is rejected. Nested and mixed values are stored as
+canonical JSON. Absent and null values are both stored as null. Each file is read back after it is written.
 """
 
 from __future__ import annotations
@@ -19,10 +17,9 @@ from typing import Any, Final, Self
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, canonical_value, is_plain
+from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, canonical_value
 from ledger.plan.format.errors import (
     SnapshotCorruptError,
-    SnapshotReadBackError,
     SnapshotValueError,
 )
 from ledger.plan.format.layout import short_repr
@@ -33,11 +30,11 @@ from ledger.plan.storage.snapshot_digest import EXTRACT_COLUMN, snapshot_digest
 SOURCE_ID_COLUMN: Final = "_source_id"
 TOMBSTONE_COLUMN: Final = "_tombstone"
 BATCH_ROWS: Final = 10_000
-"""Rows that are written at once; no part of the format."""
+"""The number of rows per write. It does not affect the digest."""
 
 
 class ColumnType(Enum):
-    """What one column holds. ``JSON`` is canonical JSON text, for nested values and for fields of several types."""
+    """The type of a snapshot column. ``JSON`` is stored as canonical JSON text."""
 
     TEXT = "text"
     INTEGER = "integer"
@@ -46,14 +43,14 @@ class ColumnType(Enum):
     JSON = "json"
 
 
-_ARROW: Final = {
+_ARROW_TYPES: Final = {
     ColumnType.TEXT: pa.string(),
     ColumnType.INTEGER: pa.int64(),
     ColumnType.NUMBER: pa.float64(),
     ColumnType.BOOLEAN: pa.bool_(),
     ColumnType.JSON: pa.string(),
 }
-_PYTHON: Final[Mapping[ColumnType, type]] = {
+_PYTHON_TYPES: Final[Mapping[ColumnType, type]] = {
     ColumnType.TEXT: str,
     ColumnType.INTEGER: int,
     ColumnType.NUMBER: float,
@@ -62,31 +59,14 @@ _PYTHON: Final[Mapping[ColumnType, type]] = {
 _INT64: Final = range(-(2**63), 2**63)
 
 
-class EncodedCell(str):
-    """Canonical JSON text for a column of type ``JSON``, encoded by the caller: one value may stand in many rows."""
-
-    __slots__ = ()
-
-    @classmethod
-    def of(cls, value: Any, *, kind: str, field: str) -> EncodedCell:
-        """The cell of a value.
-
-        Raises:
-            UnserializablePayloadValueError: a value without a canonical form.
-        """
-        return cls(canonical_json_text(canonical_value(value, kind=kind, field=field)))
-
-
 class SnapshotWriter:
-    """Writes one kind's rows to a snapshot, a batch at a time.
-
-    A ``with`` block that ends without :meth:`close` leaves no file behind.
+    """A batching writer for the snapshot of one kind. The file appears only when :meth:`close` succeeds.
 
     Args:
-        path: ``<run directory>/A/<kind>.parquet``; the directory must exist.
-        kind: the kind, for messages.
-        columns: the fields of the model and their types; a row may have no other field.
-        extracted_at: when the side was read; the same for all rows, by default now.
+        path: The path of the file. Its directory must exist.
+        kind: The kind, for error messages.
+        columns: The type of each field. Rows may not have other fields.
+        extracted_at: When the rows were read. Defaults to now.
     """
 
     def __init__(
@@ -99,14 +79,12 @@ class SnapshotWriter:
     ) -> None:
         reserved = {SOURCE_ID_COLUMN, TOMBSTONE_COLUMN, EXTRACT_COLUMN} & columns.keys()
         if reserved:
-            raise _value_error(kind, ", ".join(sorted(reserved)), "fields of other names", "a name of our own columns")
+            raise _value_error(kind, ", ".join(sorted(reserved)), "another field name", "a reserved name")
         self._path = path
         self._kind = kind
         self._columns = dict(columns)
-        # In the order of the digest, which sorts each row again: what is sorted already is sorted fast.
-        self._cells = [(name, type_, type_ is ColumnType.TEXT) for name, type_ in sorted(columns.items())]
         self._extracted_at = extracted_at if extracted_at is not None else datetime.now(UTC)
-        self._schema = _schema(columns)
+        self._schema = _build_schema(columns)
         self._rows: list[dict[str, Any]] = []
         self._count = 0
         self._digest = hashlib.sha256()
@@ -120,8 +98,8 @@ class SnapshotWriter:
         self.discard()
 
     def discard(self) -> None:
-        """Give up; a file that :meth:`close` finished stays."""
-        # The footer goes to a file that is about to vanish; a full disk must not hide why it does.
+        """Discard an unfinished file. A closed file is kept."""
+        # A failure to write the footer must not hide the original error.
         with contextlib.suppress(OSError, ValueError):
             self._parquet.close()
         self._durable.discard()
@@ -130,29 +108,19 @@ class SnapshotWriter:
         """Add one row.
 
         Args:
-            source_id: the row's key at its side.
-            row: field to value; a column that the row lacks is null.
-            tombstone: whether the row says that the object is gone.
+            source_id: The row's id in the system that it came from.
+            row: Values by field. Missing fields are stored as null.
+            tombstone: Whether the row marks a deleted object.
 
         Raises:
-            SnapshotValueError: a field without a column, or a value that its column would change; names both.
-            UnserializablePayloadValueError: a value without a canonical form.
+            SnapshotValueError: A field has no column, or its column cannot store the value.
+            UnserializablePayloadValueError: A value has no canonical form.
         """
         if not row.keys() <= self._columns.keys():
             names = ", ".join(sorted(short_repr(name) for name in row.keys() - self._columns.keys()))
             raise _value_error(self._kind, names, "a field of the model", "a field without a column")
-        stored = {
-            # Most cells are empty or plain text; asking the column for each costs more than all else that is done here.
-            name: value
-            if (value := row.get(name)) is None or (is_text and type(value) is str and is_plain(value))
-            else self._cell(name, type_, value)
-            for name, type_, is_text in self._cells
-        }
-        stored[SOURCE_ID_COLUMN] = (
-            source_id
-            if type(source_id) is str and is_plain(source_id)
-            else self._cell(SOURCE_ID_COLUMN, ColumnType.TEXT, source_id)
-        )
+        stored = {name: self._encode_cell(name, type_, row.get(name)) for name, type_ in self._columns.items()}
+        stored[SOURCE_ID_COLUMN] = self._encode_cell(SOURCE_ID_COLUMN, ColumnType.TEXT, source_id)
         stored[TOMBSTONE_COLUMN] = tombstone
         if self._count:
             self._digest.update(b"\n")
@@ -162,25 +130,23 @@ class SnapshotWriter:
         if len(self._rows) >= BATCH_ROWS:
             self._flush()
 
-    def _cell(self, name: str, type_: ColumnType, value: Any) -> Any:
+    def _encode_cell(self, name: str, type_: ColumnType, value: Any) -> Any:
         if value is None:
             return None
-        if type(value) is EncodedCell and type_ is ColumnType.JSON:
-            return str(value)
         canonical = canonical_value(value, kind=self._kind, field=name)
         if type_ is ColumnType.JSON:
             return canonical_json_text(canonical)
-        if type(canonical) is not _PYTHON[type_]:
+        if type(canonical) is not _PYTHON_TYPES[type_]:
             raise _value_error(self._kind, name, f"a value of type {type_.value}", type(value).__name__)
         if type_ is ColumnType.INTEGER and canonical not in _INT64:
-            raise _value_error(self._kind, name, "an integer of 64 bits", "a longer one")
+            raise _value_error(self._kind, name, "a 64-bit integer", "a larger integer")
         return canonical
 
     def _flush(self) -> None:
-        """Write a batch, after proving column by column that Arrow holds the very same values."""
+        """Write the pending rows, after checking that Arrow preserves their values."""
         columns = []
         for column in self._schema:
-            name = column.name  # asking Arrow for it costs more than the cell itself
+            name = column.name
             if name == EXTRACT_COLUMN:
                 columns.append(pa.repeat(pa.scalar(self._extracted_at, type=column.type), len(self._rows)))
                 continue
@@ -194,11 +160,11 @@ class SnapshotWriter:
         self._rows.clear()
 
     def close(self) -> SourceSnapshotRecord:
-        """Finish the file, read it back, and say what a manifest records of it.
+        """Finish the file, verify it, and return its record for the manifest.
 
         Raises:
-            SnapshotReadBackError: the file on disk has other rows than were written; it is removed.
-            PlanWriteFailedError: the file could not be written.
+            SnapshotCorruptError: The file reads back differently. It is removed.
+            PlanWriteFailedError: The write fails.
         """
         if self._rows:
             self._flush()
@@ -212,20 +178,21 @@ class SnapshotWriter:
             self._path.unlink(missing_ok=True)
             raise self._read_back_error("any field", exc.found) from exc
         if (digest, count) != (self._digest.hexdigest(), self._count):
-            lost = self._lost_columns()
+            lost = self._find_lost_columns()
             self._path.unlink(missing_ok=True)
             found = "a file without that column" if lost else f"{count} rows with another digest"
             raise self._read_back_error(lost or "any field", found)
         relative = f"{self._path.parent.name}/{self._path.name}"
         return SourceSnapshotRecord(path=relative, digest=digest, row_count=count)
 
-    def _lost_columns(self) -> str:
-        """The columns that the file on disk has not, or with another type."""
+    def _find_lost_columns(self) -> str:
+        """Return the names of the columns that are missing on disk or have another type."""
         stored = {(column.name, column.type) for column in pq.read_schema(self._path)}
         return ", ".join(column.name for column in self._schema if (column.name, column.type) not in stored)
 
-    def _read_back_error(self, field: str, found: str) -> SnapshotReadBackError:
-        return SnapshotReadBackError(
+    def _read_back_error(self, field: str, found: str) -> SnapshotCorruptError:
+        return SnapshotCorruptError(
+            f"The snapshot of {self._kind} reads back differently from what was written.",
             checked=f"the snapshot of {self._kind}, {field}",
             expected=f"the {self._count} rows that were written",
             found=found,
@@ -233,8 +200,8 @@ class SnapshotWriter:
         )
 
 
-def _schema(columns: Mapping[str, ColumnType]) -> pa.Schema:
-    fields = [pa.field(name, _ARROW[type_]) for name, type_ in columns.items()]
+def _build_schema(columns: Mapping[str, ColumnType]) -> pa.Schema:
+    fields = [pa.field(name, _ARROW_TYPES[type_]) for name, type_ in columns.items()]
     fields += [
         pa.field(SOURCE_ID_COLUMN, pa.string()),
         pa.field(TOMBSTONE_COLUMN, pa.bool_()),
@@ -245,8 +212,9 @@ def _schema(columns: Mapping[str, ColumnType]) -> pa.Schema:
 
 def _value_error(kind: str, field: str, expected: str, found: str) -> SnapshotValueError:
     return SnapshotValueError(
+        f"The field {kind}.{field} cannot be stored in a snapshot: expected {expected}, found {found}.",
         checked=f"the value of {kind}.{field}",
         expected=expected,
         found=found,
-        next_action="correct the source or the mapping, or give the field a column of type json",
+        next_action="correct the source or the mapping",
     )

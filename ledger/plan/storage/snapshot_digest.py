@@ -1,8 +1,7 @@
-"""The digest of a snapshot over its logical rows (A74, A75).
+"""The digest of the rows of a snapshot (A74, A75).
 
-``sha256`` over each row's canonical bytes, rows in file order, joined by one line feed; ``_extract_ts`` is left out,
-because it differs in each run. Files of other programs may hold any types and claims: the snapshots of a plan are read
-in a process whose memory and time are limited (:mod:`ledger.plan.storage.snapshot_process`).
+It is the SHA-256 of the canonical rows in file order, joined by line feeds. ``_extract_ts`` is excluded because it
+differs between runs. For untrusted files, use :mod:`ledger.plan.storage.snapshot_process`.
 """
 
 from __future__ import annotations
@@ -21,86 +20,82 @@ from ledger.plan.storage.files import open_regular, unreadable_error
 
 EXTRACT_COLUMN: Final = "_extract_ts"
 READ_ROWS: Final = 1_000
-"""Rows in memory at once."""
+"""The number of rows per read."""
 
 MAX_ROWS: Final = 20_000_000
-"""Rows of one snapshot. More are a claim: a few bytes can say that there are a quintillion."""
+"""The maximum number of rows. A tiny Parquet file can declare any number."""
 
 _BUFFER: Final = 1024 * 1024
 
 
 def snapshot_digest(path: Path) -> tuple[str, int]:
-    """Digest and number of the logical rows of a snapshot.
-
-    Read in batches, so that memory does not grow with the file. A time is digested as its ISO text.
+    """Return the digest and row count of a snapshot, reading it in batches.
 
     Raises:
-        PlanArtifactUnreadableError: there is no such file, or it must not be read.
-        SnapshotCorruptError: the file is not a Parquet table, or a value has no canonical form.
-        MemoryError: the table takes more memory than this process has.
+        PlanArtifactUnreadableError: The file is missing or cannot be read.
+        SnapshotCorruptError: The file is not a Parquet table, or a value has no canonical form.
+        MemoryError: A batch does not fit in memory.
     """
     digest = hashlib.sha256()
     count = 0
-    for row in snapshot_rows(path):
+    for row in iter_snapshot_rows(path):
         digest.update(b"\n" if count else b"")
-        digest.update(_row_bytes(row, path))
+        digest.update(_encode_row(row, path))
         count += 1
     return digest.hexdigest(), count
 
 
-def snapshot_rows(path: Path) -> Iterator[dict[str, Any]]:
-    """The logical rows of a snapshot, a batch in memory at a time, without the time of reading.
-
-    Raises:
-        PlanArtifactUnreadableError, SnapshotCorruptError, MemoryError: see :func:`snapshot_digest`.
-    """
+def iter_snapshot_rows(path: Path) -> Iterator[dict[str, Any]]:
+    """Yield the rows of a snapshot without ``_extract_ts``. See :func:`snapshot_digest` for errors."""
     file = open_regular(path)
     if file is None:
-        raise unreadable_error(path, "nothing")
+        raise unreadable_error(path, "no such file")
     with file:
-        yield from _rows(_opened(file, path), path)
+        yield from _read_batches(_open_table(file, path), path)
 
 
-def _opened(file: IO[bytes], path: Path) -> pq.ParquetFile:
+def _open_table(file: IO[bytes], path: Path) -> pq.ParquetFile:
     try:
         table = pq.ParquetFile(file, buffer_size=_BUFFER)
         rows, names = table.metadata.num_rows, table.schema_arrow.names
-    except MemoryError:  # Arrow's own is one: what this process lacks is no fault of the file
+    except MemoryError:  # Running out of memory does not mean that the file is corrupt.
         raise
     except Exception as exc:
-        raise _corrupt(path, f"bytes that are not a Parquet table ({type(exc).__name__})") from exc
+        raise corrupt_snapshot_error(path, f"bytes that are not a Parquet table ({type(exc).__name__})") from exc
     if rows > MAX_ROWS:
-        raise _corrupt(path, f"the claim of {rows:,} rows, and {MAX_ROWS:,} are the most")
+        raise corrupt_snapshot_error(path, f"{rows:,} rows (the limit is {MAX_ROWS:,})")
     if len(set(names)) != len(names):
-        raise _corrupt(path, "several columns of one name")
+        raise corrupt_snapshot_error(path, "duplicate column names")
     return table
 
 
-def _rows(table: pq.ParquetFile, path: Path) -> Iterator[dict[str, Any]]:
+def _read_batches(table: pq.ParquetFile, path: Path) -> Iterator[dict[str, Any]]:
     try:
         for batch in table.iter_batches(batch_size=READ_ROWS, use_threads=False):
-            kept = [index for index, name in enumerate(batch.schema.names) if name != EXTRACT_COLUMN]
-            yield from batch.select(kept).to_pylist()
+            columns = [index for index, name in enumerate(batch.schema.names) if name != EXTRACT_COLUMN]
+            yield from batch.select(columns).to_pylist()
     except MemoryError:
         raise
     except Exception as exc:
-        raise _corrupt(path, f"columns that cannot be read ({type(exc).__name__})") from exc
+        raise corrupt_snapshot_error(path, f"columns that cannot be read ({type(exc).__name__})") from exc
 
 
-def _row_bytes(row: dict[str, Any], path: Path) -> bytes:
+def _encode_row(row: dict[str, Any], path: Path) -> bytes:
     try:
         return canonical_json_bytes(row)
     except (TypeError, ValueError):
-        pass  # A time, a decimal or a value without canonical form: the slow way converts or names it.
+        pass  # Timestamps and decimals need conversion first.
     try:
         canonical = {name: canonical_value(value, kind=path.stem, field=name) for name, value in row.items()}
     except UnserializablePayloadValueError as exc:
-        raise _corrupt(path, f"{exc.found} in {exc.checked}") from exc
+        raise corrupt_snapshot_error(path, f"{exc.found} in {exc.checked}") from exc
     return canonical_json_bytes(canonical)
 
 
-def _corrupt(path: Path, found: str) -> SnapshotCorruptError:
+def corrupt_snapshot_error(path: Path, found: str) -> SnapshotCorruptError:
+    """Return the error for a snapshot that contains ``found``."""
     return SnapshotCorruptError(
+        f"The snapshot {path.parent.name}/{path.name} is invalid: it contains {found}.",
         checked=f"the snapshot {path.parent.name}/{path.name}",
         expected="a readable Parquet table",
         found=found,

@@ -1,10 +1,7 @@
-"""Reads snapshots, which may come from others, in a separate process.
+"""Digesting untrusted snapshots in a subprocess with memory and CPU limits.
 
-Parquet is made of claims: a file of thirty kilobytes may hold a column of a gigabyte, or say that it has a quintillion
-rows. What unpacking it costs is not known before, and memory that is once asked for is taken from the writer. So the
-digests of a plan's snapshots are taken by another process, whose memory and time are limited. What it does not survive
-is a verdict about the snapshot, if it had what it was promised: a process that could not begin, or that a narrower
-limit of this machine held down, proves nothing.
+A Parquet file of a few kilobytes can expand to gigabytes. If the subprocess dies on a file, that file is reported as
+too large. If the subprocess cannot start or gets less than its full memory, the host is at fault and not the plan.
 """
 
 from __future__ import annotations
@@ -24,23 +21,23 @@ from ledger.plan.format.errors import PlanArtifactUnreadableError, SnapshotCorru
 from ledger.runtime.resources import ResourceExhaustedError, find_resource_error
 
 MAX_MEMORY = 2 * 1024**3
-"""Bytes of address space of the reading process; a thousand rows are held at a time."""
+"""The address space limit of the subprocess, in bytes."""
 
 MAX_SECONDS = 300
-"""Seconds of processor time for one snapshot; a million rows of twenty fields take about fifteen."""
+"""The CPU limit per snapshot. A million rows of twenty fields take about 15 seconds."""
 
-_BEGUN = "begun"
+_READY = "ready"
 _TOO_LARGE = f"a table that cannot be read with {MAX_MEMORY // 1024**2:,} MiB of memory in {MAX_SECONDS} seconds"
 
 _INHERITED = ("PATH", "LD_LIBRARY_PATH", "PYTHONPATH", "PYTHONHOME", "TMPDIR")
-"""Of the environment, in which there are credentials, the reading process gets no more than it needs to start."""
+"""The only environment variables that the subprocess inherits. Others may hold credentials."""
 
 _ENVIRONMENT = {"ARROW_DEFAULT_MEMORY_POOL": "system", "ARROW_IO_THREADS": "1", "OMP_NUM_THREADS": "1"}
 
 
 @dataclass(frozen=True, slots=True)
 class DigestResult:
-    """What a snapshot holds, or why that cannot be said: then ``problem`` is not empty."""
+    """The digest and row count of a snapshot, or the ``problem`` that prevented reading it."""
 
     digest: str = ""
     rows: int = 0
@@ -49,18 +46,17 @@ class DigestResult:
 
 
 def digest_in_subprocess(paths: Sequence[Path]) -> list[DigestResult]:
-    """Digest these snapshots in one process of its own, in their order.
+    """Digest snapshots in one subprocess and return a result for each, in order.
 
-    The first that the process does not survive ends it; the others are then not looked at, which is their problem.
+    If the subprocess dies on one file, the remaining files are reported as not checked.
 
     Raises:
-        ResourceExhaustedError: the process could not begin, or a snapshot was not read where the memory of processes is
-            limited to less than ``MAX_MEMORY``.
+        ResourceExhaustedError: The subprocess cannot start, or fails under a host limit below ``MAX_MEMORY``.
     """
     if not paths:
         return []
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             # -P: never import from the current folder
             [sys.executable, "-P", "-m", __name__],
             input=json.dumps([os.fspath(path) for path in paths]),
@@ -69,42 +65,43 @@ def digest_in_subprocess(paths: Sequence[Path]) -> list[DigestResult]:
             env={**{name: os.environ[name] for name in _INHERITED if name in os.environ}, **_ENVIRONMENT},
             text=True,
             check=False,
-            # a Ctrl-C of the terminal is the writer's to answer; it must not turn into a verdict about the plan
+            # Keep Ctrl-C from killing the subprocess, which would look like a bad snapshot.
             start_new_session=True,
         )
     except OSError as exc:
-        raise find_resource_error(exc) or _short(exc.strerror or type(exc).__name__) from exc
-    lines = done.stdout.splitlines()
-    if lines[:1] != [_BEGUN]:
-        raise _short(f"a process that ended with status {done.returncode} before it had begun")
-    readings = [DigestResult(**json.loads(line)) for line in lines[1:] if line.endswith("}")]
-    missing = len(paths) - len(readings)
-    unread = DigestResult(problem="it was not looked at, because another snapshot could not be read")
-    readings += [DigestResult(problem=_TOO_LARGE)] + [unread] * (missing - 1) if missing else []
-    _require_promised_memory(readings)
-    return readings
+        raise find_resource_error(exc) or _resource_error(exc.strerror or type(exc).__name__) from exc
+    lines = process.stdout.splitlines()
+    if lines[:1] != [_READY]:
+        raise _resource_error(f"exit status {process.returncode} during startup")
+    results = [DigestResult(**json.loads(line)) for line in lines[1:] if line.endswith("}")]
+    missing = len(paths) - len(results)
+    unread = DigestResult(problem="not checked, because another snapshot could not be read")
+    results += [DigestResult(problem=_TOO_LARGE)] + [unread] * (missing - 1) if missing else []
+    _check_memory_limit(results)
+    return results
 
 
-def _require_promised_memory(readings: Sequence[DigestResult]) -> None:
-    """A problem that was met with less memory than promised may be one of the machine's."""
-    problem = next((reading.problem for reading in readings if reading.problem), "")
+def _check_memory_limit(results: Sequence[DigestResult]) -> None:
+    """Raise if a snapshot failed while the host allows less memory than ``MAX_MEMORY``."""
+    problem = next((result.problem for result in results if result.problem), "")
     hard = resource.getrlimit(resource.RLIMIT_AS)[1]
     if problem and hard != resource.RLIM_INFINITY and hard < MAX_MEMORY:
-        raise _short(f"a limit of {hard // 1024**2:,} MiB, and with that: {problem}")
+        raise _resource_error(f"a memory limit of {hard // 1024**2:,} MiB ({problem})")
 
 
-def _short(found: str) -> ResourceExhaustedError:
+def _resource_error(found: str) -> ResourceExhaustedError:
     return ResourceExhaustedError(
+        "The process that verifies the plan's snapshots could not run.",
         checked="the process that reads a plan's snapshots",
-        expected=f"one that starts, with up to {MAX_MEMORY // 1024**2:,} MiB of memory",
+        expected=f"a running process with up to {MAX_MEMORY // 1024**2:,} MiB of memory",
         found=found,
         next_action="raise the limits of memory, open files and processes (ulimit -v, -n, -u), then try again",
     )
 
 
 def digest_in_process(path: Path) -> DigestResult:
-    """Digest a snapshot in this process, whatever it takes."""
-    # Imported late: where the memory is limited, the limit must hold for what the import takes too.
+    """Digest a snapshot in the current process, without limits."""
+    # Import pyarrow only after the subprocess has set its memory limit.
     from ledger.plan.storage.snapshot_digest import snapshot_digest
 
     try:
@@ -119,26 +116,26 @@ def digest_in_process(path: Path) -> DigestResult:
 
 
 def _main() -> None:
-    """The reading process: paths on stdin as one JSON list; on stdout a line when it begins, and a reading for each."""
-    _limit(resource.RLIMIT_AS, MAX_MEMORY)
-    _limit(resource.RLIMIT_CORE, 0)
+    """Read a JSON list of paths from stdin, then print a ready line and one JSON result per path."""
+    _set_limit(resource.RLIMIT_AS, MAX_MEMORY)
+    _set_limit(resource.RLIMIT_CORE, 0)
     importlib.import_module("ledger.plan.storage.snapshot_digest")
-    sys.stdout.write(f"{_BEGUN}\n")
+    sys.stdout.write(f"{_READY}\n")
     sys.stdout.flush()
     for path in json.load(sys.stdin):
-        _limit(resource.RLIMIT_CPU, int(_seconds_used()) + MAX_SECONDS)
+        _set_limit(resource.RLIMIT_CPU, int(_get_cpu_seconds()) + MAX_SECONDS)
         sys.stdout.write(json.dumps(asdict(digest_in_process(Path(path)))) + "\n")
         sys.stdout.flush()
 
 
-def _limit(what: int, most: int) -> None:
-    hard = resource.getrlimit(what)[1]
-    # macOS knows no limit of the address space; there a bomb is stopped by its time alone.
+def _set_limit(resource_id: int, limit: int) -> None:
+    hard = resource.getrlimit(resource_id)[1]
+    # macOS cannot limit the address space, so only the CPU limit applies there.
     with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(what, (most if hard == resource.RLIM_INFINITY else min(most, hard), hard))
+        resource.setrlimit(resource_id, (limit if hard == resource.RLIM_INFINITY else min(limit, hard), hard))
 
 
-def _seconds_used() -> float:
+def _get_cpu_seconds() -> float:
     used = resource.getrusage(resource.RUSAGE_SELF)
     return used.ru_utime + used.ru_stime
 

@@ -1,8 +1,7 @@
-"""Checks one attribute value: type, range, length, pattern, choices (design 4.6).
+"""Validation of attribute values: type, range, length, pattern and choices.
 
-Stricter than the destination where the destination accepts what harms later: it coerces numbers (``"5.7"`` is stored
-as 5, ``true`` as 1), matches a pattern at the start only although its merge check wants the whole value, and reads the
-text ``NULL`` back as null. A value that is refused here is refused before anything is written.
+These checks are stricter than Infrahub, which accepts some values that cause trouble later. It stores ``"5.7"`` as 5,
+matches patterns only at the start until a merge, and reads the text ``NULL`` back as null.
 """
 
 from __future__ import annotations
@@ -20,73 +19,72 @@ from ledger.plan.validation.keying import is_pool_request
 from ledger.plan.validation.normal_form import normalise_text
 
 MAX_TEXT_BYTES = 4092
-"""UTF-8 bytes of a text that the destination indexes; longer text needs an attribute of kind TextArea."""
+"""The maximum UTF-8 size of indexed text. Longer text needs a TextArea attribute."""
 
 NUMBER_RANGE = (-(2**63), 2**63 - 1)
 """The destination's database stores numbers as signed 64-bit integers."""
 
 NULL_TEXT = "NULL"
-"""The text by which the destination stores null: it reads back as null, and breaks later merges."""
+"""Infrahub's internal representation of null. As a value, it reads back as null and breaks merges."""
 
 _FORMATTED_TEXT_KINDS = frozenset({"DateTime", "Email", "URL", "MacAddress", "IPHost", "IPNetwork", "IPAddress"})
 _TEXT_KINDS = _FORMATTED_TEXT_KINDS | {"ID", "Text", "TextArea", "Dropdown", "Color", "File", "String"}
 UNINDEXED_KINDS = frozenset({"TextArea", "List", "JSON"})
-"""Kinds of attributes whose values have no limit at the destination."""
+"""Attribute kinds without a size limit."""
 
 _NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
 _BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 
 
 class ValueProblem(NamedTuple):
-    """What was expected of a value and what was found instead, in words."""
+    """Descriptions of the expected and the actual value."""
 
     expected: str
     found: str
 
 
 def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
-    """Everything that is wrong with one canonical value; empty where the destination stores it as it is.
+    """Return all problems with a canonical value.
 
-    Values of Password kinds are not for this function: they are refused without being looked at (G12).
+    Problems quote the value, so never pass the value of a password attribute (G12).
     """
     if value is None:
-        return [] if attribute.optional else [ValueProblem("a value: the attribute is mandatory", "null")]
+        return [] if attribute.optional else [ValueProblem("a value, because the attribute is mandatory", "null")]
     if is_pool_request(value) and attribute.kind not in ("JSON", "Any"):
-        return [ValueProblem("a value: a plan names what is written", "a request for a value from a pool")]
-    mistyped = check_type(attribute, value)
-    if mistyped is not None:
-        return [mistyped]
-    checks = (*_text_faults(attribute, value), *_number_faults(attribute, value), *_common_faults(attribute, value))
-    return list(checks)
+        return [ValueProblem("a literal value", "a request for a value from a pool")]
+    type_problem = check_type(attribute, value)
+    if type_problem is not None:
+        return [type_problem]
+    return [*_check_text(attribute, value), *_check_number(attribute, value), *_check_constraints(attribute, value)]
 
 
 def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
-    """What is wrong with the type of a canonical value other than null; None where its attribute can hold it."""
+    """Return the problem with the type of a non-null canonical value, if any."""
     kind = attribute.kind
     if kind in _NUMBER_KINDS:
-        right, wanted = isinstance(value, int) and not isinstance(value, bool), "a whole number, not as text"
+        valid, description = isinstance(value, int) and not isinstance(value, bool), "a whole number"
     elif kind in _BOOLEAN_KINDS:
-        right, wanted = isinstance(value, bool), "true or false"
+        valid, description = isinstance(value, bool), "true or false"
     elif kind in _TEXT_KINDS:
-        right, wanted = isinstance(value, str), "text"
+        valid, description = isinstance(value, str), "text"
     elif kind == "List":
-        right, wanted = isinstance(value, list), "a list"
+        valid, description = isinstance(value, list), "a list"
     elif kind == "JSON":
-        right, wanted = isinstance(value, (list, dict)), "a list or a mapping"
+        valid, description = isinstance(value, (list, dict)), "a list or a mapping"
     elif kind == "Any":
-        right, wanted = _is_property(value), "text, a whole number, true, false, or a list of one of these"
+        valid, description = _is_storable(value), "text, a whole number, true, false, or a list of one of these"
     else:
         return None
-    return None if right else ValueProblem(f"{wanted} ({kind})", f"{_type_name(value)} {format_value(value)}")
+    return None if valid else ValueProblem(f"{description} ({kind})", f"{_describe_type(value)} {format_value(value)}")
 
 
-def _is_property(value: Any) -> bool:
-    """What the destination's database holds as it is: of a fraction nothing is left, and the rest is refused late."""
+def _is_storable(value: Any) -> bool:
+    """Return whether an attribute of kind Any stores the value unchanged."""
     types = {type(item) for item in (value if isinstance(value, list) else (value,))}
     return len(types) <= 1 and types <= {str, int, bool}
 
 
-def _type_name(value: Any) -> str:
+def _describe_type(value: Any) -> str:
     match value:
         case bool():
             return "the boolean"
@@ -102,74 +100,74 @@ def _type_name(value: Any) -> str:
             return "the mapping"
 
 
-def _text_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
+def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if not isinstance(value, str):
         return []
-    faults = []
+    problems = []
     if value == NULL_TEXT:
-        faults.append(ValueProblem("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
+        problems.append(ValueProblem("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
     size = len(value.encode("utf-8"))
     if attribute.kind not in UNINDEXED_KINDS and size > MAX_TEXT_BYTES:
-        faults.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
-    accepts, wanted = _FORMATS.get(attribute.kind, (None, ""))
+        problems.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))
+    accepts, description = _FORMATS.get(attribute.kind, (None, ""))
     if accepts is not None and not accepts(attribute, value):
-        faults.append(ValueProblem(wanted, format_value(value)))
-    return faults
+        problems.append(ValueProblem(description, format_value(value)))
+    return problems
 
 
-def _number_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
+def _check_number(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if attribute.kind not in _NUMBER_KINDS:
         return []
     low, high = NUMBER_RANGE
-    faults = []
+    problems = []
     if not low <= value <= high:
-        return [ValueProblem("a number that 64 bits hold (-2^63 to 2^63-1)", _number_text(value))]
+        return [ValueProblem("a number that fits in 64 bits (-2^63 to 2^63-1)", _format_number(value))]
     if attribute.min_value is not None and value < attribute.min_value:
-        faults.append(ValueProblem(f"at least {attribute.min_value}", _number_text(value)))
+        problems.append(ValueProblem(f"at least {attribute.min_value}", _format_number(value)))
     if attribute.max_value is not None and value > attribute.max_value:
-        faults.append(ValueProblem(f"at most {attribute.max_value}", _number_text(value)))
+        problems.append(ValueProblem(f"at most {attribute.max_value}", _format_number(value)))
     for start, end in attribute.excluded_ranges:
         if start <= value <= end:
-            faults.append(ValueProblem(f"a number outside {start} to {end}, which are excluded", _number_text(value)))
-    return faults
+            problems.append(ValueProblem(f"a number outside the range {start} to {end}", _format_number(value)))
+    return problems
 
 
-def _number_text(value: int) -> str:
-    # int -> text is quadratic and limited by the interpreter; a number that long is named by its size.
+def _format_number(value: int) -> str:
+    # Python refuses to convert very long integers to text.
     return str(value) if value.bit_length() <= 256 else f"a number of {value.bit_length():,} bits"
 
 
-def _common_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
-    """Length, pattern, choices, enumeration. Lengths count code points, or the entries of a list."""
-    faults = []
+def _check_constraints(attribute: Attribute, value: Any) -> list[ValueProblem]:
+    """Check length (in code points or list entries), pattern, choices and enum."""
+    problems = []
     if isinstance(value, (str, list)):
         unit = "characters" if isinstance(value, str) else "entries"
         if attribute.min_length is not None and len(value) < attribute.min_length:
-            faults.append(
+            problems.append(
                 ValueProblem(f"at least {attribute.min_length} {unit}", f"{len(value)} in {format_value(value)}")
             )
         if attribute.max_length is not None and len(value) > attribute.max_length:
-            faults.append(
+            problems.append(
                 ValueProblem(f"at most {attribute.max_length} {unit}", f"{len(value)} in {format_value(value)}")
             )
-    faults += _pattern_faults(attribute, value)
+    problems += _check_pattern(attribute, value)
     if attribute.kind == "Dropdown" and attribute.choices is not None and value not in attribute.choices:
-        faults.append(ValueProblem(f"one of {', '.join(sorted(attribute.choices))}", format_value(value)))
+        problems.append(ValueProblem(f"one of {', '.join(sorted(attribute.choices))}", format_value(value)))
     if attribute.enum and not _in_enum(attribute.enum, value):
-        faults.append(ValueProblem(f"one of {', '.join(map(format_value, attribute.enum))}", format_value(value)))
-    return faults
+        problems.append(ValueProblem(f"one of {', '.join(map(format_value, attribute.enum))}", format_value(value)))
+    return problems
 
 
-def _pattern_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
+def _check_pattern(attribute: Attribute, value: Any) -> list[ValueProblem]:
     if attribute.regex is None or isinstance(value, dict):
         return []
     try:
         pattern = re.compile(attribute.regex)
     except (re.error, OverflowError, RecursionError) as exc:
-        return [ValueProblem("a pattern in the schema that can be read", f"{attribute.regex!r}: {exc}")]
+        return [ValueProblem("a valid pattern in the schema", f"{attribute.regex!r}: {exc}")]
     entries = value if isinstance(value, list) else [value]
-    # fullmatch, because "$" also matches before a last newline: such a value is taken by the server's own check and
-    # then refused by its merge check, which matches the whole value.
+    # Use fullmatch because "$" also matches before a trailing newline. Infrahub accepts such a value on write but
+    # rejects it on merge.
     return [
         ValueProblem(f"a value that matches {attribute.regex} as a whole", format_value(entry))
         for entry in entries
@@ -178,11 +176,11 @@ def _pattern_faults(attribute: Attribute, value: Any) -> list[ValueProblem]:
 
 
 def _in_enum(enum: tuple[Any, ...], value: Any) -> bool:
-    # Over canonical bytes: in Python 1 == 1.0 == True, at the destination they are three values.
+    # Compare encodings, because 1 == 1.0 == True in Python but not at the destination.
     return canonical_json_bytes(value) in {canonical_json_bytes(item) for item in enum}
 
 
-def _has_spelling(attribute: Attribute, text: str) -> bool:
+def _can_normalise(attribute: Attribute, text: str) -> bool:
     return normalise_text(attribute, text) is not None
 
 
@@ -195,32 +193,32 @@ def _is_url(attribute: Attribute, text: str) -> bool:
     return text.startswith("/") or bool("://" in text and parts.scheme and parts.netloc)
 
 
-_SPAN_OF_TIME = re.compile(r"\d+[smh]")
-"""Seconds, minutes or hours: the destination takes every text with such a span in it, and stores the text."""
+_DURATION = re.compile(r"\d+[smh]")
+"""Infrahub accepts any text that contains a duration as a DateTime, and stores it unchanged."""
 
 
-_NAME_OF_A_ZONE = re.compile(r"\[[^\[\]]+\]$")
+_ZONE_SUFFIX = re.compile(r"\[[^\[\]]+\]$")
 
 
-def _is_moment(attribute: Attribute, text: str) -> bool:
+def _is_datetime(attribute: Attribute, text: str) -> bool:
     if not text:
         return attribute.optional
-    if _SPAN_OF_TIME.search(text):
+    if _DURATION.search(text):
         return True
     if "W" in text or (text.isdigit() and len(text) != len("20260101")):
-        return False  # Python reads weeks, and takes some numbers for dates
+        return False  # Python parses week dates and other all-digit forms, but Infrahub does not.
     try:
-        datetime.fromisoformat(_NAME_OF_A_ZONE.sub("", text.upper()))
+        datetime.fromisoformat(_ZONE_SUFFIX.sub("", text.upper()))
     except ValueError:
         return False
     return True
 
 
 _FORMATS: Mapping[str, tuple[Callable[[Attribute, str], bool], str]] = {
-    "IPHost": (_has_spelling, "an IPv4 or IPv6 address, with or without a prefix length"),
-    "IPNetwork": (_has_spelling, "an IPv4 or IPv6 network without host bits"),
-    "IPAddress": (_has_spelling, "an IPv4 or IPv6 address without a prefix length"),
-    "MacAddress": (_has_spelling, "a MAC address of 12 hexadecimal digits"),
-    "DateTime": (_is_moment, "a date, a date with a time, or a span of time such as 5m"),
+    "IPHost": (_can_normalise, "an IPv4 or IPv6 address, with or without a prefix length"),
+    "IPNetwork": (_can_normalise, "an IPv4 or IPv6 network without host bits"),
+    "IPAddress": (_can_normalise, "an IPv4 or IPv6 address without a prefix length"),
+    "MacAddress": (_can_normalise, "a MAC address of 12 hexadecimal digits"),
+    "DateTime": (_is_datetime, "a date, a date with a time, or a duration such as 5m"),
     "URL": (_is_url, "an absolute URL, or a path that begins with /"),
 }

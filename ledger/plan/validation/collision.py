@@ -1,20 +1,14 @@
-"""Finds objects that the source distinguishes and the destination does not (P61, design 4.3).
+"""Detection of objects that are distinct in the source but have the same key at the destination (P61).
 
-Every create is compared with every other object of either side in its final state: created, updated, unchanged, or
-there at the destination alone. Two objects collide where the destination would take them for one: by the human-friendly
-id of their kind, or by a uniqueness rule of the kind or of a generic that it inherits from. A generic's rule reaches
-across all its kinds, as it does on the server. Updates are no subject of the check (P62: a write keyed by an id cannot
-land on another object), but the values that they will have are the other side.
+Each create is compared with the final state of every other object, by human-friendly id and by the uniqueness
+constraints of its kind and its generics. A collision needs at least one create, because updates are keyed by id (P62).
 
-How parts are compared:
+Key parts are compared as Infrahub compares them:
 
-* an own attribute by the canonical bytes of its normal form, never by Python values (``1``, ``1.0``, ``true``);
-* a part across a relationship by the peer's kind and identity, because the server compares the peer, not its text.
-  Two keys that differ in their peers alone but read the same are a warning (:meth:`CollisionIndex.near_misses`);
-* null of an attribute is a value: the server stores and compares it, so a second null under a unique optional
-  attribute violates uniqueness. A create that leaves the attribute out has its default, or null;
-* a part that is not known of an object (a field that was not read, an update that does not carry it, no peer)
-  takes the object out of that rule.
+* Attributes are compared by the canonical bytes of their normal form.
+* Relationships are compared by the peer's kind and identity.
+* Null counts as a value. An attribute that a create omits has its default, or null.
+* A rule is skipped for an object if any of its parts is unknown.
 """
 
 from __future__ import annotations
@@ -35,12 +29,12 @@ from ledger.plan.validation.normal_form import normal_form, normalise_peer_ident
 
 Origin = Literal["create", "update", "unchanged", "destination"]
 
-MAX_NAMED = 20
-"""Objects that one refusal names; the number of the others is reported."""
+MAX_LISTED_OBJECTS = 20
+"""The maximum number of objects listed in one error."""
 
-_NUMBER_BITS = 2**64 - 1
-_REMEMBERED_PEERS = 50_000
-_NULL_COUNTS = " (null, which the destination stores and compares like any value)"
+_HASH_MASK = 2**64 - 1
+_PEER_CACHE_SIZE = 50_000
+_NULL_NOTE = " (null counts as a value)"
 _ORIGIN_TEXT: Mapping[Origin, str] = {
     "create": "created by this plan",
     "update": "updated by this plan",
@@ -58,10 +52,7 @@ class _Entry:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Rule:
-    """One thing by which the destination tells objects apart, and the objects found by their keys.
-
-    ``scope`` is the kind or generic that the rule belongs to.
-    """
+    """A uniqueness rule of the kind or generic ``scope``, with the objects indexed by their keys."""
 
     scope: str
     name: str
@@ -70,25 +61,21 @@ class _Rule:
 
     @property
     def fields(self) -> frozenset[str]:
-        """What makes two rules of one scope the same: a human-friendly id is repeated as a constraint."""
+        """The fields of the rule. Rules with the same scope and fields are equivalent."""
         return frozenset(path.field for path in self.parts)
 
 
 class CollisionIndex:
-    """Collects objects in their final state, each once, and finds those that the destination would merge.
-
-    Made for about 25,000 objects in a second: each object costs one key per rule of its kind.
-    """
+    """An index of objects by their keys at the destination."""
 
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
         self._rules_by_kind: dict[str, tuple[_Rule, ...]] = {}
         self._rules: dict[tuple[str, frozenset[str]], _Rule] = {}
-        self._alike: dict[tuple[str, str], list[_Entry]] = defaultdict(list)
+        self._lookalikes: dict[tuple[str, str], list[_Entry]] = defaultdict(list)
         self._peers: dict[bytes, bytes] = {}
-        self._created: set[str] = set()
-        self._reached: set[_Rule] = set()
-        self._folded_peers: dict[int, tuple[Mapping[str, Any], str]] = {}
+        self._created_kinds: set[str] = set()
+        self._create_rules: set[_Rule] = set()
 
     def add(
         self,
@@ -98,123 +85,118 @@ class CollisionIndex:
         peers: Mapping[str, Mapping[str, Any] | None],
         origin: Origin,
     ) -> None:
-        """Add one object in its final state.
+        """Add an object in its final state.
 
         Args:
-            kind: a concrete kind; one that the schema does not have is left out (the value check names it).
-            identity: the object's identity, for the refusal's text.
-            attributes: attribute name to value. Of a create, what it sends; of others, what is known.
-            peers: cardinality-one relationship to ``{"identity": ..., "peer_kind": ...}``, or None where it is empty.
-            origin: where the object comes from.
+            kind: A concrete kind. Unknown kinds are ignored here and reported by the value checks.
+            identity: The object's identity, for error messages.
+            attributes: The known attribute values.
+            peers: ``{"identity": ..., "peer_kind": ...}`` or None for each cardinality-one relationship.
+            origin: How the plan affects the object.
 
         Raises:
-            UnserializablePayloadValueError: a key part has no canonical form.
+            UnserializablePayloadValueError: A key part has no canonical form.
         """
-        known = self._schema.node(kind)
-        if known is None:
+        definition = self._schema.node(kind)
+        if definition is None:
             return
-        if origin == "create" and kind not in self._created:
-            self._created.add(kind)
-            self._reached.update(self._rules_of(known))
+        if origin == "create" and kind not in self._created_kinds:
+            self._created_kinds.add(kind)
+            self._create_rules.update(self._get_rules(definition))
         entry = _Entry(kind, identity, origin)
-        for rule, key in self._keys(known, attributes, peers, origin):
+        for rule, key in self._iter_keys(definition, attributes, peers, origin):
             rule.objects.setdefault(key, []).append(entry)
-        for text in {self._folded(identity), self._read_as(known, attributes, peers)} - {""}:
-            self._alike[kind, text].append(entry)
+        for text in {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)} - {""}:
+            self._lookalikes[kind, text].append(entry)
 
     def can_collide(self, kind: str) -> bool:
-        """Whether an object of this kind could collide with a create that was added, or read like it.
+        """Return whether objects of ``kind`` could collide with or resemble a create that was added.
 
-        Objects are compared with objects of their own kind, and by the rules that their kind shares with others. Where
-        no create has any of them, an object can be left out: it changes neither refusals nor warnings.
+        If not, the caller does not need to add them.
         """
-        known = self._schema.node(kind)
-        return known is not None and (kind in self._created or not self._reached.isdisjoint(self._rules_of(known)))
+        definition = self._schema.node(kind)
+        return definition is not None and (
+            kind in self._created_kinds or not self._create_rules.isdisjoint(self._get_rules(definition))
+        )
 
     def add_operation(self, operation: PlannedOperation) -> None:
-        """Add what an operation leaves behind, as far as it says.
+        """Add the object of an operation. Deletes are not executed, so their objects still count."""
+        self.add(operation.kind, operation.identity, *_get_final_state(operation))
 
-        A recorded delete is not executed: its object stays at the destination, known by its identity alone.
+    def hash_keys(self, operation: PlannedOperation) -> list[int]:
+        """Return a 64-bit hash of each key of the operation's object, without adding the object.
+
+        The hashes are comparable only within one process.
         """
-        self.add(operation.kind, operation.identity, *_final_state(operation))
-
-    def key_numbers(self, operation: PlannedOperation) -> list[int]:
-        """One number below 2**64 for each key that the operation's object has; the object is not added.
-
-        Equal keys of one rule have equal numbers. Unequal ones have unequal numbers almost always; only within one
-        process, because numbers are drawn again for each.
-        """
-        known = self._schema.node(operation.kind)
-        if known is None:
+        definition = self._schema.node(operation.kind)
+        if definition is None:
             return []
-        keys = self._keys(known, *_final_state(operation))
-        return [hash((rule.scope, rule.name, key)) & _NUMBER_BITS for rule, key in keys]
+        keys = self._iter_keys(definition, *_get_final_state(operation))
+        return [hash((rule.scope, rule.name, key)) & _HASH_MASK for rule, key in keys]
 
     def find_collisions(self) -> list[DestinationIdentityCollisionError]:
-        """One refusal for each set of objects that the destination would take for one and that holds a create.
-
-        The order depends on the objects and the schema alone, not on the order in which they were added.
-        """
-        sets: dict[tuple[int, ...], tuple[list[_Entry], list[_Rule], bool]] = {}
+        """Return one error per group of colliding objects that includes a create, in a deterministic order."""
+        groups: dict[tuple[int, ...], tuple[list[_Entry], list[_Rule], bool]] = {}
         for rule in self._rules.values():
             for key, entries in rule.objects.items():
                 if len(entries) > 1 and any(entry.origin == "create" for entry in entries):
-                    null = b"null" in key.split(b"\x00")
-                    held = sets.setdefault(tuple(sorted(map(id, entries))), (entries, [], null))
-                    held[1].append(rule)
-        refusals = [self._refusal(entries, rules, null=null) for entries, rules, null in sets.values()]
-        return sorted(refusals, key=lambda refusal: (refusal.checked, refusal.found))
+                    has_null = b"null" in key.split(b"\x00")
+                    group = groups.setdefault(tuple(sorted(map(id, entries))), (entries, [], has_null))
+                    group[1].append(rule)
+        errors = [
+            self._collision_error(entries, rules, has_null=has_null) for entries, rules, has_null in groups.values()
+        ]
+        return sorted(errors, key=lambda error: (error.checked, error.found))
 
     def find_near_misses(self) -> list[str]:
-        """Warnings, not refusals: identities of one kind that a person would read as the same.
+        """Return warnings about distinct objects that look alike, at least one of which is being created.
 
-        They differ in case, in Unicode composition, in characters that cannot be seen, or only in a peer. The
-        destination keeps them apart; at least one of each set is about to be created.
+        Such identities differ only in case, Unicode composition, invisible characters or a peer.
         """
         warnings = set()
-        for (kind, _), entries in self._alike.items():
+        for (kind, _), entries in self._lookalikes.items():
             if len(entries) < 2 or not any(entry.origin == "create" for entry in entries):
                 continue
             distinct = {identity_bytes(entry.kind, entry.identity): entry for entry in entries}
             if len(distinct) > 1:
-                named = self._named([distinct[key] for key in sorted(distinct)])
-                warnings.add(f"these objects of {kind} read alike and stay {len(distinct)} objects: {named}")
+                labels = self._format_entries([distinct[key] for key in sorted(distinct)])
+                warnings.add(f"{len(distinct)} {kind} objects look alike but will stay separate: {labels}")
         return sorted(warnings)
 
-    def _keys(
+    def _iter_keys(
         self,
         kind: Kind,
         attributes: Mapping[str, Any],
         peers: Mapping[str, Mapping[str, Any] | None],
         origin: Origin,
     ) -> Iterator[tuple[_Rule, bytes]]:
-        """The uniqueness rules of an object's kind, each with the object's key."""
-        for rule in self._rules_of(kind):
-            key = self._key(kind, rule, attributes, peers, origin)
+        """Yield each applicable rule with the object's key under it."""
+        for rule in self._get_rules(kind):
+            key = self._build_key(kind, rule, attributes, peers, origin)
             if key is not None:
                 yield rule, key
 
-    def _rules_of(self, kind: Kind) -> tuple[_Rule, ...]:
-        known = self._rules_by_kind.get(kind.kind)
-        if known is None:
-            shared = [self._rules.setdefault((rule.scope, rule.fields), rule) for rule in self._declared(kind)]
-            known = self._rules_by_kind[kind.kind] = tuple(dict.fromkeys(shared))
-        return known
+    def _get_rules(self, kind: Kind) -> tuple[_Rule, ...]:
+        rules = self._rules_by_kind.get(kind.kind)
+        if rules is None:
+            shared = [self._rules.setdefault((rule.scope, rule.fields), rule) for rule in self._build_rules(kind)]
+            rules = self._rules_by_kind[kind.kind] = tuple(dict.fromkeys(shared))
+        return rules
 
-    def _declared(self, kind: Kind) -> list[_Rule]:
-        """A rule of a generic makes the same rule of the kind itself needless: it reaches further."""
+    def _build_rules(self, kind: Kind) -> list[_Rule]:
+        """Return the inherited and own rules of a kind. An inherited rule replaces an equivalent own rule."""
         generics = [self._schema.kinds[name] for name in kind.inherit_from if name in self._schema.kinds]
         inherited = [
-            _constraint_rule(generic, parts) for generic in generics for parts in generic.uniqueness_constraints
+            _build_constraint_rule(generic, parts) for generic in generics for parts in generic.uniqueness_constraints
         ]
-        own = [_constraint_rule(kind, parts) for parts in kind.uniqueness_constraints]
+        own = [_build_constraint_rule(kind, parts) for parts in kind.uniqueness_constraints]
         if kind.human_friendly_id:
             parts = kind.human_friendly_id
-            own.insert(0, _Rule(kind.kind, f"human-friendly id ({_paths(parts)})", parts))
+            own.insert(0, _Rule(kind.kind, f"human-friendly id ({_format_paths(parts)})", parts))
         covered = {rule.fields for rule in inherited}
         return inherited + [rule for rule in own if rule.fields not in covered]
 
-    def _key(
+    def _build_key(
         self,
         kind: Kind,
         rule: _Rule,
@@ -225,28 +207,30 @@ class CollisionIndex:
         parts = []
         for path in rule.parts:
             if path.relationship is not None:
-                part = self._peer_part(peers.get(path.relationship))
+                part = self._encode_peer(peers.get(path.relationship))
             else:
-                part = _attribute_part(kind, kind.attributes.get(path.field), attributes, origin)
+                part = _encode_attribute(kind, kind.attributes.get(path.field), attributes, origin)
             if part is None:
                 return None
             parts.append(part)
         return b"\x00".join(parts)
 
-    def _peer_part(self, peer: Mapping[str, Any] | None) -> bytes | None:
+    def _encode_peer(self, peer: Mapping[str, Any] | None) -> bytes | None:
         if peer is None:
             return None
-        given = canonical_json_bytes([peer["peer_kind"], peer["identity"]])
-        part = self._peers.get(given)
+        cache_key = canonical_json_bytes([peer["peer_kind"], peer["identity"]])
+        part = self._peers.get(cache_key)
         if part is None:
-            if len(self._peers) >= _REMEMBERED_PEERS:
+            if len(self._peers) >= _PEER_CACHE_SIZE:
                 self._peers.clear()
             identity = normalise_peer_identity(self._schema, peer["peer_kind"], peer["identity"])
-            part = self._peers[given] = canonical_json_bytes([peer["peer_kind"], identity])
+            part = self._peers[cache_key] = canonical_json_bytes([peer["peer_kind"], identity])
         return part
 
-    def _read_as(self, kind: Kind, attributes: Mapping[str, Any], peers: Mapping[str, Mapping[str, Any] | None]) -> str:
-        """The human-friendly id as text, where it crosses a relationship: what look-ups by it would ask for."""
+    def _fold_hfid(
+        self, kind: Kind, attributes: Mapping[str, Any], peers: Mapping[str, Mapping[str, Any] | None]
+    ) -> str:
+        """Return the folded human-friendly id if it crosses a relationship, or else an empty string."""
         if not any(path.relationship for path in kind.human_friendly_id):
             return ""
         parts = []
@@ -255,78 +239,71 @@ class CollisionIndex:
             values = attributes if path.relationship is None else (peer or {}).get("identity", {})
             if path.attribute is None or path.attribute not in values:
                 return ""
-            parts.append(self._folded_value(values[path.attribute]))
+            parts.append(self._fold_value(values[path.attribute]))
         return "\x00".join(parts)
 
-    def _folded(self, identity: Mapping[str, Any]) -> str:
-        return "\x00".join([f"{name}={self._folded_value(identity[name])}" for name in sorted(identity)])
+    def _fold_identity(self, identity: Mapping[str, Any]) -> str:
+        return "\x00".join([f"{name}={self._fold_value(identity[name])}" for name in sorted(identity)])
 
-    def _folded_value(self, value: Any) -> str:
+    def _fold_value(self, value: Any) -> str:
         if isinstance(value, str):
-            return _folded_text(value)
-        return self._folded_peer(value["identity"]) if is_reference(value) else canonical_json_text(value)
+            return _fold_text(value)
+        return f"({self._fold_identity(value['identity'])})" if is_reference(value) else canonical_json_text(value)
 
-    def _folded_peer(self, identity: Mapping[str, Any]) -> str:
-        """Peers are shared by the objects that refer to them; each is kept, so that its number stays its own."""
-        known = self._folded_peers.get(id(identity))
-        if known is None:
-            if len(self._folded_peers) >= _REMEMBERED_PEERS:
-                self._folded_peers.clear()
-            known = self._folded_peers[id(identity)] = identity, f"({self._folded(identity)})"
-        return known[1]
-
-    def _refusal(
-        self, entries: Sequence[_Entry], rules: Sequence[_Rule], *, null: bool
+    def _collision_error(
+        self, entries: Sequence[_Entry], rules: Sequence[_Rule], *, has_null: bool
     ) -> DestinationIdentityCollisionError:
         ordered = sorted(entries, key=lambda entry: identity_bytes(entry.kind, entry.identity))
-        counted = {path.field for rule in rules for path in rule.parts}
-        ignored = sorted({name for entry in entries for name in entry.identity} - counted)
+        key_fields = {path.field for rule in rules for path in rule.parts}
+        ignored = sorted({name for entry in entries for name in entry.identity} - key_fields)
         reasons = "; ".join(sorted({f"{rule.name} of {rule.scope}" for rule in rules}))
-        does_not_count = f"; {', '.join(ignored)} does not count there" if ignored else ""
-        refusal = DestinationIdentityCollisionError(
-            checked=f"whether the destination can tell {len(entries)} objects of {rules[0].scope} apart",
+        labels = self._format_entries(ordered)
+        note = f"; not part of the key: {', '.join(ignored)}" if ignored else ""
+        error = DestinationIdentityCollisionError(
+            f"The destination cannot tell {len(entries)} {rules[0].scope} objects apart: {labels}.",
+            checked=f"the keys of {len(entries)} objects of {rules[0].scope}",
             expected=f"objects that differ by the {reasons}",
-            found=f"the same{_NULL_COUNTS if null else ''} for {self._named(ordered)}{does_not_count}",
-            next_action="map a field that differs into that key, exclude all but one with a filter, "
-            "or extend the key in the destination's schema; then make a new plan",
+            found=f"the same key{_NULL_NOTE if has_null else ''} for {labels}{note}",
+            next_action="make their keys unique in the mapping, filter out all but one, "
+            "or extend the key in the destination's schema",
         )
-        refusal.objects = tuple((entry.kind, entry.identity) for entry in ordered)
-        return refusal
+        error.objects = tuple((entry.kind, entry.identity) for entry in ordered)
+        return error
 
-    def _named(self, entries: Sequence[_Entry]) -> str:
+    def _format_entries(self, entries: Sequence[_Entry]) -> str:
         secrets = SecretFields(self._schema)
-        named = [
+        labels = [
             f"{format_object(entry.kind, entry.identity, secrets=secrets)} [{_ORIGIN_TEXT[entry.origin]}]"
-            for entry in entries[:MAX_NAMED]
+            for entry in entries[:MAX_LISTED_OBJECTS]
         ]
-        more = f" and {len(entries) - MAX_NAMED:,} more" if len(entries) > MAX_NAMED else ""
-        return " and ".join(named) + more
+        more = f" and {len(entries) - MAX_LISTED_OBJECTS:,} more" if len(entries) > MAX_LISTED_OBJECTS else ""
+        return " and ".join(labels) + more
 
 
-def _final_state(
+def _get_final_state(
     operation: PlannedOperation,
 ) -> tuple[Mapping[str, Any], Mapping[str, Mapping[str, Any] | None], Origin]:
-    """Attributes, cardinality-one peers and origin of what an operation leaves behind, as far as it says."""
+    """Return the known attributes, cardinality-one peers and origin of an object after its operation."""
     if operation.action == "delete":
-        known = {name: value for name, value in operation.identity.items() if is_reference(value)}
-        return operation.identity, known, "destination"
+        references = {name: value for name, value in operation.identity.items() if is_reference(value)}
+        return operation.identity, references, "destination"
     peers = {
-        reference.field: {"identity": reference.peers[0], "peer_kind": reference.peer_kind}
+        reference.field: reference.value
         for reference in operation.relationships or ()
         if reference.cardinality == "one"
     }
     return operation.payload or {}, peers, operation.action
 
 
-def _constraint_rule(kind: Kind, parts: tuple[KeyPath, ...]) -> _Rule:
-    return _Rule(kind.kind, f"uniqueness rule ({_paths(parts)})", parts)
+def _build_constraint_rule(kind: Kind, parts: tuple[KeyPath, ...]) -> _Rule:
+    return _Rule(kind.kind, f"uniqueness rule ({_format_paths(parts)})", parts)
 
 
-def _paths(parts: Sequence[KeyPath]) -> str:
+def _format_paths(parts: Sequence[KeyPath]) -> str:
     return ", ".join(path.raw for path in parts)
 
 
-def _attribute_part(
+def _encode_attribute(
     kind: Kind, attribute: Attribute | None, attributes: Mapping[str, Any], origin: Origin
 ) -> bytes | None:
     if attribute is None:
@@ -334,61 +311,58 @@ def _attribute_part(
     if attribute.name in attributes:
         value = attributes[attribute.name]
     elif origin == "create" and not attribute.read_only:
-        value = None  # left out of a create: the normal form makes it the default, or null
+        value = None  # normal_form replaces this with the default, if there is one.
     else:
         return None
     return canonical_json_bytes(normal_form(attribute, value, kind=kind.kind))
 
 
-def _folded_text(value: str) -> str:
+def _fold_text(value: str) -> str:
     if value.isascii():
         return value.lower()
-    seen = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")
-    return unicodedata.normalize("NFKC", seen.casefold())
+    visible = "".join(char for char in unicodedata.normalize("NFKC", value) if unicodedata.category(char) != "Cf")
+    return unicodedata.normalize("NFKC", visible.casefold())
 
 
 MAX_COLLIDING: Final = 10_000
-"""Operations of one plan that are compared by their whole keys and named; the number of further ones is reported."""
+"""The maximum number of colliding operations that are reported. Further ones are only counted."""
 
 
 class CollisionSearch:
-    """Takes the operations of a plan one after the other, and finds those that the destination would merge."""
+    """A two-pass collision check for large plans: hash all keys, then index the operations whose hashes repeat."""
 
     def __init__(self, schema: DestinationSchema) -> None:
         self._schema = schema
         self._index = CollisionIndex(schema)
-        self._of_creates = new_uint64_array()
-        self._of_others = new_uint64_array()
+        self._create_hashes = new_uint64_array()
+        self._other_hashes = new_uint64_array()
 
-    def look_at(self, operation: PlannedOperation) -> None:
-        """Take note of the keys of one operation."""
-        numbers = self._of_creates if operation.action == "create" else self._of_others
-        numbers.extend(self._index.key_numbers(operation))
+    def add(self, operation: PlannedOperation) -> None:
+        """Record the key hashes of an operation."""
+        hashes = self._create_hashes if operation.action == "create" else self._other_hashes
+        hashes.extend(self._index.hash_keys(operation))
 
-    def refusals(self, operations: Iterable[PlannedOperation]) -> tuple[list[DestinationIdentityCollisionError], int]:
-        """One refusal for each set of objects that holds a create, and how many operations were left out of them.
+    def find_collisions(
+        self, operations: Iterable[PlannedOperation]
+    ) -> tuple[list[DestinationIdentityCollisionError], int]:
+        """Return the collisions and the number of operations omitted from them.
 
-        Args:
-            operations: those that were looked at, once more.
+        ``operations`` must be the operations that were passed to :meth:`add`.
         """
-        shared = self._shared()
+        shared = self._find_shared_hashes()
         if not shared:
             return [], 0
-        index, kept, left_out = CollisionIndex(self._schema), 0, 0
+        index, indexed, omitted = CollisionIndex(self._schema), 0, 0
         for operation in operations:
-            if shared.isdisjoint(index.key_numbers(operation)):
+            if shared.isdisjoint(index.hash_keys(operation)):
                 continue
-            if kept < MAX_COLLIDING:
+            if indexed < MAX_COLLIDING:
                 index.add_operation(operation)
-                kept += 1
+                indexed += 1
             else:
-                left_out += 1
-        return index.find_collisions(), left_out
+                omitted += 1
+        return index.find_collisions(), omitted
 
-    def _shared(self) -> set[int]:
-        """Numbers that a create has, and another operation too."""
-        every = new_uint64_array()
-        every.extend(self._of_creates)
-        every.extend(self._of_others)
-        twice = find_duplicates(every)
-        return twice.intersection(self._of_creates) if twice else twice
+    def _find_shared_hashes(self) -> set[int]:
+        """Return the hashes that a create shares with any other operation."""
+        return find_duplicates(self._create_hashes + self._other_hashes).intersection(self._create_hashes)

@@ -1,8 +1,7 @@
-"""The checks of all operations at once: keys, schema, values, secrets, collisions (P52, C52, design 7.4).
+"""Validation of operations against a schema: keys, values, secrets and collisions (C52, P63).
 
-The plan maker asks when a plan is made, the writer asks again before its first write (the schema may have changed, and
-a plan may have been made elsewhere). The write surface asks :func:`validate_operation` for each operation. One set of
-functions, so that the three never disagree (P63).
+It runs during planning and again before the first write, because the schema may have changed or another tool may have
+written the plan.
 """
 
 from __future__ import annotations
@@ -19,65 +18,56 @@ from ledger.plan.validation.keying import check_create_key, check_key_coverage, 
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 
 MAX_FINDINGS: Final = 10_000
-"""Faults of one plan that are named one by one; the number of further ones is reported."""
+"""The maximum number of findings about single operations. Further ones are only counted."""
 
 
 def validate_operations(
     operations: Collection[PlannedOperation], schema: DestinationSchema, *, planning: bool = False
 ) -> list[Finding]:
-    """What is wrong with these operations, in their order, collisions last; empty = may be applied.
+    """Return the findings about a plan's operations in order, followed by collisions.
 
-    Of each of the two at most :data:`MAX_FINDINGS` are named; then the last finding says how many more there are.
-
-    Args:
-        operations: all operations of one plan; gone through once more where objects may collide.
-        schema: the destination's schema now.
-        planning: True when the plan is being made, see :func:`validate_operation`.
+    If there are too many, the last finding counts those that were omitted. See :func:`validate_operation` for
+    ``planning``.
     """
     search = CollisionSearch(schema)
     findings: list[Finding] = []
-    more = 0
+    omitted = 0
     for operation in operations:
         for fault in validate_operation(operation, schema, planning=planning):
             if len(findings) < MAX_FINDINGS:
                 findings += fault.findings
             else:
-                more += 1
-        search.look_at(operation)
-    collisions, colliding = search.refusals(operations)
-    findings += [finding for refusal in collisions for finding in refusal.findings]
-    return findings + _further(more, colliding)
+                omitted += 1
+        search.add(operation)
+    collisions, colliding = search.find_collisions(operations)
+    findings += [finding for collision in collisions for finding in collision.findings]
+    return findings + _report_omitted(omitted, colliding)
 
 
-def _further(faults: int, colliding: int) -> list[Finding]:
+def _report_omitted(faults: int, colliding: int) -> list[Finding]:
     if not faults and not colliding:
         return []
-    refusal = TooManyFindingsError(
+    error = TooManyFindingsError(
+        "The plan has more problems than can be listed.",
         checked="all operations of the plan",
-        expected="no fault in any of them",
-        found=f"besides those that are named, {faults:,} faults of single operations, and {colliding:,} operations "
-        "that share a key with another one",
-        next_action="fix the first faults: many faults usually have few causes; then make a new plan",
+        expected="no problems",
+        found=f"{faults:,} more problems and {colliding:,} more operations that share a key",
+        next_action="fix the listed problems and make a new plan",
     )
-    return list(refusal.findings)
+    return list(error.findings)
 
 
 def validate_operation(
     operation: PlannedOperation, schema: DestinationSchema, *, planning: bool = False
 ) -> list[ApplyLedgerError]:
-    """Return all faults of a single operation; nothing is raised.
+    """Return all errors of one operation, without raising them.
 
-    A recorded delete is never dispatched: its kind may be gone, and only secrets in its identity are faults.
-
-    Args:
-        operation: the operation.
-        schema: the destination's schema.
-        planning: a create whose key has an unusable value is then an ``UnkeyedCreateRefusedError`` (the plan is not
-            proven, P56); otherwise the diagnostic ``UnaccountedIdentityComponentError`` stands by itself (P50).
+    Deletes are never executed, so they are checked only for secrets. With ``planning``, an unusable key value is an
+    ``UnkeyedCreateRefusedError`` (P56) instead of an ``UnaccountedIdentityComponentError`` (P50).
     """
     if operation.action == "delete":
-        known = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
-        return check_operation_values(operation, known, schema=schema)
+        definition = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
+        return check_operation_values(operation, definition, schema=schema)
     faults: list[ApplyLedgerError] = []
     try:
         kind = require_known_kind(operation, schema)
@@ -92,10 +82,10 @@ def validate_operation(
     return faults + check_operation_values(operation, kind, schema=schema)
 
 
-def unsent_nulls(operation: PlannedOperation, kind: Kind) -> tuple[str, ...]:
-    """Null optional cardinality-one relationships in the payload: left out of the write, with a warning (P88 to P90).
+def find_unsent_nulls(operation: PlannedOperation, kind: Kind) -> tuple[str, ...]:
+    """Return the relationships that are null in the payload.
 
-    The plan format cannot say "clear this peer", so a field named here must not be claimed as cleared (P91).
+    The plan format cannot clear a single peer, so the write omits these fields (P88 to P91).
     """
     payload = operation.payload or {}
     return tuple(sorted(name for name in payload if payload[name] is None and name in kind.relationships))

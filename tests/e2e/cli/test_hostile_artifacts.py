@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from tests.security.fuzz.artifacts.checker import CANARY, faults_of_text
+from tests.security.fuzz.artifacts.checker import CANARY, check_text
 from tests.security.fuzz.artifacts.corpus.catalog import CORPUS
 from tests.support.harness.cli import CommandLine
 
@@ -42,7 +42,7 @@ def _spoiled(cli: CommandLine, planned: str, number: int, name: str) -> tuple[st
     manifest = run_dir / "plan" / "manifest.json"
     document = json.loads(manifest.read_bytes()) | {"run_id": run_dir.name}
     manifest.write_bytes(json.dumps(document, sort_keys=True, separators=(",", ":")).encode())
-    CORPUS[name].spoil(run_dir)
+    CORPUS[name].damage(run_dir)
     return f"{run_dir.parent.name}/{run_dir.name}", _checksum(manifest, document["plan_checksum"])
 
 
@@ -61,7 +61,7 @@ def _spoiled_runs(cli: CommandLine) -> list[tuple[str, str]]:
 
 def _require_good_words(answers: dict[str, tuple[int, str]]) -> None:
     for name, (_, text) in answers.items():
-        assert list(faults_of_text(text)) == [], name
+        assert list(check_text(text)) == [], name
         assert CANARY not in text
 
 

@@ -75,9 +75,9 @@ def test_warnings_of_a_plan_are_in_its_review_too(cli: CommandLine, here: Comman
         "schema_mapping.0 (BuiltinTag).description: no row of tags has description",
     ]
     assert [made.stderr.count(warning) for warning in warnings] == [1, 1]
-    assert "Warnings when this plan was made" not in made.stdout
+    assert "Warnings from planning" not in made.stdout
     shown = here.run("show", planned(here)["run"])
-    assert "Warnings when this plan was made (2)" in shown.stdout
+    assert "Warnings from planning (2)" in shown.stdout
     assert all(f"* {warning}" in shown.stdout for warning in warnings)
 
 
@@ -118,7 +118,7 @@ def test_a_review_says_which_other_source_wrote_an_object_last_and_how_it_goes_o
     second = planned(here)
     short, detail = here.run("show", second["run"]), here.run("show", second["run"], "--detail")
     for said in (made, short, detail):
-        assert "1 update changes an object that another source wrote last: tags 1" in said.stdout
+        assert "1 update affects an object that another source wrote last: tags 1" in said.stdout
         assert "is of an object that another source" not in said.stdout
     assert "last written by tags: BuiltinTag 1; --detail lists them" in short.stdout
     assert f"last written by tags, run {first['run_id']}, position " in detail.stdout

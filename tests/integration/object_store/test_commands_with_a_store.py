@@ -1,4 +1,4 @@
-"""The program with its runs in an object store: committed on one host, carried out on another, looked at by doctor."""
+"""CLI commands with an artifact store."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ def until_applied(cli: CommandLine, run_id: str) -> None:
 
 
 @pytest.mark.rules("G1", "G12")
-def test_g01_a_run_is_committed_here_and_carried_out_there_and_its_copies_are_gone(
+def test_g01_worker_applies_run_from_store_and_cleans_up(
     with_store: CommandLine, store: ObjectStore, s3: S3Server, tmp_path: Path
 ) -> None:
     cli = with_store
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()
     run_dir = cli.folder / "runs" / planned["run"]
-    done = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--output", "json")
-    assert done.returncode == 0, done.stderr
+    process = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--output", "json")
+    assert process.returncode == 0, process.stderr
 
     manifest = json.loads((run_dir / "plan" / "manifest.json").read_bytes())
     snapshots = [record["path"] for record in manifest["source_snapshot"]]
@@ -47,9 +47,9 @@ def test_g01_a_run_is_committed_here_and_carried_out_there_and_its_copies_are_go
     for path in ["plan/manifest.json", "plan/operations.jsonl", *snapshots]:
         assert s3.call("GET", store.build_key(f"{planned['run']}/{path}")) == (run_dir / path).read_bytes(), path
 
-    copies, nothing = tmp_path / "copies", tmp_path / "nothing"
+    copies, unused_cache = tmp_path / "copies", tmp_path / "nothing"
     copies.mkdir()
-    cli.variables |= {"TMPDIR": str(copies), "INFRAHUB_SYNC_CACHE_DIR": str(nothing)}
+    cli.variables |= {"TMPDIR": str(copies), "INFRAHUB_SYNC_CACHE_DIR": str(unused_cache)}
     worker = cli.start("work")
     try:
         until_applied(cli, planned["run_id"])
@@ -59,18 +59,18 @@ def test_g01_a_run_is_committed_here_and_carried_out_there_and_its_copies_are_go
     assert worker.returncode == 0, stderr
     assert cli.mutations() == 2
     assert [path.name for path in copies.iterdir() if path.name.startswith("apply-ledger-run-")] == []
-    assert not nothing.exists()
+    assert not unused_cache.exists()
 
 
 @pytest.mark.rules("G11", "G12")
-def test_g11_doctor_says_whether_the_bucket_is_there(with_store: CommandLine, store: ObjectStore, s3: S3Server) -> None:
+def test_g11_doctor_checks_bucket(with_store: CommandLine, store: ObjectStore, s3: S3Server) -> None:
     cli = with_store
 
     def check() -> tuple[str, str]:
-        done = cli.run("doctor", "--output", "json")
-        assert s3.environment["AWS_SECRET_ACCESS_KEY"] not in done.stdout + done.stderr
-        (found,) = [c for c in json.loads(done.stdout)["checks"] if c["subject"].startswith("runs in s3://")]
-        return found["check"], found["verdict"]
+        process = cli.run("doctor", "--output", "json")
+        assert s3.environment["AWS_SECRET_ACCESS_KEY"] not in process.stdout + process.stderr
+        (result,) = [c for c in json.loads(process.stdout)["checks"] if c["subject"].startswith("runs in s3://")]
+        return result["check"], result["verdict"]
 
     assert check() == ("bucket", "good")
     cli.variables["APPLY_LEDGER_ARTIFACT_STORE"] = "s3://no-such-bucket/runs"

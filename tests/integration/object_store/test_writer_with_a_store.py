@@ -1,4 +1,4 @@
-"""A writer whose run directories are in an object store: the same promises, the same verdicts."""
+"""The writer with run directories in an object store."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ pytestmark = [pytest.mark.integration]
 RUN = "20261129T1900-0000000a"
 
 
-def saved(real: RealWriter, run_id: str = RUN, *names: str) -> PlanCommit:
-    """A plan on the host that commits, below ``here``."""
+def save_run(real: RealWriter, run_id: str = RUN, *names: str) -> PlanCommit:
+    """Save a plan on the committing host and return its commit."""
     root = real.root / "here"
     operations = in_order([tag(name) for name in names or ("one", "two")])
     return commit_of(root, save(root, run_id, operations, binding=real.binding), binding=real.binding)
 
 
-def elsewhere(real: RealWriter, store: ObjectStore) -> RealWriter:
-    """A writer on another host: it has the store and no folder."""
+def remote_writer(real: RealWriter, store: ObjectStore) -> RealWriter:
+    """Return a writer that can read runs only from the store."""
     return replace(real, changes={"artifact_root": store})
 
 
@@ -44,44 +44,42 @@ async def apply(real: RealWriter, commit: PlanCommit) -> RunOutcome:
     return await real.writer().drain(commit.run_id, by="test", interrupted=asyncio.Event(), shutdown=asyncio.Event())
 
 
-def refusals(outcome: RunOutcome) -> set[str]:
+def finding_codes(outcome: RunOutcome) -> set[str]:
     assert outcome.ending == "plan.refused"
     return {finding.name for finding in outcome.findings}
 
 
 @pytest.mark.rules("G1", "G7")
-async def test_g01_a_run_that_was_stored_is_applied_on_a_host_that_has_no_folder(
+async def test_g01_stored_run_is_applied_on_another_host(
     real: RealWriter, store: ObjectStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copies = tmp_path / "copies"
     copies.mkdir()
     monkeypatch.setenv("TMPDIR", str(copies))
-    commit = saved(real)
+    commit = save_run(real)
     assert store_run(store, real.root / "here", commit) is True
     assert store_run(store, real.root / "here", commit) is False
-    outcome = await apply(elsewhere(real, store), commit)
+    outcome = await apply(remote_writer(real, store), commit)
     assert outcome.ending == "run.applied"
     assert list(copies.iterdir()) == []
 
 
 @pytest.mark.rules("G1")
-async def test_g01_an_object_that_was_changed_after_the_commit_is_refused(
-    real: RealWriter, store: ObjectStore, s3: S3Server
-) -> None:
-    commit = saved(real)
+async def test_g01_object_modified_after_commit_is_refused(real: RealWriter, store: ObjectStore, s3: S3Server) -> None:
+    commit = save_run(real)
     store_run(store, real.root / "here", commit)
     key = store.build_key(f"{commit.artifact}/{OPERATIONS_FILE}")
     s3.call("PUT", key, s3.call("GET", key).replace(b"two", b"twx"))
-    found = refusals(await apply(elsewhere(real, store), commit))
-    assert "ArtifactDigestMismatchError" in found
+    codes = finding_codes(await apply(remote_writer(real, store), commit))
+    assert "ArtifactDigestMismatchError" in codes
     assert real.sent() == []
 
 
 @pytest.mark.rules("G1")
-async def test_g01_what_happens_to_the_objects_after_they_were_fetched_changes_nothing(
+async def test_g01_fetched_copy_ignores_later_changes(
     store: ObjectStore, s3: S3Server, real: RealWriter, tmp_path: Path
 ) -> None:
-    commit = saved(real)
+    commit = save_run(real)
     store_run(store, real.root / "here", commit)
     before = (real.root / "here" / commit.artifact / OPERATIONS_FILE).read_bytes()
     with fetch_run(store, commit.artifact, within=tmp_path) as root:
@@ -93,36 +91,36 @@ async def test_g01_what_happens_to_the_objects_after_they_were_fetched_changes_n
 
 @pytest.mark.rules("G1", "G11")
 @pytest.mark.parametrize(
-    ("gone", "told"),
+    ("missing", "code"),
     [
         ((OPERATIONS_FILE, MANIFEST_FILE), "PlanArtifactAbsentError"),
         ((MANIFEST_FILE,), "format_version"),
         ((OPERATIONS_FILE,), "operations"),
     ],
 )
-async def test_g11_a_run_that_is_missing_or_half_there_is_refused_by_name(
-    real: RealWriter, store: ObjectStore, s3: S3Server, gone: tuple[str, ...], told: str
+async def test_g11_incomplete_run_is_refused(
+    real: RealWriter, store: ObjectStore, s3: S3Server, missing: tuple[str, ...], code: str
 ) -> None:
-    commit = saved(real)
+    commit = save_run(real)
     store_run(store, real.root / "here", commit)
-    for name in gone:
+    for name in missing:
         s3.call("DELETE", store.build_key(f"{commit.artifact}/{name}"))
-    assert told in refusals(await apply(elsewhere(real, store), commit))
+    assert code in finding_codes(await apply(remote_writer(real, store), commit))
     assert real.sent() == []
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_store_that_is_away_leaves_the_order_open_and_the_run_goes_on_when_it_is_back(
+async def test_g11_run_continues_after_store_outage(
     real: RealWriter, store: ObjectStore, s3: S3Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    commit = saved(real)
+    commit = save_run(real)
     store_run(store, real.root / "here", commit)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
     with pytest.raises(ArtifactStoreUnavailableError, match="s3://"):
-        await apply(elsewhere(real, store), commit)
+        await apply(remote_writer(real, store), commit)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
     monkeypatch.setenv("AWS_ENDPOINT_URL", s3.url)
-    assert (await apply(elsewhere(real, store), commit)).ending == "run.applied"
+    assert (await apply(remote_writer(real, store), commit)).ending == "run.applied"
 
 
 @pytest.mark.rules("G1", "G12")
@@ -132,25 +130,23 @@ async def test_g11_a_store_that_is_away_leaves_the_order_open_and_the_run_goes_o
 async def test_g01_a_commit_cannot_name_another_bucket_or_leave_the_prefix(
     real: RealWriter, store: ObjectStore, location: str
 ) -> None:
-    commit = saved(real)
+    commit = save_run(real)
     store_run(store, real.root / "here", commit)
-    outcome = await apply(elsewhere(real, store), commit.model_copy(update={"artifact": location}))
-    assert refusals(outcome) == {ArtifactLocationError.__name__}
+    outcome = await apply(remote_writer(real, store), commit.model_copy(update={"artifact": location}))
+    assert finding_codes(outcome) == {ArtifactLocationError.__name__}
 
 
 @pytest.mark.rules("G1")
-async def test_g01_a_stored_plan_is_never_replaced_and_a_half_stored_one_is_completed(
-    real: RealWriter, store: ObjectStore, s3: S3Server
-) -> None:
-    commit = saved(real)
+async def test_g01_upload_resumes_but_never_overwrites(real: RealWriter, store: ObjectStore, s3: S3Server) -> None:
+    commit = save_run(real)
     root = real.root / "here"
     store_run(store, root, commit)
     manifest = store.build_key(f"{commit.artifact}/{MANIFEST_FILE}")
-    whole = s3.call("GET", manifest)
+    original = s3.call("GET", manifest)
     s3.call("DELETE", manifest)
     assert store_run(store, root, commit) is True
-    assert s3.call("GET", manifest) == whole
-    s3.call("PUT", manifest, whole.replace(b"0", b"1"))
+    assert s3.call("GET", manifest) == original
+    s3.call("PUT", manifest, original.replace(b"0", b"1"))
     with pytest.raises(StoredArtifactConflictError):
         store_run(store, root, commit)
     with pytest.raises(AlteredPlanError):
@@ -158,15 +154,13 @@ async def test_g01_a_stored_plan_is_never_replaced_and_a_half_stored_one_is_comp
 
 
 @pytest.mark.rules("G11", "G12")
-async def test_g12_a_bucket_that_is_not_there_is_trouble_of_the_store_and_no_key_is_shown(
-    real: RealWriter, store: ObjectStore
-) -> None:
-    commit, nowhere = saved(real), replace(store, bucket="no-such-bucket")
-    with pytest.raises(ArtifactStoreUnavailableError) as refused:
-        await apply(elsewhere(real, nowhere), commit)
-    assert os.environ["AWS_SECRET_ACCESS_KEY"] not in str(refused.value)
+async def test_g12_missing_bucket_is_store_error(real: RealWriter, store: ObjectStore) -> None:
+    commit, missing_store = save_run(real), replace(store, bucket="no-such-bucket")
+    with pytest.raises(ArtifactStoreUnavailableError) as caught:
+        await apply(remote_writer(real, missing_store), commit)
+    assert os.environ["AWS_SECRET_ACCESS_KEY"] not in str(caught.value)
     assert [event.kind for event in await real.events(RUN)] == ["plan.committed"]
     with pytest.raises(ArtifactStoreUnavailableError):
-        nowhere.has_run(commit.artifact)
+        missing_store.has_run(commit.artifact)
     with pytest.raises(ArtifactStoreUnavailableError):
-        store_run(nowhere, real.root / "here", commit)
+        store_run(missing_store, real.root / "here", commit)

@@ -8,7 +8,8 @@ import pytest
 from rich.console import Console
 
 from ledger.core.exit_codes import ExitCode
-from ledger.review import read_saved_plan, render_review
+from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.review.render import render_review
 from producers.errors import PlanRefusedError, SourceUnreadableError
 from producers.planning.sync import PlannedRun
 from producers.runs.guards import count_snapshot_rows

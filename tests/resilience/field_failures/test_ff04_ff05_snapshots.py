@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.format.errors import SnapshotReadBackError
+from ledger.plan.format.errors import SnapshotCorruptError
 from producers.errors import PlanRefusedError
 from producers.planning.sync import PlannedRun
 from tests.support.fakes.memory_source import MemorySource
@@ -87,7 +87,7 @@ async def test_ff04_a_library_that_loses_something_fails_the_plan_by_kind_and_fi
 
     monkeypatch.setattr("ledger.plan.storage.snapshot.pq.ParquetWriter", Lossy)
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
-    with pytest.raises(SnapshotReadBackError) as caught:
+    with pytest.raises(SnapshotCorruptError) as caught:
         await lab.plan(rows, [PARTS])
     assert caught.value.exit_code is ExitCode.REFUSED
     assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loses == 'a column' else 'any field'}"

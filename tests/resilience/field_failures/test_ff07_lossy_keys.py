@@ -57,7 +57,7 @@ R1_AT_DC2 = 'LabDevice(name="r1", site=LabSite(name="dc2"))'
 @pytest.mark.rules("P61", "G5", "G11")
 async def test_ff07_two_creates_of_one_destination_key_are_refused_with_both_sides(lab: Pipeline) -> None:
     error = await refused(lab, devices({"site": "dc1"}, {"site": "dc2"}), SITES, DEVICES)
-    assert both_named(error, R1_AT_DC1, R1_AT_DC2, "created by this plan", "site does not count there")
+    assert both_named(error, R1_AT_DC1, R1_AT_DC2, "created by this plan", "not part of the key: site")
 
 
 @pytest.mark.rules("P61", "P62", "G5", "G11")
@@ -69,7 +69,7 @@ async def test_ff07_a_create_on_the_object_of_another_record_is_refused_with_bot
     held = {"unchanged": {"site": "dc1"}, "updated by this plan": {"site": "dc1", "notes": "new"}}
     rows = [held[other]] if other in held else []
     error = await refused(lab, devices(*rows, {"site": "dc2"}), SITES, DEVICES)
-    assert both_named(error, R1_AT_DC1, f"[{other}]", R1_AT_DC2, "[created by this plan]", "site does not count there")
+    assert both_named(error, R1_AT_DC1, f"[{other}]", R1_AT_DC2, "[created by this plan]", "not part of the key: site")
 
 
 @pytest.mark.rules("P61", "G11")
@@ -170,7 +170,7 @@ async def test_ff07_a_hand_made_plan_is_refused_before_its_first_write(lab: Pipe
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
     (finding,) = outcome.findings
     assert finding.name == "DestinationIdentityCollisionError"
-    assert all(words in finding.found for words in (R1_AT_DC1, R1_AT_DC2, "site does not count there"))
+    assert all(words in finding.found for words in (R1_AT_DC1, R1_AT_DC2, "not part of the key: site"))
     assert (lab.operation_events(), lab.mutations(), lab.content()) == ([], [], before)
 
 

@@ -18,6 +18,7 @@ from producers.errors import PlanRefusedError, SourceUnreadableError
 from tests.support.fakes.memory_source import MemorySource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, lab_reader, text
 from tests.support.harness.pipeline import Pipeline
+from tests.support.plans.lines import classify
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 DEVICES = entry(
@@ -122,7 +123,7 @@ async def test_ff17_tokens_in_a_plan_line_are_refused_when_read(lab: Pipeline, t
     }
     outcome = await lab.apply_lines(lines[place])
     assert outcome.exit_code is ExitCode.REFUSED
-    assert "NonFiniteNumberError" in {finding.name for finding in outcome.findings}
+    assert "non-finite-number" in {classify(finding) for finding in outcome.findings}
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
@@ -176,7 +177,7 @@ async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_
 async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, number: str) -> None:
     outcome = await lab.apply_lines(device_line(f'{{"x":{number}}}'))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert "NonCanonicalLineError" in {finding.name for finding in outcome.findings}
+    assert "NonCanonicalLineError" in {classify(finding) for finding in outcome.findings}
     assert lab.mutations() == []
 
 
@@ -184,20 +185,20 @@ async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, numb
 @pytest.mark.parametrize(
     ("settings", "refusal"),
     [
-        *((f'{{"x":{number}}}', "MalformedJsonError") for number in NO_JSON),
-        (f'{{"x":{"9" * 5000}}}', "IntegerTooLongError"),
-        (f'{{"x":{"9" * 641}}}', "IntegerTooLongError"),
-        (f'{{"x":-{"9" * 641}}}', "IntegerTooLongError"),
-        ("[" * 100_000 + "]" * 100_000, "NestingTooDeepError"),
-        ('{"x":' * 100_000 + "1" + "}" * 100_000, "NestingTooDeepError"),
-        ("[" * 100_000, "NestingTooDeepError"),
+        *((f'{{"x":{number}}}', "malformed-json") for number in NO_JSON),
+        (f'{{"x":{"9" * 5000}}}', "integer-too-long"),
+        (f'{{"x":{"9" * 641}}}', "integer-too-long"),
+        (f'{{"x":-{"9" * 641}}}', "integer-too-long"),
+        ("[" * 100_000 + "]" * 100_000, "nesting-too-deep"),
+        ('{"x":' * 100_000 + "1" + "}" * 100_000, "nesting-too-deep"),
+        ("[" * 100_000, "nesting-too-deep"),
     ],
     ids=lambda value: str(value)[:24],
 )
 async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(lab: Pipeline, settings: str, refusal: str) -> None:
     outcome = await lab.apply_lines(device_line(settings))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert refusal in {finding.name for finding in outcome.findings}
+    assert refusal in {classify(finding) for finding in outcome.findings}
     assert all(len(str(finding)) < 2000 for finding in outcome.findings)
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 

@@ -20,6 +20,7 @@ from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.committed import tag
 from tests.support.plans.field_schema import field_schema
+from tests.support.plans.lines import classify
 from tests.support.plans.planning import Rows, entry, mapped, write_config
 
 TAGS = entry("LabTag", "tags", ["name"], mapped("name"))
@@ -125,12 +126,12 @@ def line_with(place: str, spelled: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("spelled", "refusal"),
     [
-        (b"a\x00b", "NullCharacterError"),
-        (b"a\\u0000b", "NullCharacterError"),
-        (b"\xed\xa0\x80", "InvalidUtf8Error"),
-        (b"\xff", "InvalidUtf8Error"),
-        (b"\\ud800", "LoneSurrogateError"),
-        (b"\\udc00\\ud800", "LoneSurrogateError"),
+        (b"a\x00b", "null-character"),
+        (b"a\\u0000b", "null-character"),
+        (b"\xed\xa0\x80", "invalid-utf8"),
+        (b"\xff", "invalid-utf8"),
+        (b"\\ud800", "lone-surrogate"),
+        (b"\\udc00\\ud800", "lone-surrogate"),
     ],
     ids=ascii,
 )
@@ -139,7 +140,7 @@ async def test_ff19_a_hand_made_plan_is_refused_when_it_is_read(
 ) -> None:
     outcome = await lab.apply_lines(line_with(place, spelled))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert refusal in {finding.name for finding in outcome.findings}
+    assert refusal in {classify(finding) for finding in outcome.findings}
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 

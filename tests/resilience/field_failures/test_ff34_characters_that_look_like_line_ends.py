@@ -12,6 +12,7 @@ from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.artifacts import tags
 from tests.support.plans.forged import FORGED, commit_forged
+from tests.support.plans.lines import classify
 from tests.support.plans.planning import entry, mapped, operations
 
 pytestmark = pytest.mark.integration
@@ -48,18 +49,18 @@ async def test_ff34_one_operation_read_hashed_and_applied_as_it_is(real: RealWri
 
 LINES = [operation.line() for operation in sorted(tags("a", "b"), key=lambda operation: operation.operation_id)]
 FAULTY = {
-    "CarriageReturnError": LINES[0][:-1] + b"\r\n" + LINES[1],
-    "BlankLineError": LINES[0] + b"\n" + LINES[1],
-    "UnterminatedLineError": LINES[0] + LINES[1][:-1],
+    "carriage-return": LINES[0][:-1] + b"\r\n" + LINES[1],
+    "blank-line": LINES[0] + b"\n" + LINES[1],
+    "unterminated-line": LINES[0] + LINES[1][:-1],
 }
 RELATIVES = {
-    "a blank line at the end": ("BlankLineError", LINES[0] + LINES[1] + b"\n"),
-    "a blank line at the start": ("BlankLineError", b"\n" + LINES[0] + LINES[1]),
-    "blanks in a line": ("BlankLineError", LINES[0] + b"  \n" + LINES[1]),
+    "a blank line at the end": ("blank-line", LINES[0] + LINES[1] + b"\n"),
+    "a blank line at the start": ("blank-line", b"\n" + LINES[0] + LINES[1]),
+    "blanks in a line": ("blank-line", LINES[0] + b"  \n" + LINES[1]),
     "a carriage return alone": ("", LINES[0][:-1] + b"\r" + LINES[1]),
     "a line separator between records": ("", LINES[0][:-1] + "\u2028".encode() + LINES[1]),
     "a next line between records": ("", LINES[0][:-1] + "\u0085".encode() + LINES[1]),
-    "carriage returns at all ends": ("CarriageReturnError", (LINES[0] + LINES[1]).replace(b"\n", b"\r\n")),
+    "carriage returns at all ends": ("carriage-return", (LINES[0] + LINES[1]).replace(b"\n", b"\r\n")),
 }
 
 
@@ -81,5 +82,5 @@ async def test_ff34_other_line_ends_are_each_a_named_refusal(real: RealWriter, n
     assert await real.kinds(FORGED) == ["plan.committed", "plan.refused"]
     assert real.sent() == []
     if name:
-        assert name in {finding.name for finding in outcome.findings}
-        assert name in {finding.name for finding in refused.value.findings}
+        assert name in {classify(finding) for finding in outcome.findings}
+        assert name in {classify(finding) for finding in refused.value.findings}

@@ -24,6 +24,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.model import PlannedOperation
 from producers.config.loader import LoadedConfiguration
 from producers.planning.sync import PlannedRun, PlanOptions, make_plan
@@ -140,7 +141,7 @@ class Pipeline:
         plan.mkdir(parents=True)
         facts = {"run_id": run_id, "destination_binding": self.binding.model_dump(), "source": "forged"}
         document = manifest_document(lines, **facts)
-        written = json.dumps(document).encode() if manifest is None else manifest
+        written = canonical_json_bytes(document) if manifest is None else manifest
         (plan / "manifest.json").write_bytes(written)
         (plan / "operations.jsonl").write_bytes(lines)
         commit = PlanCommit(

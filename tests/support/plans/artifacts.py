@@ -1,8 +1,7 @@
-"""Plan artifacts for tests: the golden ones, small ones of our own, and raw ones with any bytes."""
+"""Builders of valid and invalid plan artifacts."""
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
@@ -27,14 +26,14 @@ BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
 
 
 def golden_copy(name: str, target: Path) -> Path:
-    """A golden run under its own run id, free to be damaged."""
+    """Copy a golden run into ``target`` and return its run directory."""
     run_dir = target / RUN_ID
     shutil.copytree(GOLDEN / name, run_dir)
     return run_dir
 
 
 def record(action: str = "create", kind: str = "BuiltinTag", **changes: Any) -> dict[str, Any]:
-    """The record of a valid operation; a change of ``identity`` is carried into the payload and the id."""
+    """Return a valid operation record whose payload and id match its identity."""
     identity = changes.pop("identity", {"name": "prod"})
     values: dict[str, Any] = {"action": action, "identity": identity, "kind": kind, "tier": 0}
     if action != "delete":
@@ -46,12 +45,12 @@ def record(action: str = "create", kind: str = "BuiltinTag", **changes: Any) -> 
 
 
 def operation(action: Action = "create", kind: str = "BuiltinTag", **changes: Any) -> PlannedOperation:
-    """A valid operation as a program would make it."""
+    """Return a valid operation."""
     return PlannedOperation.model_validate(record(action, kind, **changes))
 
 
 def tags(*names: str, tier: int = 0) -> list[PlannedOperation]:
-    """Creates of tags of these names."""
+    """Return one tag create per name."""
     return [operation(identity={"name": name}, tier=tier) for name in names]
 
 
@@ -64,7 +63,7 @@ def write_plan(
     snapshot_rows: Mapping[str, str] | None = None,
     **changes: Any,
 ) -> tuple[Path, PlanManifest]:
-    """Write a run with one snapshot below ``root`` through the writer of the product."""
+    """Write a run with one snapshot under ``root``, using the real plan writer."""
     run_dir = root / run_id
     (run_dir / "A").mkdir(parents=True)
     snapshot = write_snapshot(run_dir, snapshot_rows if snapshot_rows is not None else {"0": "prod"})
@@ -84,7 +83,7 @@ def write_plan(
 
 
 def write_snapshot(run_dir: Path, names: Mapping[str, str], kind: str = "BuiltinTag") -> SourceSnapshotRecord:
-    """A snapshot of tags by source id."""
+    """Write a snapshot of tag names by source id."""
     with SnapshotWriter(run_dir / "A" / f"{kind}.parquet", kind=kind, columns={"name": ColumnType.TEXT}) as writer:
         for source_id, name in names.items():
             writer.write(source_id, {"name": name})
@@ -92,7 +91,7 @@ def write_snapshot(run_dir: Path, names: Mapping[str, str], kind: str = "Builtin
 
 
 def manifest_document(operations_bytes: bytes, **changes: Any) -> dict[str, Any]:
-    """A manifest that fits these operation bytes, without snapshots; a change to ``...`` leaves a key out."""
+    """Return a manifest that matches the operations. A value of ``...`` removes a key."""
     document = {
         "config_version": CONFIG_VERSION,
         "created_at": CREATED_AT.isoformat(),
@@ -109,18 +108,18 @@ def manifest_document(operations_bytes: bytes, **changes: Any) -> dict[str, Any]
 
 
 def raw_run(root: Path, operations_bytes: bytes | None, manifest: Mapping[str, Any] | bytes | None = None) -> Path:
-    """A run with exactly these bytes; the manifest fits them unless one is given."""
+    """Write a run with exactly these operations and, by default, a matching manifest."""
     run_dir = root / RUN_ID
     (run_dir / "plan").mkdir(parents=True)
     if operations_bytes is not None:
         (run_dir / OPERATIONS_FILE).write_bytes(operations_bytes)
     if not isinstance(manifest, bytes):
         document = manifest if manifest is not None else manifest_document(operations_bytes or b"")
-        manifest = json.dumps(document).encode()
+        manifest = canonical_json_bytes(document)
     (run_dir / MANIFEST_FILE).write_bytes(manifest)
     return run_dir
 
 
 def line(values: Mapping[str, Any]) -> bytes:
-    """The canonical line of a record, valid or not."""
+    """Encode a record as a canonical line without validating it."""
     return canonical_json_bytes(values) + b"\n"

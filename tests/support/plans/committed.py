@@ -1,4 +1,4 @@
-"""Saved plans with the commit that names them, for the writer's tests."""
+"""Saved plans and their commits, for tests of the writer."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ CREATED_AT = datetime(2026, 11, 29, 18, 0, tzinfo=UTC)
 
 
 def tag(name: str, **fields: Any) -> PlannedOperation:
-    """A create of a tag."""
+    """Return a tag create."""
     return create("BuiltinTag", {"name": name}, {"name": name, **fields})
 
 
 def changed_tag(name: str, destination_id: str, **fields: Any) -> PlannedOperation:
-    """An update of a tag."""
+    """Return a tag update."""
     return update("BuiltinTag", {"name": name}, {"name": name, **fields}, destination_id=destination_id)
 
 
 def deleted_tag(name: str) -> PlannedOperation:
-    """A recorded delete of a tag."""
+    """Return a tag delete."""
     return delete("BuiltinTag", {"name": name})
 
 
 def port(name: str, **fields: Any) -> PlannedOperation:
-    """A create of a kind that is keyed by a constraint alone."""
+    """Return a create of a kind that is keyed only by a uniqueness constraint."""
     return create("LabPortTemplate", {"name": name}, {"name": name, **fields})
 
 
 def in_order(operations: Sequence[PlannedOperation]) -> list[PlannedOperation]:
-    """Operations in the order in which they are stored and applied; tiers follow the given order."""
+    """Assign increasing tiers, so that the operations are applied in the given order."""
     return [operation.model_copy(update={"tier": tier}) for tier, operation in enumerate(operations)]
 
 
@@ -83,7 +83,7 @@ def commit_of(
     ledger_position: int | None = 0,
     **changes: Any,
 ) -> PlanCommit:
-    """The commit of a saved plan, as the committer makes it; ``changes`` overrides fields."""
+    """Return the commit of a saved plan. ``changes`` overrides its fields."""
     from ledger.plan.artifact.reader import parse_artifact
 
     raw = read_raw_artifact(run_dir)

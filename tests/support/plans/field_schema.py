@@ -1,4 +1,4 @@
-"""The sandbox's schema, and kinds for what goes wrong with keys, circles, numbers, moments and secrets."""
+"""The sandbox schema, extended with kinds for edge cases of keys, cycles, numbers, dates and secrets."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ def _key(name: str, attribute_kind: str = "Text", **changes: Any) -> dict[str, A
     return attribute(name, attribute_kind, optional=False, **changes)
 
 
-def _needs(name: str, peer: str, identifier: str, **changes: Any) -> dict[str, Any]:
+def _mandatory(name: str, peer: str, identifier: str, **changes: Any) -> dict[str, Any]:
     return relationship(name, peer, identifier, optional=False, min_count=1, max_count=1, **changes)
 
 
-def _keyed() -> list[dict[str, Any]]:
-    """Kinds by what their key is made of."""
+def _keyed_kinds() -> list[dict[str, Any]]:
+    """Return kinds with different types of key."""
     number_and_flag = [_key("number", "Number"), _key("live", "Boolean"), attribute("notes")]
     return [
-        # the peer of the key is optional at the server, which is what makes a create without it a second object
+        # The key's peer is optional, so a create without it makes a duplicate.
         kind(
             "Room",
             [_key("name"), attribute("notes")],
@@ -35,8 +35,8 @@ def _keyed() -> list[dict[str, Any]]:
     ]
 
 
-def _referring() -> list[dict[str, Any]]:
-    """Kinds by whom they refer to."""
+def _related_kinds() -> list[dict[str, Any]]:
+    """Return kinds with relationships."""
     return [
         kind(
             "Group",
@@ -50,7 +50,7 @@ def _referring() -> list[dict[str, Any]]:
         kind(
             "Cell",
             [_key("name", unique=True)],
-            [_needs("neighbour", "LabCell", "cell__neighbour", direction="outbound")],
+            [_mandatory("neighbour", "LabCell", "cell__neighbour", direction="outbound")],
             hfid=["name__value"],
         ),
         kind(
@@ -67,8 +67,8 @@ def _referring() -> list[dict[str, Any]]:
     ]
 
 
-def _of_generics() -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Two kinds that share names freely, and two that share a serial number that nobody else may have."""
+def _generic_kinds() -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Return two generics and their kinds. Only one of the generics has a uniqueness constraint."""
     shared = [attribute("serial", optional=True, unique=True, inherited=True)]
     nodes = [
         kind("State", [_key("name")], hfid=["name__value"], constraints=[["name__value"]], generics=["LabArea"]),
@@ -89,9 +89,9 @@ def _of_generics() -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
 
 
 def field_schema() -> dict[str, Any]:
-    """The document."""
+    """Return the schema document."""
     document = sandbox_schema()
-    nodes, generics = _of_generics()
-    document["nodes"] += [*_keyed(), *_referring(), *nodes]
+    nodes, generics = _generic_kinds()
+    document["nodes"] += [*_keyed_kinds(), *_related_kinds(), *nodes]
     document["generics"] += generics
     return document

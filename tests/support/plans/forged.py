@@ -1,12 +1,12 @@
-"""Plans that no program of ours would write, committed as if one had: what a hand or another program may bring."""
+"""Committing hand-made plans that the planner would never write."""
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from ledger.events.commit import PlanCommit, commit_id
 from ledger.plan.artifact.checksum import artifact_digest
+from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.harness.real_writer import RealWriter
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, manifest_document, raw_run
 
@@ -15,11 +15,11 @@ FORGED = RUN_ID
 
 
 async def commit_forged(real: RealWriter, operations: bytes, manifest: bytes | None = None, **changes: Any) -> None:
-    """Save these bytes under a manifest that fits them (or exactly this one), and commit what stands there."""
+    """Save and commit raw operations with the given manifest, or with a matching one."""
     document = manifest_document(
         operations, **{"destination_binding": real.binding.model_dump(), "source": "from-netbox", **changes}
     )
-    raw = manifest if manifest is not None else json.dumps(document).encode()
+    raw = manifest if manifest is not None else canonical_json_bytes(document)
     raw_run(real.root / "sync", operations, raw)
     checksum = document["plan_checksum"]
     commit = PlanCommit(

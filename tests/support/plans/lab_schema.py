@@ -8,12 +8,12 @@ from ledger.core.schema import DestinationSchema, parse_schema
 
 
 def attribute(name: str, kind: str = "Text", **more: Any) -> dict[str, Any]:
-    """An attribute as ``/api/schema`` serves it."""
+    """Return an attribute in the format of ``/api/schema``."""
     return {"name": name, "kind": kind, "optional": False, "read_only": False, "unique": False, **more}
 
 
 def relationship(name: str, peer: str, cardinality: str = "one", **more: Any) -> dict[str, Any]:
-    """A relationship as ``/api/schema`` serves it."""
+    """Return a relationship in the format of ``/api/schema``."""
     return {
         "name": name,
         "peer": peer,
@@ -35,7 +35,7 @@ def node(
     constraints: list[list[str]] | None = None,
     inherit_from: list[str] | None = None,
 ) -> dict[str, Any]:
-    """A node kind as ``/api/schema`` serves it."""
+    """Return a node kind in the format of ``/api/schema``."""
     return {
         "namespace": namespace,
         "name": name,
@@ -50,7 +50,7 @@ def node(
 
 
 def lab_document() -> dict[str, Any]:
-    """Sites and racks (one generic above both), devices, VLANs without a human-friendly id, notes without any key."""
+    """Return the schema document. VLANs have no human-friendly id, and notes have no key at all."""
     name = attribute("name", unique=True)
     place_name = attribute("name")
     place = {"namespace": "Lab", "name": "Place", "kind": "LabPlace", "hash": "0" * 32, "attributes": [place_name]}
@@ -111,5 +111,5 @@ def lab_document() -> dict[str, Any]:
 
 
 def lab_schema() -> DestinationSchema:
-    """The same, parsed."""
+    """Return the parsed schema."""
     return parse_schema(lab_document())

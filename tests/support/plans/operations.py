@@ -1,4 +1,4 @@
-"""Planned operations, built so that their ids are right."""
+"""Builders of planned operations with correct ids."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from ledger.plan.format.model import PlannedOperation, RelationshipReference
 
 
 def one(field: str, peer_kind: str, **identity: Any) -> RelationshipReference:
-    """A reference to one peer."""
+    """Return a reference to one peer."""
     return RelationshipReference(field=field, peer_kind=peer_kind, cardinality="one", peers=[identity])
 
 
 def many(field: str, peer_kind: str, *identities: dict[str, Any]) -> RelationshipReference:
-    """A reference to a set of peers."""
+    """Return a reference to a set of peers."""
     return RelationshipReference(field=field, peer_kind=peer_kind, cardinality="many", peers=list(identities))
 
 
 def create(
     kind: str, identity: dict[str, Any], payload: dict[str, Any], *references: RelationshipReference
 ) -> PlannedOperation:
-    """A create."""
+    """Return a create."""
     return PlannedOperation(
         operation_id=operation_id("create", kind, identity),
         action="create",
@@ -40,7 +40,7 @@ def update(
     *references: RelationshipReference,
     destination_id: str | None,
 ) -> PlannedOperation:
-    """An update keyed by a recorded id."""
+    """Return an update."""
     return PlannedOperation(
         operation_id=operation_id("update", kind, identity),
         action="update",
@@ -54,7 +54,7 @@ def update(
 
 
 def delete(kind: str, identity: dict[str, Any]) -> PlannedOperation:
-    """A recorded delete."""
+    """Return a recorded delete."""
     return PlannedOperation(
         operation_id=operation_id("delete", kind, identity), action="delete", kind=kind, identity=identity, tier=0
     )

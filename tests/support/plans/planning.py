@@ -1,4 +1,4 @@
-"""Plans with the real data and with small configurations, against a destination in memory."""
+"""Helpers for planning against an in-memory destination."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ LIBRARY = DATA / "configs" / "devicetype-library.config.yml"
 
 
 class SteppingClock:
-    """Each call is one second later, so that two runs differ in every time that they record."""
+    """A clock that advances one second per call."""
 
     def __init__(self) -> None:
         self._now = datetime(2026, 7, 26, 18, 4, tzinfo=UTC)
@@ -43,21 +43,21 @@ async def plan(loaded: LoadedConfiguration, destination: FakeDestination, root: 
 
 
 def netbox(day: str = "day0") -> LoadedConfiguration:
-    """The configuration of the NetBox demo data on one of its two days."""
+    """Load the NetBox demo configuration for ``day0`` or ``day1``."""
     return load_configuration(NETBOX, source_settings={"directory": f"../netbox-demo-data/{day}"})
 
 
 def library() -> LoadedConfiguration:
-    """The configuration of the device-type library."""
+    """Load the device-type library configuration."""
     return load_configuration(LIBRARY)
 
 
 def edit_config(
     path: Path, folder: Path, edit: Callable[[dict[str, Any]], None], *, day: str = "day0"
 ) -> LoadedConfiguration:
-    """A copy of a real configuration with a change, beside which the real data still lies."""
+    """Load an edited copy of a real configuration that still reads the real data."""
     document = yaml.safe_load(path.read_text())
-    # each entry of its own: YAML anchors make several share one list
+    # Copy deeply, because YAML anchors make entries share lists.
     document["schema_mapping"] = json.loads(json.dumps(document["schema_mapping"]))
     directory = "devicetype-library/day1" if path == LIBRARY else f"netbox-demo-data/{day}"
     document["source"]["settings"]["directory"] = str(DATA / directory)
@@ -68,12 +68,12 @@ def edit_config(
 
 
 def entries(document: Mapping[str, Any], kind: str) -> list[dict[str, Any]]:
-    """The mapping entries of a kind in a configuration document."""
+    """Return the mapping entries of a kind."""
     return [entry for entry in document["schema_mapping"] if entry["name"] == kind]
 
 
 def operations(run: PlannedRun) -> tuple[PlannedOperation, ...]:
-    """The operations of a plan as stored."""
+    """Return the stored operations of a plan."""
     return tuple(load_plan_artifact(run.run_dir).operations)
 
 
@@ -85,7 +85,7 @@ def write_config(
     name: str = "small",
     **keys: Any,
 ) -> LoadedConfiguration:
-    """A configuration of one's own: rows per endpoint and mapping entries."""
+    """Write source rows and a configuration for them, and load it."""
     data = folder / "rows"
     data.mkdir(parents=True, exist_ok=True)
     for endpoint, items in rows.items():
@@ -106,11 +106,11 @@ def write_config(
 def entry(
     kind: str, endpoint: str, identifiers: Sequence[str], *fields: Mapping[str, Any], **keys: Any
 ) -> dict[str, Any]:
-    """One mapping entry."""
+    """Return a mapping entry."""
     return {"name": kind, "mapping": endpoint, "identifiers": list(identifiers), "fields": list(fields), **keys}
 
 
 def mapped(name: str, path: str | None = None, reference: str | None = None) -> dict[str, Any]:
-    """One field with a mapping."""
+    """Return a field mapping."""
     field = {"name": name, "mapping": path or name}
     return field if reference is None else {**field, "reference": reference}

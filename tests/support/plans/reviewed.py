@@ -1,4 +1,4 @@
-"""A saved plan with something of everything, and how a review shows it."""
+"""A sample plan and a renderer for review tests."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from typing import Any
 
 from rich.console import Console
 
+from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.coverage import Difference, MappingEntry
-from ledger.review import read_saved_plan, render_review
+from ledger.review.render import render_review
 from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import create, operation, pair, ref, save_plan, update
 
 
 def render_text(run_dir: Path, *, colour: bool = False, width: int = 200, **options: Any) -> str:
-    """What a terminal shows of a plan."""
+    """Return the terminal output of a review."""
     out = io.StringIO()
     console = Console(file=out, width=width, force_terminal=colour, color_system="truecolor" if colour else None)
     render_review(read_saved_plan(run_dir), console, **options)
@@ -23,7 +24,7 @@ def render_text(run_dir: Path, *, colour: bool = False, width: int = 200, **opti
 
 
 def save_sample_plan(run_dir: Path, **manifest: Any) -> Path:
-    """Three creates, two updates, two recorded deletes, a skip, forty unchanged."""
+    """Save a plan with 3 creates, 2 updates, 2 deletes, 1 skip and 40 unchanged resources."""
     site = pair("LocationSite", name="dc1")
     operations = [
         create("BuiltinTag", {"name": "prod"}, {"description": "Production"}),

@@ -1,4 +1,4 @@
-"""A small schema document in the shape of ``GET /api/schema``, with the cases that a destination makes difficult."""
+"""A small schema document for the sandbox, in the format of ``GET /api/schema``."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Any
 
 
 def attribute(name: str, kind: str = "Text", **changes: Any) -> dict[str, Any]:
-    """One attribute, optional unless said otherwise."""
-    facts: dict[str, Any] = {
+    """Return an attribute, optional by default."""
+    defaults: dict[str, Any] = {
         "name": name,
         "kind": kind,
         "optional": True,
@@ -25,12 +25,12 @@ def attribute(name: str, kind: str = "Text", **changes: Any) -> dict[str, Any]:
         "branch": "aware",
         "state": "present",
     }
-    return {**facts, **changes}
+    return {**defaults, **changes}
 
 
 def relationship(name: str, peer: str, identifier: str, **changes: Any) -> dict[str, Any]:
-    """One relationship, optional and single unless said otherwise."""
-    facts: dict[str, Any] = {
+    """Return a relationship, optional and of cardinality one by default."""
+    defaults: dict[str, Any] = {
         "name": name,
         "peer": peer,
         "identifier": identifier,
@@ -47,7 +47,7 @@ def relationship(name: str, peer: str, identifier: str, **changes: Any) -> dict[
         "branch": "aware",
         "state": "present",
     }
-    return {**facts, **changes}
+    return {**defaults, **changes}
 
 
 def kind(
@@ -59,7 +59,7 @@ def kind(
     constraints: list[list[str]] | None = None,
     generics: list[str] | None = None,
 ) -> dict[str, Any]:
-    """One node kind of the namespace Lab."""
+    """Return a node kind in the Lab namespace."""
     return {
         "kind": f"Lab{name}",
         "namespace": "Lab",
@@ -79,9 +79,9 @@ def kind(
 
 
 def _generic(name: str, attributes: list[dict[str, Any]], used_by: list[str], **changes: Any) -> dict[str, Any]:
-    made = kind(name, attributes)
-    del made["inherit_from"]
-    return {**made, "used_by": used_by, **changes}
+    definition = kind(name, attributes)
+    del definition["inherit_from"]
+    return {**definition, "used_by": used_by, **changes}
 
 
 def _many(name: str, peer: str, identifier: str, **changes: Any) -> dict[str, Any]:
@@ -147,7 +147,7 @@ def _device() -> dict[str, Any]:
 
 
 def _rack(name: str) -> dict[str, Any]:
-    """Two kinds of one generic, keyed by site and name, which the generic makes unique across both."""
+    """Return a kind that inherits a unique site and name from LabPlace."""
     relationships = [_mandatory("site", "LabSite", "site__rack")]
     return kind(
         name,
@@ -160,7 +160,7 @@ def _rack(name: str) -> dict[str, Any]:
 
 
 def sandbox_schema() -> dict[str, Any]:
-    """The document. Kinds: Tag, Site, Device, Port (constraint alone), Log (no key), Rack and Cabinet (of Place)."""
+    """Return the schema document. Port is keyed only by a constraint, and Log has no key."""
     place = _generic(
         "Place",
         [attribute("name", optional=False)],

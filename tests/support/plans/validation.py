@@ -1,4 +1,4 @@
-"""Operations, small schemas and saved plans for the tests of the plan's rules."""
+"""Builders of operations, schemas and saved plans for validation and review tests."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ RUN_ID = "20261129T1804-9f3ac210"
 
 
 def real_schema() -> DestinationSchema:
-    """The schema of the real inventories."""
+    """Return the schema of the real inventories."""
     return parse_schema(json.loads((DATA / "schema-api.json").read_bytes()))
 
 
 def ref(field: str, peer_kind: str, *peers: dict[str, Any], many: bool = False) -> RelationshipReference:
-    """A relationship reference; of cardinality one unless ``many``."""
+    """Return a relationship reference, of cardinality one unless ``many`` is set."""
     cardinality: Any = "many" if many else "one"
     return RelationshipReference(field=field, peer_kind=peer_kind, cardinality=cardinality, peers=list(peers))
 
 
 def pair(peer_kind: str, **identity: Any) -> dict[str, Any]:
-    """A reference as it stands in an identity."""
+    """Return a reference in the form used inside an identity."""
     return {"identity": identity, "peer_kind": peer_kind}
 
 
@@ -47,7 +47,7 @@ def operation(
     tier: int = 0,
     destination_id: str | None = None,
 ) -> PlannedOperation:
-    """A valid operation: identity components that are no references are put into the payload."""
+    """Return a valid operation, copying identity attributes into the payload."""
     fields = {reference.field for reference in references}
     own = {name: value for name, value in identity.items() if name not in fields}
     return PlannedOperation(
@@ -63,12 +63,12 @@ def operation(
 
 
 def create(kind: str, identity: dict[str, Any], payload: dict[str, Any] | None = None, *references: Any) -> Any:
-    """A create."""
+    """Return a create."""
     return operation("create", kind, identity, payload, references)
 
 
 def update(kind: str, identity: dict[str, Any], payload: dict[str, Any] | None = None, *references: Any) -> Any:
-    """An update keyed by a recorded id."""
+    """Return an update."""
     return operation("update", kind, identity, payload, references)
 
 
@@ -82,7 +82,7 @@ def kind(
     inherit_from: tuple[str, ...] = (),
     is_node: bool = True,
 ) -> Kind:
-    """A kind from schema paths."""
+    """Return a kind whose keys are given as schema paths."""
     by_name = {item.name: item for item in relationships}
 
     def paths(group: Iterable[str]) -> tuple[KeyPath, ...]:
@@ -100,12 +100,12 @@ def kind(
 
 
 def schema(*kinds: Kind) -> DestinationSchema:
-    """A schema of these kinds."""
+    """Return a schema of these kinds."""
     return DestinationSchema(kinds={item.kind: item for item in kinds})
 
 
 def coverage_line(action: Any, kind: str, identity: dict[str, Any], *, tier: int = 0, **fields: Any) -> CoverageLine:
-    """A valid coverage line; the operation id and a destination id are filled in where the action has them."""
+    """Return a valid coverage line, filling in the ids that its action requires."""
     operations = {"create": "create", "update": "update", "remove": "delete"}
     if action in operations:
         fields.setdefault("operation_id", operation_id(operations[action], kind, identity))
@@ -122,14 +122,14 @@ def save_plan(
     coverage: Sequence[CoverageLine] | None = None,
     **manifest: Any,
 ) -> Path:
-    """Write an artifact as the format says, with a right checksum; ``manifest`` overrides its keys."""
+    """Write a plan with a valid checksum. ``manifest`` overrides manifest keys."""
     plan = run_dir / "plan"
     plan.mkdir(parents=True)
     ordered = sorted(operations, key=lambda item: (item.tier, item.operation_id))
     data = b"".join(item.line() for item in ordered)
     document: dict[str, Any] = {
         "format_version": 3,
-        "run_id": RUN_ID,
+        "run_id": run_dir.name,
         "created_at": "2026-11-29T18:04:11.512034+00:00",
         "config_version": "5f2c9b1e7a4d3c8f",
         "source": "from-netbox-demo",
@@ -139,9 +139,9 @@ def save_plan(
         "destination_binding": DestinationBinding(url="http://infrahub.example:8000", branch="main").model_dump(),
     }
     if coverage is not None:
-        account = b"".join(encode_coverage(coverage))
-        (plan / "coverage.jsonl").write_bytes(account)
-        document["coverage"] = {"counts": count_by_action(coverage), "digest": hashlib.sha256(account).hexdigest()}
+        encoded = b"".join(encode_coverage(coverage))
+        (plan / "coverage.jsonl").write_bytes(encoded)
+        document["coverage"] = {"counts": count_by_action(coverage), "digest": hashlib.sha256(encoded).hexdigest()}
     document |= manifest
     document.setdefault("plan_checksum", plan_checksum(document, data))
     (plan / "operations.jsonl").write_bytes(data)

@@ -1,4 +1,4 @@
-"""Shared by the tests of the plan format."""
+"""Fixtures for the plan tests."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ from ledger.plan.storage.snapshot_process import digest_in_process
 
 
 @pytest.fixture
-def snapshots_read_here(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For tests that verify hundreds of times: snapshots are read without a process of their own, which costs most."""
+def in_process_digests(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Digest snapshots without a subprocess, for tests that verify hundreds of times."""
     monkeypatch.setattr(verify, "digest_in_subprocess", lambda paths: [digest_in_process(path) for path in paths])

@@ -1,4 +1,4 @@
-"""What the plan package offers, and what loading a part of it costs."""
+"""The public API of ``ledger.plan``."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PUBLIC = {
 
 
 @pytest.mark.rules("A80", "A3")
-def test_the_public_names_are_those_of_the_specification() -> None:
+def test_exports_match_specification() -> None:
     assert set(ledger.plan.__all__) == PUBLIC
     assert all(getattr(ledger.plan, name).__name__ == name for name in PUBLIC)
     assert ledger.plan.VerificationFailure is verify.VerificationFailure
@@ -29,7 +29,7 @@ def test_the_public_names_are_those_of_the_specification() -> None:
 
 
 @pytest.mark.rules("A81", "A82", "A84")
-def test_reading_and_verifying_take_what_the_specification_says() -> None:
+def test_verify_plan_signature_matches_specification() -> None:
     assert verify.verify_plan.__kwdefaults__ == {"write_surface_missing_on": None}
     arguments = verify.verify_plan.__code__.co_varnames[: verify.verify_plan.__code__.co_kwonlyargcount]
     assert arguments == ("artifact", "run_id", "config_version", "write_surface_missing_on")
@@ -42,26 +42,23 @@ def test_the_format_loads_without_parquet_and_terminal_libraries() -> None:
         "import sys, ledger.plan.artifact.reader, ledger.plan.artifact.verify, ledger.plan.artifact.writer\n"
         "print([name for name in ('pyarrow', 'rich', 'infrahub_sdk', 'asyncpg', 'diffsync') if name in sys.modules])"
     )
-    found = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
 
-    assert found.stdout.strip() == "[]"
+    assert process.stdout.strip() == "[]"
 
 
 @pytest.mark.rules("G11")
-def test_g11_every_refusal_of_a_plan_has_a_sentence_and_a_base() -> None:
-    classes = [
-        found for found in vars(errors).values() if isinstance(found, type) and found.__module__ == errors.__name__
-    ]
+def test_g11_plan_errors_have_unique_codes_and_descriptions() -> None:
+    classes = [cls for cls in vars(errors).values() if isinstance(cls, type) and cls.__module__ == errors.__name__]
 
-    assert len({found.__name__ for found in classes}) == len(classes) > 30
-    for found in classes:
-        assert found.__doc__
-        assert issubclass(found, PlanArtifactError) or found is errors.PlanVerificationError
+    assert len({cls.code for cls in classes if issubclass(cls, PlanArtifactError)}) == len(classes) > 20
+    for cls in classes:
+        assert cls.__doc__
+        assert issubclass(cls, PlanArtifactError)
 
 
 @pytest.mark.rules("A88", "A89", "A90", "A92")
-def test_the_format_says_nothing_about_retention_paging_or_volume() -> None:
-    """What the specification leaves open stays open: no field of ours stands for it, growth is by version and key."""
+def test_manifest_has_no_retention_or_paging_fields() -> None:
     assert set(model.PlanManifest.model_fields) == {
         "format_version", "run_id", "created_at", "config_version", "source_snapshot", "operations_count",
         "delete_operations_computed", "plan_checksum", "destination_binding", "source", "coverage", "config_id",
@@ -81,6 +78,6 @@ def test_no_field_groups_operations_into_write_units() -> None:
 @pytest.mark.parametrize(
     "value", ["x" * 10**6, "\x1b[31m", "a\nb", 10**600, [1] * 1000, {"a": 1}, None, 1.5, True, b"x"]
 )
-def test_a_shown_value_is_short_and_on_one_line(value: object) -> None:
+def test_short_repr_is_bounded_and_printable(value: object) -> None:
     assert len(short_repr(value)) <= 80
     assert short_repr(value).isprintable()

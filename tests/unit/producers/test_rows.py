@@ -229,7 +229,7 @@ async def test_ff07_a_create_that_lands_on_another_object_is_refused_and_can_be_
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, destination, tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"] * 2
-    assert "fqdn does not count there" in str(caught.value)
+    assert "not part of the key: fqdn" in str(caught.value)
     run = await plan(loaded, destination, tmp_path, continue_on_error=True)
     assert run.counts == {"create": 1, "update": 0, "remove": 1, "skip": 3, "none": 0}
 

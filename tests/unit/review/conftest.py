@@ -1,4 +1,4 @@
-"""A saved plan that has something of everything."""
+"""Fixtures for the review tests."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ from tests.support.plans.validation import RUN_ID
 
 @pytest.fixture
 def run_dir(tmp_path: Path) -> Path:
-    """The run directory of it."""
+    """Return the run directory of a plan with all five actions."""
     return save_sample_plan(tmp_path / RUN_ID)

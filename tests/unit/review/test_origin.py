@@ -1,4 +1,4 @@
-"""What a review says of where a plan comes from, and of what other sources wrote."""
+"""Reviews show the inputs of a plan and the writes of other sources."""
 
 from __future__ import annotations
 
@@ -10,15 +10,11 @@ import pytest
 
 from ledger.core.errors import Finding
 from ledger.events.catalog import Overlap
+from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.canonical import object_key
-from ledger.review import (
-    EndpointCount,
-    LastWriter,
-    PlanOrigin,
-    ReviewContext,
-    build_review_document,
-    read_saved_plan,
-)
+from ledger.review.context import LastWriter, ReviewContext
+from ledger.review.document import build_review_document
+from ledger.review.origin import EndpointCount, PlanOrigin
 from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import (
     DESTINATION_ID,
@@ -27,11 +23,11 @@ from tests.support.plans.validation import (
 DEPTHS = [False, True]
 
 
-def test_deletes_are_grouped_by_the_source_that_wrote_the_object_last(run_dir: Path) -> None:
-    told = ReviewContext(
+def test_deletes_are_grouped_by_last_writer(run_dir: Path) -> None:
+    context = ReviewContext(
         last_writers={object_key("IpamASN", {"asn": 65001}): LastWriter("from-ipam", "20260101T0000-1", 7)}
     )
-    text = render_text(run_dir, ledger=told, detail=True)
+    text = render_text(run_dir, ledger=context, detail=True)
     block = [row.strip() for row in text[text.index("Deletes (2)") :].splitlines()]
     assert [row for row in block if row.startswith(("- ", "last written", "never written"))] == [
         "last written by from-ipam",
@@ -39,13 +35,13 @@ def test_deletes_are_grouped_by_the_source_that_wrote_the_object_last(run_dir: P
         "never written through this ledger",
         f'- BuiltinTag(name="old")  id {DESTINATION_ID}',
     ]
-    document = build_review_document(read_saved_plan(run_dir), ledger=told)
+    document = build_review_document(read_saved_plan(run_dir), ledger=context)
     deletes = [item for item in document["resources"] if item["action"] == "remove"]
     assert sorted(str(item["last_writer"]) for item in deletes) == ["None", "from-ipam"]
     assert {"run_id": "20260101T0000-1", "position": 7} in [item["last_write"] for item in deletes]
 
 
-def test_deletes_of_objects_of_other_sources_are_counted_by_kind_unless_all_is_asked_for(run_dir: Path) -> None:
+def test_summary_only_counts_deletes_of_other_sources(run_dir: Path) -> None:
     def block(source: str) -> list[str]:
         writers = {object_key("IpamASN", {"asn": 65001}): LastWriter(source, "20260101T0000-1", 7)}
         text = render_text(run_dir, ledger=ReviewContext(last_writers=writers))
@@ -58,9 +54,7 @@ def test_deletes_of_objects_of_other_sources_are_counted_by_kind_unless_all_is_a
     ]
 
 
-class TestWritersOfWhatAPlanWrites:
-    """Two sources that fight for one object must be seen before an apply."""
-
+class TestOtherWriters:
     OTHERS = LastWriter("from-ipam", "20260101T0000-00000001", 1234)
     WRITERS: ClassVar = {
         object_key("DcimDevice", {"name": "sw1"}): OTHERS,
@@ -69,35 +63,37 @@ class TestWritersOfWhatAPlanWrites:
         object_key("DcimPlatform", {"name": "p1"}): OTHERS,
     }
 
-    def test_a_summary_counts_them_by_source_and_marks_each(self, run_dir: Path) -> None:
+    def test_summary_counts_and_marks_other_writers(self, run_dir: Path) -> None:
         text = render_text(run_dir, ledger=ReviewContext(last_writers=self.WRITERS))
-        assert "1 update changes an object that another source wrote last: from-ipam 1\n" in text
-        assert "1 create is of an object that another source wrote last: from-ipam 1\n" in text
+        assert "1 update affects an object that another source wrote last: from-ipam 1\n" in text
+        assert "1 create affects an object that another source wrote last: from-ipam 1\n" in text
         marked = [row for row in text.splitlines() if "last written by" in row]
         assert [row.split()[:2] for row in marked] == [["+", 'name="prod"'], ["~", 'name="sw1"']]
         assert all(row.endswith("  last written by from-ipam") for row in marked)
 
-    def test_the_detail_names_the_run_and_where_it_stands(self, run_dir: Path) -> None:
+    def test_detail_shows_run_and_position(self, run_dir: Path) -> None:
         rows = render_text(run_dir, detail=True, ledger=ReviewContext(last_writers=self.WRITERS)).splitlines()
-        told = "last written by from-ipam, run 20260101T0000-00000001, position 1,234"
-        assert [index for index, row in enumerate(rows) if row.strip() == told] == [
+        expected = "last written by from-ipam, run 20260101T0000-00000001, position 1,234"
+        assert [index for index, row in enumerate(rows) if row.strip() == expected] == [
             next(index for index, row in enumerate(rows) if row.strip().startswith(sign)) + 1
             for sign in ('+ name="prod"', '~ name="sw1"')
         ]
 
-    def test_nothing_is_said_without_a_ledger_or_of_the_plans_own_source(self, run_dir: Path) -> None:
+    def test_no_notice_without_other_writer(self, run_dir: Path) -> None:
         own = {key: LastWriter("from-netbox-demo", "20260101T0000-00000002", 99) for key in self.WRITERS}
-        for told in (ReviewContext(), ReviewContext(last_writers={}), ReviewContext(last_writers=own)):
+        for context in (ReviewContext(), ReviewContext(last_writers={}), ReviewContext(last_writers=own)):
             for detail in DEPTHS:
-                assert "another source" not in render_text(run_dir, ledger=told, detail=detail)
-                assert "last written by from-ipam" not in render_text(run_dir, ledger=told, detail=detail)
+                assert "another source" not in render_text(run_dir, ledger=context, detail=detail)
+                assert "last written by from-ipam" not in render_text(run_dir, ledger=context, detail=detail)
 
-    def test_a_document_has_the_writer_of_everything_that_has_an_operation(self, run_dir: Path) -> None:
-        found = build_review_document(read_saved_plan(run_dir), ledger=ReviewContext(last_writers=self.WRITERS))[
+    def test_document_has_last_writer_per_operation(self, run_dir: Path) -> None:
+        resources = build_review_document(read_saved_plan(run_dir), ledger=ReviewContext(last_writers=self.WRITERS))[
             "resources"
         ]
-        told = {str(item["identity"].get("name")): item["last_writer"] for item in found if "last_writer" in item}
-        assert told == {
+        writers = {
+            str(item["identity"].get("name")): item["last_writer"] for item in resources if "last_writer" in item
+        }
+        assert writers == {
             "prod": "from-ipam",
             "staging": None,
             "r1": None,
@@ -106,13 +102,11 @@ class TestWritersOfWhatAPlanWrites:
             "old": None,
             "None": None,
         }
-        silent = build_review_document(read_saved_plan(run_dir))["resources"]
-        assert not any("last_writer" in item for item in silent)
+        without_ledger = build_review_document(read_saved_plan(run_dir))["resources"]
+        assert not any("last_writer" in item for item in without_ledger)
 
 
 class TestOrigin:
-    """What was planned: two plans of two days must not look alike."""
-
     ORIGIN = PlanOrigin(
         configuration="/etc/sync/netbox.yml",
         location="/data/day0",
@@ -122,7 +116,7 @@ class TestOrigin:
 
     @pytest.mark.parametrize("detail", DEPTHS)
     @pytest.mark.rules("G12")
-    def test_g12_file_place_and_overrides_are_shown_and_no_secret_among_them(self, run_dir: Path, detail: bool) -> None:
+    def test_g12_origin_is_shown_without_secrets(self, run_dir: Path, detail: bool) -> None:
         text = render_text(run_dir, detail=detail, origin=self.ORIGIN)
         rows = [" ".join(row.split()) for row in text.splitlines()]
         assert "file /etc/sync/netbox.yml" in rows
@@ -135,12 +129,12 @@ class TestOrigin:
         assert document["origin"]["source_settings"]["directory"] == "day0"
         assert "hunter2" not in text + json.dumps(document)
 
-    def test_a_plan_that_was_made_elsewhere_says_so(self, run_dir: Path) -> None:
-        assert "not recorded: there is no run.json beside this plan" in render_text(run_dir, origin=PlanOrigin())
+    def test_missing_origin_is_noted(self, run_dir: Path) -> None:
+        assert "not recorded (no run.json)" in render_text(run_dir, origin=PlanOrigin())
 
-    def test_rows_that_filters_left_out_are_counted_by_endpoint(self, run_dir: Path) -> None:
+    def test_filtered_rows_are_counted_by_endpoint(self, run_dir: Path) -> None:
         text = render_text(run_dir, origin=self.ORIGIN)
-        block = text[text.index("Rows of the source left out by filters (14)") :].splitlines()
+        block = text[text.index("Source rows excluded by filters (14)") :].splitlines()
         assert [row.strip() for row in block[1:4]] == [
             "13 of 63 rows of dcim.devices",
             "1 of 1,200 rows of x",
@@ -157,7 +151,7 @@ class TestOrigin:
         }
 
 
-def test_what_other_sources_wrote_since_is_shown(run_dir: Path) -> None:
+def test_overlaps_are_shown(run_dir: Path) -> None:
     overlap = Overlap(
         kind="DcimDevice",
         identity={"name": "sw1"},
@@ -176,13 +170,13 @@ def test_what_other_sources_wrote_since_is_shown(run_dir: Path) -> None:
     assert render_text(run_dir, ledger=ReviewContext(overlaps=[overlap]), kind="BuiltinTag").count("from-ipam") == 0
 
 
-def test_a_plan_that_the_gate_would_call_stale_says_so_above_everything_else(run_dir: Path) -> None:
+def test_stale_plan_is_flagged(run_dir: Path) -> None:
     finding = Finding(
         name="StalePlanError", checked="the plan", expected="the newest", found="one at position 9", next_action="plan"
     )
-    told = ReviewContext(stale=[finding])
-    text = render_text(run_dir, ledger=told)
+    context = ReviewContext(stale=[finding])
+    text = render_text(run_dir, ledger=context)
     assert "This plan is stale: `apply` refuses it (exit code 6)" in text
     assert "one at position 9" in text
     assert "stale" not in render_text(run_dir)
-    assert build_review_document(read_saved_plan(run_dir), ledger=told)["stale"] == [finding.model_dump()]
+    assert build_review_document(read_saved_plan(run_dir), ledger=context)["stale"] == [finding.model_dump()]

@@ -1,21 +1,18 @@
-"""Reviewing a saved plan: two depths, five counts, nothing written, nothing leaked (A85, C38, C39, C49, H11 to H22)."""
+"""The terminal and JSON forms of a review."""
 
 from __future__ import annotations
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
 
+from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.coverage import Difference
 from ledger.plan.format.errors import PlanArtifactAbsentError, UnrecognisedPlanFormatError
 from ledger.plan.format.model import PlannedOperation
-from ledger.review import (
-    build_review_document,
-    read_saved_plan,
-)
-from scripts.paths import ROOT
+from ledger.review.document import build_review_document
+from tests.support.plans.artifacts import golden_copy
 from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import (
     DESTINATION_ID,
@@ -43,11 +40,11 @@ def test_the_last_line_is_always_the_five_counts(run_dir: Path, detail: bool) ->
 
 @pytest.mark.rules("H20")
 @pytest.mark.parametrize("detail", DEPTHS)
-def test_the_header_says_what_for_which_destination_under_which_checksum(run_dir: Path, detail: bool) -> None:
+def test_header_shows_source_destination_and_checksum(run_dir: Path, detail: bool) -> None:
     text = render_text(run_dir, detail=detail)
     checksum = json.loads((run_dir / "plan/manifest.json").read_bytes())["plan_checksum"]
-    for wanted in ("from-netbox-demo", "http://infrahub.example:8000 [main]", RUN_ID, "5f2c9b1e7a4d3c8f", checksum):
-        assert wanted in text
+    for expected in ("from-netbox-demo", "http://infrahub.example:8000 [main]", RUN_ID, "5f2c9b1e7a4d3c8f", checksum):
+        assert expected in text
     assert "7 in 2 tiers" in text
 
 
@@ -78,10 +75,10 @@ def test_the_summary_lists_operations_and_skips_and_counts_the_unchanged(run_dir
 
 
 @pytest.mark.rules("H11", "H15", "H16", "H17", "H18", "H21")
-def test_the_detail_shows_observed_and_desired_of_each_field_and_every_resource(run_dir: Path) -> None:
+def test_detail_shows_every_resource_and_change(run_dir: Path) -> None:
     text = render_text(run_dir, detail=True)
     assert text.count("= name=") == 40
-    for wanted in (
+    for expected in (
         "mtu: 9000 → 0",
         'description: "" → null',
         'site: LocationSite(name="dc0") → LocationSite(name="dc1")',
@@ -91,7 +88,7 @@ def test_the_detail_shows_observed_and_desired_of_each_field_and_every_resource(
         'description: "Production"',
         "from mapping entry 12 (dcim.devices) where name is_not_empty, through jsonl → infrahub",
     ):
-        assert wanted in text
+        assert expected in text
     lines = [row.strip() for row in text.splitlines()]
     assert lines.index("- b") + 1 == lines.index("+ B")
 
@@ -103,7 +100,7 @@ def test_references_are_shown_by_kind_and_identity(run_dir: Path) -> None:
 
 @pytest.mark.rules("C35", "C36", "P145")
 @pytest.mark.parametrize("detail", DEPTHS)
-def test_deletes_have_a_block_of_their_own_and_say_that_nothing_executes_them(run_dir: Path, detail: bool) -> None:
+def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None:
     text = render_text(run_dir, detail=detail)
     assert "Deletes (2): recorded, not executed" in text
     block = text[text.index("Deletes (2)") :]
@@ -127,24 +124,24 @@ def test_recorded_deletes_are_not_counted_as_something_to_write(run_dir: Path, t
 
 
 @pytest.mark.parametrize("width", [40, 80, 200])
-def test_no_line_ends_with_blanks_however_often_it_is_wrapped(run_dir: Path, width: int) -> None:
+def test_lines_have_no_trailing_whitespace(run_dir: Path, width: int) -> None:
     for options in ({"detail": True}, {"detail": False}, {"kind": "Nope"}):
         assert [row for row in render_text(run_dir, width=width, **options).splitlines() if row != row.rstrip()] == []
 
 
 @pytest.mark.rules("C37", "C38", "C39")
 @pytest.mark.parametrize("detail", DEPTHS)
-def test_deletes_that_were_not_computed_are_said_in_words_at_both_depths(tmp_path: Path, detail: bool) -> None:
-    words = "Deletes were not computed"
-    assert words in render_text(save_plan(tmp_path / "a", [], delete_operations_computed=False), detail=detail)
+def test_uncomputed_deletes_are_noted(tmp_path: Path, detail: bool) -> None:
+    note = "Deletes were not computed"
+    assert note in render_text(save_plan(tmp_path / "a", [], delete_operations_computed=False), detail=detail)
     computed = render_text(save_plan(tmp_path / "b", []), detail=detail)
-    assert words not in computed
+    assert note not in computed
     assert "Deletes were computed: no object exists only at the destination." in computed
 
 
 @pytest.mark.rules("H11", "H12")
 @pytest.mark.parametrize("detail", DEPTHS)
-def test_a_plan_without_coverage_says_so_and_still_counts_five(tmp_path: Path, detail: bool) -> None:
+def test_missing_coverage_is_noted(tmp_path: Path, detail: bool) -> None:
     plain = save_plan(tmp_path / "a", [update("BuiltinTag", {"name": "a"}, {"description": "x"})])
     text = render_text(plain, detail=detail)
     assert "Coverage not recorded" in text
@@ -156,14 +153,14 @@ def test_a_plan_without_coverage_says_so_and_still_counts_five(tmp_path: Path, d
 
 
 @pytest.mark.rules("H30", "H31")
-def test_an_empty_plan_says_that_there_is_nothing_to_write(tmp_path: Path) -> None:
+def test_empty_plan_has_nothing_to_write(tmp_path: Path) -> None:
     text = render_text(save_plan(tmp_path / "a", [], [line("none", "BuiltinTag", {"name": "a"})]))
     assert "Nothing to write" in text
     assert text.splitlines()[-1] == "0 create · 0 update · 0 remove · 0 skip · 1 none"
 
 
 @pytest.mark.rules("H22")
-def test_signs_stand_beside_every_colour(run_dir: Path) -> None:
+def test_actions_have_signs_without_colour(run_dir: Path) -> None:
     plain, coloured = render_text(run_dir, detail=True), render_text(run_dir, detail=True, colour=True)
     assert "\x1b[" in coloured
     assert "\x1b[" not in plain
@@ -171,7 +168,7 @@ def test_signs_stand_beside_every_colour(run_dir: Path) -> None:
         assert any(row.strip().startswith(f"{sign} ") for row in plain.splitlines())
 
 
-def test_a_long_list_is_cut_in_the_summary_and_the_cut_is_said(tmp_path: Path) -> None:
+def test_summary_truncates_long_lists(tmp_path: Path) -> None:
     many = [create("BuiltinTag", {"name": f"tag-{number}"}) for number in range(25)]
     many += [operation("delete", "BuiltinTag", {"name": f"gone-{number}"}) for number in range(25)]
     plan = save_plan(tmp_path / "a", many)
@@ -183,26 +180,26 @@ def test_a_long_list_is_cut_in_the_summary_and_the_cut_is_said(tmp_path: Path) -
 
 
 @pytest.mark.rules("A2", "H16", "G12")
-def test_what_an_update_sends_besides_its_differences_is_shown_too(tmp_path: Path) -> None:
+def test_update_shows_other_sent_fields(tmp_path: Path) -> None:
     sent = {"description": "new", "mtu": 9216, "api_token": "hunter2", "comments": "x" * 500}
     planned = update("B", {"name": "b"}, sent, ref("tags", "BuiltinTag", {"name": "t"}, many=True))
-    told = {"description": Difference(observed="old", desired="new")}
-    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=told)])
+    differences = {"description": Difference(observed="old", desired="new")}
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
     text = render_text(plan, detail=True)
-    told_besides = " ".join(text[text.index("also sent") :].split())
-    assert told_besides.startswith('also sent: api_token=(sensitive), comments="xxx')
-    assert 'mtu=9216, tags=[BuiltinTag(name="t")]' in told_besides
+    also_sent = " ".join(text[text.index("also sent") :].split())
+    assert also_sent.startswith('also sent: api_token=(sensitive), comments="xxx')
+    assert 'mtu=9216, tags=[BuiltinTag(name="t")]' in also_sent
     (resource,) = build_review_document(read_saved_plan(plan))["resources"]
     assert resource["also_sent"].keys() == {"api_token", "comments", "mtu", "tags"}
     assert resource["also_sent"]["mtu"] == 9216
     assert "hunter2" not in text + json.dumps(resource)
 
 
-def test_one_kind_alone_can_be_shown(run_dir: Path) -> None:
+def test_kind_filter(run_dir: Path) -> None:
     text = render_text(run_dir, kind="DcimDevice")
     assert 'name="sw1"' in text
     assert 'name="prod"' not in text
-    assert "Shown: DcimDevice alone (0 create · 1 update · 0 remove · 1 skip · 0 none)" in text
+    assert "Showing only DcimDevice (0 create · 1 update · 0 remove · 1 skip · 0 none)" in text
     assert "No resource of kind Nope" in render_text(run_dir, kind="Nope")
     assert {
         item["kind"] for item in build_review_document(read_saved_plan(run_dir), kind="DcimDevice")["resources"]
@@ -211,13 +208,13 @@ def test_one_kind_alone_can_be_shown(run_dir: Path) -> None:
 
 class TestProblems:
     @pytest.mark.rules("A67", "C30")
-    def test_a_wrong_checksum_is_named_above_the_plan(self, tmp_path: Path) -> None:
+    def test_wrong_checksum_is_reported(self, tmp_path: Path) -> None:
         text = render_text(save_plan(tmp_path / "a", [], plan_checksum="0" * 64))
         assert "This plan will be refused" in text
         assert "the plan checksum" in text
         assert not build_review_document(read_saved_plan(tmp_path / "a"))["plan"]["applicable"]
 
-    def test_a_changed_or_missing_account_is_named_and_the_operations_are_still_shown(self, run_dir: Path) -> None:
+    def test_damaged_coverage_still_shows_operations(self, run_dir: Path) -> None:
         path = run_dir / "plan/coverage.jsonl"
         original = path.read_bytes()
         lines = original.splitlines(keepends=True)
@@ -232,17 +229,17 @@ class TestProblems:
         path.unlink()
         assert "no such file" in " ".join(render_text(run_dir).split())
 
-    def test_an_account_that_the_manifest_does_not_know_is_not_believed(self, tmp_path: Path) -> None:
+    def test_unlisted_coverage_is_ignored(self, tmp_path: Path) -> None:
         plan = save_plan(tmp_path / "a", [create("A", {"name": "a"})])
         (plan / "plan/coverage.jsonl").write_bytes(line("skip", "A", {"name": "b"}, reason="x").line())
         text = render_text(plan)
-        assert "a file that nothing vouches for" in text
+        assert "a file that is not listed in" in " ".join(text.split())
         assert text.splitlines()[-1] == "1 create · 0 update · 0 remove · 0 skip · 0 none"
 
 
 class TestFormats:
     @pytest.mark.rules("P108", "A65")
-    def test_format_2_can_be_reviewed_and_says_that_it_cannot_be_applied(self, tmp_path: Path) -> None:
+    def test_format_2_is_review_only(self, tmp_path: Path) -> None:
         keyless = update("BuiltinTag", {"name": "a"}).model_copy(update={"destination_id": None})
         plan = save_plan(tmp_path / "a", [keyless], format_version=2, destination_binding=None)
         manifest = json.loads((plan / "plan/manifest.json").read_bytes())
@@ -261,17 +258,17 @@ class TestFormats:
     @pytest.mark.rules("A80", "A81", "A85")
     @pytest.mark.parametrize("name", ["golden-one-create", "every-shape"])
     def test_plans_of_infrahub_sync_can_be_reviewed(self, tmp_path: Path, name: str) -> None:
-        shutil.copytree(ROOT / "tests/data/golden-plan" / name, tmp_path / "run")
-        saved = read_saved_plan(tmp_path / "run")
+        run_dir = golden_copy(name, tmp_path)
+        saved = read_saved_plan(run_dir)
         assert saved.problems == ()
-        text = render_text(tmp_path / "run", detail=True)
+        text = render_text(run_dir, detail=True)
         assert "Coverage not recorded" in text
         assert text.splitlines()[-1] == saved.summary.line
         assert saved.summary.counts["create"] == (1 if name == "golden-one-create" else 4)
 
 
 @pytest.mark.rules("H22", "H12", "C38")
-def test_the_document_holds_the_same_facts_for_programs(run_dir: Path) -> None:
+def test_json_document_matches_plan(run_dir: Path) -> None:
     document = json.loads(json.dumps(build_review_document(read_saved_plan(run_dir))))
     assert document["counts"] == {"create": 3, "update": 2, "remove": 2, "skip": 1, "none": 40}
     assert document["delete_operations_computed"] is True

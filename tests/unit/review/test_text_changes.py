@@ -1,4 +1,4 @@
-"""Texts in a review: hostile ones, secret ones, big ones (C38, H21)."""
+"""Unsafe, secret and long text in a review."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from ledger.core.schema import Attribute
+from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.coverage import Difference, MappingEntry
-from ledger.review import build_review_document, read_saved_plan
+from ledger.review.document import build_review_document
 from tests.support.plans.reviewed import render_text
 from tests.support.plans.validation import coverage_line as line
 from tests.support.plans.validation import (
@@ -26,17 +27,17 @@ from tests.support.plans.validation import (
 
 
 @pytest.mark.rules("H21", "A92")
-def test_texts_of_very_many_lines_are_counted_and_not_compared(tmp_path: Path) -> None:
+def test_very_long_text_is_not_diffed(tmp_path: Path) -> None:
     old, new = ("\n".join(f"{number} {word}" for number in range(2_001)) for word in ("old", "new"))
     planned = update("B", {"name": "b"}, {"text": new})
-    told = {"text": Difference(observed=old, desired=new)}
-    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=told)])
+    differences = {"text": Difference(observed=old, desired=new)}
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "B", {"name": "b"}, differences=differences)])
     text = " ".join(render_text(plan, detail=True).split())
     assert "text: differs (2,001 lines; too many to compare here, --output json shows all)" in text
 
 
 class TestHostileText:
-    def test_nothing_of_a_plan_reaches_the_terminal_raw(self, tmp_path: Path) -> None:
+    def test_control_characters_are_escaped(self, tmp_path: Path) -> None:
         hostile = "\x1b[2J\u202e\u200b\u2028\x85[bold]x[/bold]\r"
         lines = [line("skip", "A", {"name": hostile}, reason=hostile, entry=MappingEntry(index=0, name=hostile))]
         planned = update("B", {"name": "b"}, {"text": hostile})
@@ -97,7 +98,7 @@ class TestBigTexts:
             ("a\nb", None, "text of 2 lines (3 characters) → null"),
         ],
     )
-    def test_big_texts_differ_by_lines(self, tmp_path: Path, observed: Any, desired: Any, wanted: str) -> None:
+    def test_long_text_change_is_summarised(self, tmp_path: Path, observed: Any, desired: Any, wanted: str) -> None:
         changed = [
             line("update", "A", {"name": "a"}, differences={"text": Difference(observed=observed, desired=desired)})
         ]
@@ -106,8 +107,8 @@ class TestBigTexts:
         (change,) = build_review_document(read_saved_plan(plan))["resources"][0]["changes"]
         assert change == {"field": "text", "observed": observed, "desired": desired}
 
-    def test_a_huge_difference_is_cut_and_the_cut_is_said(self, tmp_path: Path) -> None:
+    def test_long_diff_is_truncated(self, tmp_path: Path) -> None:
         old, new = "\n".join(f"a{n}" for n in range(500)), "\n".join(f"b{n}" for n in range(500))
         changed = [line("update", "A", {"name": "a"}, differences={"text": Difference(observed=old, desired=new)})]
         text = render_text(save_plan(tmp_path / "a", [update("A", {"name": "a"}, {"text": new})], changed), detail=True)
-        assert "961 lines more; --output json shows all" in text
+        assert "961 more lines; --output json shows all" in text

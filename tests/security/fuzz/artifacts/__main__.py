@@ -1,7 +1,7 @@
-"""``python -m tests.security.fuzz.artifacts --count N --seed S``: so many hostile artifacts, each a named refusal or a plan.
+"""Fuzz plan admission: ``python -m tests.security.fuzz.artifacts --count N --seed S``.
 
-Prints how fast it went, what the verdicts were, and the slowest and the largest case with what makes it again. Exits
-with 1 where one case violated a rule: another exception, a refusal without words, an admission that is none, a trace.
+Prints throughput, outcomes, and the slowest and largest cases. Exits with 1 if any case crashes, admits an invalid
+plan, gives an unsafe message or has a side effect.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from pathlib import Path
 from typing import Any
 
 from tests.security.fuzz.artifacts.cases import run_case
-from tests.security.fuzz.artifacts.checker import Judge
+from tests.security.fuzz.artifacts.checker import Checker
 
 _MEASURED_EVERY = 200
-"""Every so many cases one is measured with tracemalloc, which makes it several times slower."""
-_KEPT = 50
+"""The sampling interval for tracemalloc, which slows a case down several times."""
+_MAX_VIOLATIONS = 50
 
 
 @dataclass
 class Tally:
-    """What became of a number of cases."""
+    """Statistics over a range of cases."""
 
     cases: int = 0
     admitted: int = 0
@@ -45,7 +45,7 @@ class Tally:
     violated: int = 0
 
     def add(self, other: Tally) -> None:
-        """Add what another process found."""
+        """Merge the statistics of another process."""
         self.cases += other.cases
         self.admitted += other.admitted
         self.violated += other.violated
@@ -58,58 +58,58 @@ class Tally:
             mine.update(theirs)
         self.slowest = max(self.slowest, (other.slowest[0], other.slowest[1], other.slowest[2]))
         self.largest = max(self.largest, (other.largest[0], other.largest[1], other.largest[2]))
-        self.violations += other.violations[: _KEPT - len(self.violations)]
+        self.violations += other.violations[: _MAX_VIOLATIONS - len(self.violations)]
 
 
 def run(seed: int, numbers: range, root: Path) -> Tally:
-    """Judge the cases of these numbers below ``root``."""
+    """Run the numbered cases under ``root``."""
     import resource
 
-    tally, judge = Tally(), Judge(root)
-    run_case(judge, seed, -1)  # what is loaded and compiled the first time is not counted
-    began = time.perf_counter()
+    tally, checker = Tally(), Checker(root)
+    run_case(checker, seed, -1)  # Warm up imports and caches.
+    started = time.perf_counter()
     try:
         for number in numbers:
-            _one(tally, judge, seed, number)
+            _run_one(tally, checker, seed, number)
     finally:
-        judge.close()
-    tally.seconds = time.perf_counter() - began
+        checker.close()
+    tally.seconds = time.perf_counter() - started
     tally.peak_rss_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return tally
 
 
-def _one(tally: Tally, judge: Judge, seed: int, number: int) -> None:
+def _run_one(tally: Tally, checker: Checker, seed: int, number: int) -> None:
     measured = number % _MEASURED_EVERY == 0
     if measured:
         tracemalloc.start()
-    began = time.perf_counter()
+    started = time.perf_counter()
     try:
-        case = run_case(judge, seed, number)
-    except Exception:  # noqa: BLE001 - whatever escapes is what this program looks for
+        case = run_case(checker, seed, number)
+    except Exception:  # noqa: BLE001 - any exception is a violation
         tally.cases += 1
-        _violation(tally, seed, number, traceback.format_exc(limit=-8))
+        _record_violation(tally, seed, number, traceback.format_exc(limit=-8))
         if measured:
             tracemalloc.stop()
         return
-    took = time.perf_counter() - began
+    elapsed = time.perf_counter() - started
     if measured:
-        tally.largest = max(tally.largest, (tracemalloc.get_traced_memory()[1], number, case.made_by))
+        tally.largest = max(tally.largest, (tracemalloc.get_traced_memory()[1], number, case.steps))
         tracemalloc.stop()
     else:
-        tally.slowest = max(tally.slowest, (took, number, case.made_by))
+        tally.slowest = max(tally.slowest, (elapsed, number, case.steps))
     tally.cases += 1
     tally.admitted += case.verdict.admitted
     tally.refusals[case.verdict.refusal or "(admitted)"] += 1
     tally.findings.update(case.verdict.names)
-    tally.mutations.update(set(case.made_by.split("+")))
+    tally.mutations.update(set(case.steps.split("+")))
     if case.violations:
-        _violation(tally, seed, number, f"{case.made_by}: " + "; ".join(case.violations[:5]))
+        _record_violation(tally, seed, number, f"{case.steps}: " + "; ".join(case.violations[:5]))
 
 
-def _violation(tally: Tally, seed: int, number: int, what: str) -> None:
+def _record_violation(tally: Tally, seed: int, number: int, description: str) -> None:
     tally.violated += 1
-    if len(tally.violations) < _KEPT:
-        tally.violations.append(f"--seed {seed} --only {number}: {what}")
+    if len(tally.violations) < _MAX_VIOLATIONS:
+        tally.violations.append(f"--seed {seed} --only {number}: {description}")
 
 
 def main() -> int:
@@ -121,26 +121,26 @@ def main() -> int:
     parser.add_argument("--only", type=int, help="one case, with its findings")
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--raw", action="store_true", help=argparse.SUPPRESS)
-    given = parser.parse_args()
+    args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="apply-ledger-hostile-", dir=_fast_folder()) as folder:
-        if given.only is not None:
-            return _show_one(Path(folder), given.seed, given.only)
-        if given.raw:
-            tally = run(given.seed, range(given.first, given.first + given.count), Path(folder))
+        if args.only is not None:
+            return _show_one(Path(folder), args.seed, args.only)
+        if args.raw:
+            tally = run(args.seed, range(args.first, args.first + args.count), Path(folder))
             print(json.dumps(vars(tally)))
             return 0
-        return _report(_in_processes(given.count, given.seed, given.jobs), given.seed)
+        return _report(_run_in_processes(args.count, args.seed, args.jobs), args.seed)
 
 
 def _fast_folder() -> str | None:
     return "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
-def _in_processes(count: int, seed: int, jobs: int) -> Tally:
-    """The cases shared out to processes: each is this program with a range of numbers."""
+def _run_in_processes(count: int, seed: int, jobs: int) -> Tally:
+    """Split the cases across subprocesses and merge their statistics."""
     share = -(-count // jobs)
     starts = range(0, count, share)
-    began = time.perf_counter()
+    started = time.perf_counter()
     children = [
         subprocess.Popen(
             [
@@ -152,33 +152,33 @@ def _in_processes(count: int, seed: int, jobs: int) -> Tally:
         )
         for first in starts
     ]
-    whole = Tally()
+    total = Tally()
     for first, child in zip(starts, children, strict=True):
         output, _ = child.communicate()
         if child.returncode != 0:
-            whole.violated += 1
-            whole.violations.append(f"the process of the cases from {first} on ended with {child.returncode}")
+            total.violated += 1
+            total.violations.append(f"the process of the cases from {first} on ended with {child.returncode}")
             continue
-        whole.add(_tally(json.loads(output)))
-    whole.seconds = time.perf_counter() - began
-    return whole
+        total.add(_parse_tally(json.loads(output)))
+    total.seconds = time.perf_counter() - started
+    return total
 
 
-def _tally(document: dict[str, Any]) -> Tally:
-    found = Tally(**document)
+def _parse_tally(document: dict[str, Any]) -> Tally:
+    tally = Tally(**document)
     for name in ("refusals", "findings", "mutations"):
-        setattr(found, name, Counter(document[name]))
-    found.slowest, found.largest = tuple(document["slowest"]), tuple(document["largest"])
-    return found
+        setattr(tally, name, Counter(document[name]))
+    tally.slowest, tally.largest = tuple(document["slowest"]), tuple(document["largest"])
+    return tally
 
 
 def _show_one(root: Path, seed: int, number: int) -> int:
-    judge = Judge(root)
+    checker = Checker(root)
     try:
-        case = run_case(judge, seed, number)
+        case = run_case(checker, seed, number)
     finally:
-        judge.close()
-    print(f"{case.made_by}: {case.verdict.refusal or 'admitted'}")
+        checker.close()
+    print(f"{case.steps}: {case.verdict.refusal or 'admitted'}")
     for finding in case.verdict.findings:
         print(f"  {finding}")
     for violation in case.violations:
@@ -189,17 +189,17 @@ def _show_one(root: Path, seed: int, number: int) -> int:
 def _report(tally: Tally, seed: int) -> int:
     rate = tally.cases / tally.seconds if tally.seconds else 0.0
     print(f"{tally.cases:,} artifacts of seed {seed} in {tally.seconds:,.0f} s: {rate:,.0f} a second")
-    print(f"{tally.admitted:,} admitted, each a valid plan by an independent judgement; the rest was refused:")
+    print(f"{tally.admitted:,} admitted and checked by the oracle; outcomes:")
     for name, count in tally.refusals.most_common():
         print(f"  {count:>9,} {name}")
     print("findings in the refusals (a case may have several):")
     for name, count in tally.findings.most_common():
         print(f"  {count:>9,} {name}")
     print("made by: " + ", ".join(f"{name} {count:,}" for name, count in tally.mutations.most_common()))
-    seconds, number, made_by = tally.slowest
-    print(f"slowest: {seconds * 1000:,.0f} ms, --seed {seed} --only {number} ({made_by})")
-    size, number, made_by = tally.largest
-    print(f"largest of every {_MEASURED_EVERY}th: {size / 2**20:,.1f} MiB, --seed {seed} --only {number} ({made_by})")
+    seconds, number, steps = tally.slowest
+    print(f"slowest: {seconds * 1000:,.0f} ms, --seed {seed} --only {number} ({steps})")
+    size, number, steps = tally.largest
+    print(f"largest of every {_MEASURED_EVERY}th: {size / 2**20:,.1f} MiB, --seed {seed} --only {number} ({steps})")
     print(f"peak memory of a process: {tally.peak_rss_mib:,.0f} MiB")
     print(f"{tally.violated:,} violations")
     for violation in tally.violations:

@@ -1,4 +1,4 @@
-"""One case from its number: a hostile artifact on disk, judged both ways, and what is wrong with the verdict."""
+"""Running one fuzz case through admission and review, and checking the results."""
 
 from __future__ import annotations
 
@@ -8,88 +8,91 @@ from dataclasses import dataclass
 from random import Random
 
 from ledger.events.commit import PlanCommit
+from ledger.plan.artifact.verify import GATED_CHECKS
 from tests.security.fuzz.artifacts.checker import (
     CANARY,
-    Judge,
+    Checker,
     Review,
     Verdict,
-    faults_of_text,
-    faults_of_words,
+    check_findings,
+    check_text,
     review,
 )
 from tests.security.fuzz.artifacts.files import Artifact
-from tests.security.fuzz.artifacts.mutations import spoiled
-from tests.security.fuzz.artifacts.oracle import contradictions
+from tests.security.fuzz.artifacts.mutations import mutate
+from tests.security.fuzz.artifacts.oracle import find_violations
 from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID, seeds
 
 RENDERED = 0.05
-"""Share of the cases whose review is also printed in all forms; printing costs more than judging."""
+"""The fraction of cases whose review is rendered, which is slow."""
 
 REVIEWED = 0.3
-"""Share of the cases that are also read for review where the writer refused them."""
+"""The fraction of refused cases that are also reviewed."""
 
 WITH_SNAPSHOTS = 0.002
-"""Share of the cases that are bound to a snapshot: each costs a process that reads it."""
+"""The fraction of cases with a snapshot. Each needs a subprocess."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """What a case was and what became of it; ``violations`` is empty where all is well."""
+    """The result of a case. ``violations`` is empty if it passed."""
 
-    made_by: str
+    steps: str
     verdict: Verdict
     violations: tuple[str, ...]
 
 
-def run_case(judge: Judge, seed: int, number: int) -> Case:
-    """The case of this seed and number, always the same one."""
-    chance = Random(f"{seed}:{number}")
-    with_snapshots = chance.random() < WITH_SNAPSHOTS
-    start = chance.choice(seeds(with_snapshots=with_snapshots))
-    artifact, made_by = spoiled(start, chance)
-    committed = artifact if chance.random() < 0.9 else start
-    depth = chance.random()
-    artifact.write(judge.run_dir)
-    commit = judge.commit(committed)
-    case = judged(judge, artifact, commit, reviewed=depth < REVIEWED, rendered=depth < RENDERED)
-    return Case(made_by, case.verdict, case.violations)
+def run_case(checker: Checker, seed: int, number: int) -> Case:
+    """Generate and run the case for this seed and number."""
+    rng = Random(f"{seed}:{number}")
+    with_snapshots = rng.random() < WITH_SNAPSHOTS
+    start = rng.choice(seeds(with_snapshots=with_snapshots))
+    artifact, steps = mutate(start, rng)
+    committed = artifact if rng.random() < 0.9 else start
+    depth = rng.random()
+    artifact.write(checker.run_dir)
+    commit = checker.commit(committed)
+    case = check_artifact(checker, artifact, commit, reviewed=depth < REVIEWED, rendered=depth < RENDERED)
+    return Case(steps, case.verdict, case.violations)
 
 
-def judged(judge: Judge, artifact: Artifact, commit: PlanCommit, *, reviewed: bool, rendered: bool) -> Case:
-    """Let the writer and a reviewer look at an artifact that is on disk, and list what is wrong with what they say.
-
-    An artifact that the writer admits is always reviewed too; ``rendered`` reviews are printed in all forms.
-    """
-    before = _listing(judge)
-    verdict = judge.judge(commit)
-    violations = [*_faults(verdict, artifact)]
+def check_artifact(checker: Checker, artifact: Artifact, commit: PlanCommit, *, reviewed: bool, rendered: bool) -> Case:
+    """Run admission on a saved artifact and collect violations. Admitted artifacts are always reviewed too."""
+    before = _list_files(checker)
+    verdict = checker.admit(commit)
+    violations = [*_check_verdict(verdict, artifact)]
     if reviewed or verdict.admitted:
-        violations += _review_faults(verdict, review(judge.run_dir, rendered=rendered))
-    violations += _traces(judge, before)
+        violations += _check_review(verdict, review(checker.run_dir, rendered=rendered))
+    violations += _check_side_effects(checker, before)
     return Case("", verdict, tuple(violations))
 
 
-def _faults(verdict: Verdict, artifact: Artifact) -> Iterator[str]:
+def _check_verdict(verdict: Verdict, artifact: Artifact) -> Iterator[str]:
     if verdict.admitted:
-        yield from contradictions(artifact, run_id=RUN_ID, config_version=CONFIG_VERSION)
+        yield from find_violations(artifact, run_id=RUN_ID, config_version=CONFIG_VERSION)
         if CANARY.encode() in (artifact.operations or b""):
             yield "a secret in an admitted plan"
         return
-    yield from faults_of_words(verdict.findings)
+    yield from check_findings(verdict.findings)
     if verdict.exit_code != 3:
         yield f"exit code {verdict.exit_code}"
 
 
-def _review_faults(verdict: Verdict, seen: Review) -> Iterator[str]:
-    if verdict.admitted and (seen.refusal or seen.findings):
-        yield f"admitted, and the review refuses it: {seen.refusal or seen.findings[0]}"
-    if seen.refusal or seen.findings:
-        yield from (f"review: {fault}" for fault in faults_of_words(seen.findings))
-        if verdict.admitted is False and seen.refusal and seen.refusal not in _REVIEW_REFUSALS:
-            yield f"the review refuses with {seen.refusal}"
-    for text in seen.texts:
-        yield from (f"printed: {fault}" for fault in faults_of_text(text))
+def _check_review(verdict: Verdict, result: Review) -> Iterator[str]:
+    if verdict.admitted and (result.refusal or result.findings):
+        yield f"admitted, and the review refuses it: {result.refusal or result.findings[0]}"
+    if verdict.names & _DAMAGE and not (result.refusal or result.findings):
+        yield f"refused as damaged, but the review finds nothing: {sorted(verdict.names)}"
+    if result.refusal or result.findings:
+        yield from (f"review: {fault}" for fault in check_findings(result.findings))
+        if verdict.admitted is False and result.refusal and result.refusal not in _REVIEW_REFUSALS:
+            yield f"the review refuses with {result.refusal}"
+    for text in result.texts:
+        yield from (f"printed: {fault}" for fault in check_text(text))
 
+
+_DAMAGE = {*GATED_CHECKS, "format_version", "CoverageInvalidError"} - {"config_version"}
+"""Findings that depend only on the files, so that a review must report them too."""
 
 _REVIEW_REFUSALS = frozenset(
     {
@@ -103,13 +106,13 @@ _REVIEW_REFUSALS = frozenset(
 )
 
 
-def _traces(judge: Judge, before: tuple[frozenset[str], ...]) -> Iterator[str]:
-    if judge.wrote_anything():
+def _check_side_effects(checker: Checker, before: tuple[frozenset[str], ...]) -> Iterator[str]:
+    if checker.wrote_anything():
         yield "something was written to the ledger or sent to the destination"
-    if _listing(judge) != before:
+    if _list_files(checker) != before:
         yield "a file was made or removed"
 
 
-def _listing(judge: Judge) -> tuple[frozenset[str], ...]:
-    folders = (judge.root, judge.run_dir, judge.run_dir / "plan")
+def _list_files(checker: Checker) -> tuple[frozenset[str], ...]:
+    folders = (checker.root, checker.run_dir, checker.run_dir / "plan")
     return tuple(frozenset(os.listdir(folder)) if folder.is_dir() else frozenset() for folder in folders)

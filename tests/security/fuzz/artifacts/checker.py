@@ -1,8 +1,4 @@
-"""The system under test, called as the product calls it: the writer's way to the first write, and the reviewer's way.
-
-The only module here that calls into the product. A verdict is an admission, or a refusal with its findings; any other
-exception passes through, and is a violation.
-"""
+"""Calls into admission and review for the fuzzer. An unexpected exception propagates and counts as a violation."""
 
 from __future__ import annotations
 
@@ -27,25 +23,28 @@ from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import OpenDestination
 from ledger.events.commit import PlanCommit, Policy, commit_id
-from ledger.review import build_review_document, read_saved_plan, render_review
+from ledger.plan.artifact.saved_plan import read_saved_plan
+from ledger.review.document import build_review_document
+from ledger.review.render import render_review
 from tests.security.fuzz.artifacts.files import Artifact
 from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID
 from tests.security.fuzz.artifacts.schema import hostile_schema
 from tests.support.fakes.memory_ledger import MemoryLedger
 from tests.support.fakes.scripted_destination import ScriptedDestination
+from tests.support.plans.lines import classify
 
 SYNC = "sync"
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
-MAX_WORDS = 8_000
-"""Characters of one part of a finding, and of one line that a person has to read."""
+MAX_FIELD_LENGTH = 8_000
+"""The maximum length of one field of a finding."""
 CANARY = "canary-5e0c81d7-secret"
-"""Planted where a secret can stand; found nowhere."""
-_UNSEEN = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"})
+"""A planted secret that must never appear in output."""
+_UNPRINTABLE = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"})
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What became of an artifact. ``refusal`` is the class of the refusal; empty where the plan was admitted."""
+    """The result of admission. ``refusal`` is the error's class name, or empty if the plan was admitted."""
 
     refusal: str
     findings: tuple[Finding, ...]
@@ -58,21 +57,21 @@ class Verdict:
 
     @property
     def names(self) -> frozenset[str]:
-        """The names of all findings."""
-        return frozenset(finding.name for finding in self.findings)
+        """The classified findings."""
+        return frozenset(map(classify, self.findings))
 
 
 @dataclass(frozen=True, slots=True)
 class Review:
-    """What a reviewer sees: the texts of all forms, and what the review says the gate would refuse."""
+    """The findings and rendered output of a review."""
 
     refusal: str
     findings: tuple[Finding, ...]
     texts: tuple[str, ...]
 
 
-class Judge:
-    """One destination and one ledger, for any number of artifacts below one root."""
+class Checker:
+    """A fake destination and ledger against which artifacts are admitted."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -87,7 +86,7 @@ class Judge:
         self._loop.close()
 
     def commit(self, artifact: Artifact | None = None, **changes: Any) -> PlanCommit:
-        """A commit that fits the artifact as well as one can: its maker committed what he made."""
+        """Return a commit that matches the artifact as closely as a valid commit can."""
         document = {} if artifact is None else artifact.document
         raw = b"" if artifact is None else (artifact.manifest or b"") + (artifact.operations or b"")
         checksum = document.get("plan_checksum")
@@ -101,8 +100,8 @@ class Judge:
             "config_version": CONFIG_VERSION,
             "source": document.get("source"),
         }
-        usable = {"format_version": 3, "operations_count": 0, "source": "from-netbox"}
-        for name, value in usable.items():
+        defaults = {"format_version": 3, "operations_count": 0, "source": "from-netbox"}
+        for name, value in defaults.items():
             kept = fields[name]
             fields[name] = kept if type(kept) is type(value) and _fits(name, kept) else value
         fields |= changes
@@ -115,8 +114,8 @@ class Judge:
             **fields,
         )
 
-    def judge(self, commit: PlanCommit) -> Verdict:
-        """The writer's way: read, verify, parse, check against the schema. Nothing is written."""
+    def admit(self, commit: PlanCommit) -> Verdict:
+        """Run the writer's admission checks."""
         try:
             raw = read_committed_plan(self.root, commit)
             gate = Admission(self.ledger, 1, BINDING, commit, Policy(), RunHistory(RUN_ID))
@@ -129,28 +128,28 @@ class Judge:
         return Verdict("", ())
 
     def wrote_anything(self) -> bool:
-        """Whether a request or an event left, which no refusal and no admission may cause."""
+        """Return whether any request was sent or any event recorded."""
         return bool(self.destination.received or self.destination.opened or self.ledger.log or self.ledger.plans)
 
 
 class _Inline(ThreadPoolExecutor):
-    """Does at once what the gate gives to a thread: there is nothing to wait for here, and changing threads costs."""
+    """An executor that runs calls in the current thread, for speed."""
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         future: Future[Any] = Future()
         try:
             future.set_result(fn(*args, **kwargs))
-        except BaseException as exc:  # noqa: BLE001 - handed on to whoever waits for it, as an executor does
+        except BaseException as exc:  # noqa: BLE001 - passed to the future
             future.set_exception(exc)
         return future
 
 
 def review(run_dir: Path, *, rendered: bool = True) -> Review:
-    """The reviewer's way: read, and print in both depths and as a document."""
+    """Load a plan for review and optionally render it in all forms."""
     try:
         saved = read_saved_plan(run_dir)
     except ApplyLedgerError as refusal:
-        return Review(type(refusal).__name__, refusal.findings, (refusal_text(refusal),) if rendered else ())
+        return Review(type(refusal).__name__, refusal.findings, (render_error(refusal),) if rendered else ())
     if not rendered:
         return Review("", saved.problems, ())
     texts = []
@@ -161,15 +160,15 @@ def review(run_dir: Path, *, rendered: bool = True) -> Review:
     return Review("", saved.problems, (*texts, format_json(build_review_document(saved))))
 
 
-def refusal_text(refusal: ApplyLedgerError) -> str:
-    """A refusal as the command line prints it."""
+def render_error(refusal: ApplyLedgerError) -> str:
+    """Render an error as the CLI does."""
     console = Console(file=io.StringIO(), width=120, highlight=False, markup=False)
     print_error(refusal, console=console)
     return console.file.getvalue()  # type: ignore[attr-defined,no-any-return]  # it is the StringIO from above
 
 
-def faults_of_words(findings: tuple[Finding, ...]) -> Iterator[str]:
-    """What is wrong with the words of a refusal: none, too many, unprintable, or a secret among them."""
+def check_findings(findings: tuple[Finding, ...]) -> Iterator[str]:
+    """Yield a violation for each field that is empty, too long or unsafe to print."""
     if not findings:
         yield "a refusal without a finding"
     for finding in findings:
@@ -177,17 +176,17 @@ def faults_of_words(findings: tuple[Finding, ...]) -> Iterator[str]:
             text = getattr(finding, part)
             if not text.strip():
                 yield f"{finding.name}: {part} is empty"
-            if len(text) > MAX_WORDS:
+            if len(text) > MAX_FIELD_LENGTH:
                 yield f"{finding.name}: {part} has {len(text):,} characters"
-            yield from (f"{finding.name}: {part}: {fault}" for fault in faults_of_text(text, breaks=""))
+            yield from (f"{finding.name}: {part}: {fault}" for fault in check_text(text, breaks=""))
 
 
-def faults_of_text(text: str, *, breaks: str = "\n") -> Iterator[str]:
-    """What must not reach a terminal: characters that it acts on or that cannot be seen, and planted secrets."""
+def check_text(text: str, *, breaks: str = "\n") -> Iterator[str]:
+    """Yield a violation if the text has unprintable characters or the planted secret."""
     if not (text.isascii() and text.isprintable()):
-        unseen = {char for char in set(text) - set(breaks) if unicodedata.category(char) in _UNSEEN}
-        if unseen:
-            yield f"unprintable {', '.join(sorted(ascii(char) for char in unseen))}"
+        unprintable = {char for char in set(text) - set(breaks) if unicodedata.category(char) in _UNPRINTABLE}
+        if unprintable:
+            yield f"unprintable {', '.join(sorted(ascii(char) for char in unprintable))}"
     if CANARY in text:
         yield "a planted secret"
 

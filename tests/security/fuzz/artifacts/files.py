@@ -1,7 +1,4 @@
-"""A plan directory as bytes: taken apart, put on disk, and sealed again by somebody who knows all the rules.
-
-Nothing here is the product's: an attacker recomputes counts, digests, identifiers and order with his own hands.
-"""
+"""An independent implementation of the plan format, for forging plans as an attacker would."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ ACTIONS = ("create", "update", "remove", "skip", "none")
 
 @dataclass(frozen=True, slots=True)
 class Artifact:
-    """The files of a run; None where there is no such file. ``snapshots`` are by their path in the run."""
+    """The files of a run, with None for a missing file."""
 
     manifest: bytes | None
     operations: bytes | None
@@ -31,8 +28,8 @@ class Artifact:
     snapshots: Mapping[str, bytes]
 
     @classmethod
-    def of(cls, run_dir: Path) -> Artifact:
-        """The files of a run directory; what is no plain file of a sensible size counts as none."""
+    def load(cls, run_dir: Path) -> Artifact:
+        """Read a run directory, treating special and oversized files as missing."""
 
         def read(name: str) -> bytes | None:
             path = run_dir / name
@@ -44,7 +41,7 @@ class Artifact:
         return cls(read(MANIFEST), read(OPERATIONS), read(COVERAGE), snapshots)
 
     def write(self, run_dir: Path) -> None:
-        """Put the plan's files on disk, in the place of those that are there; snapshots only where they differ."""
+        """Write the files, replacing existing ones."""
         (run_dir / "plan").mkdir(parents=True, exist_ok=True)
         for name, data in ((MANIFEST, self.manifest), (OPERATIONS, self.operations), (COVERAGE, self.coverage)):
             if data is None:
@@ -59,56 +56,56 @@ class Artifact:
 
     @property
     def document(self) -> dict[str, Any]:
-        """The manifest, where it can be read; else nothing."""
+        """The decoded manifest, or an empty dict if it is invalid."""
         try:
-            found = json.loads(self.manifest or b"")
+            result = json.loads(self.manifest or b"")
         except (ValueError, RecursionError):
             return {}
-        return found if isinstance(found, dict) else {}
+        return result if isinstance(result, dict) else {}
 
 
 def encode(value: Any) -> bytes:
-    """Canonical bytes; a lone surrogate is written as raw bytes, NaN and infinities as Python spells them."""
+    """Encode canonically, but allow lone surrogates, NaN and infinities."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return text.encode("utf-8", "surrogatepass")
 
 
-def lines_of(records: list[Any]) -> bytes:
-    """Records as canonical lines."""
+def encode_lines(records: list[Any]) -> bytes:
+    """Encode records as canonical lines."""
     return b"".join(encode(record) + b"\n" for record in records)
 
 
-def records_of(data: bytes | None) -> list[Any]:
-    """The lines of a file that can be read as JSON; others are left out."""
-    found = []
+def decode_lines(data: bytes | None) -> list[Any]:
+    """Decode the lines that are valid JSON and skip the others."""
+    result = []
     for line in (data or b"").split(b"\n"):
         try:
-            found.append(json.loads(line))
+            result.append(json.loads(line))
         except (ValueError, RecursionError):
             continue
-    return found
+    return result
 
 
 def operation_id(action: Any, kind: Any, identity: Any) -> str:
-    """The identifier by the rule of the format."""
+    """Compute an operation id."""
     return "op_" + hashlib.sha256(encode([action, kind, identity])).hexdigest()[:16]
 
 
 def checksum(document: Mapping[str, Any], operations: bytes) -> str:
-    """The plan checksum by the rule of the format."""
+    """Compute a plan checksum."""
     body = encode({name: value for name, value in document.items() if name not in EXCLUDED})
     return hashlib.sha256(body + operations).hexdigest()
 
 
 def stored_order(record: Any) -> tuple[int, str]:
-    """The key of the stored order; a record that has none comes last."""
+    """Return the sort key of an operation. Malformed records sort last."""
     tier = record.get("tier") if isinstance(record, dict) else None
     name = record.get("operation_id") if isinstance(record, dict) else None
     return (tier if type(tier) is int else 2**70, name if isinstance(name, str) else "~")
 
 
 def with_ids(records: list[Any]) -> list[Any]:
-    """Records with the identifiers that they should have, in stored order, each identifier once."""
+    """Recompute ids, drop duplicates and sort."""
     repaired: dict[str, Any] = {}
     for record in records:
         if isinstance(record, dict) and "identity" in record:
@@ -120,31 +117,31 @@ def with_ids(records: list[Any]) -> list[Any]:
 
 
 def coverage_order(record: Any) -> tuple[int, str, int]:
-    """The key by which coverage lines are ordered."""
+    """Return the sort key of a coverage record."""
     if not isinstance(record, dict):
         return (2**70, "", 0)
     tier, entry = record.get("tier"), record.get("entry")
-    own: Any = record.get("operation_id") or operation_id(
+    line_id: Any = record.get("operation_id") or operation_id(
         record.get("action"), record.get("kind"), record.get("identity")
     )
     index = entry.get("index") if isinstance(entry, dict) else -1
-    return (tier if type(tier) is int else 2**70, str(own), index if type(index) is int else -1)
+    return (tier if type(tier) is int else 2**70, str(line_id), index if type(index) is int else -1)
 
 
-def counts_of(coverage: bytes) -> dict[str, int]:
-    """A count for each of the five actions."""
-    found = Counter(str(record.get("action")) for record in records_of(coverage) if isinstance(record, dict))
-    return {action: found[action] for action in ACTIONS}
+def count_actions(coverage: bytes) -> dict[str, int]:
+    """Count coverage lines by action."""
+    result = Counter(str(record.get("action")) for record in decode_lines(coverage) if isinstance(record, dict))
+    return {action: result[action] for action in ACTIONS}
 
 
-def sealed(artifact: Artifact, **changes: Any) -> Artifact:
-    """The artifact with counts, digests and checksum that fit its files; a change to ``...`` drops a key."""
+def seal(artifact: Artifact, **changes: Any) -> Artifact:
+    """Recompute the manifest's counts, digests and checksum. A value of ``...`` removes a key."""
     document = {**artifact.document, **changes}
     operations = artifact.operations or b""
     document["operations_count"] = changes.get("operations_count", operations.count(b"\n"))
     if artifact.coverage is not None and "coverage" not in changes:
         digest = hashlib.sha256(artifact.coverage).hexdigest()
-        document["coverage"] = {"digest": digest, "counts": counts_of(artifact.coverage)}
+        document["coverage"] = {"digest": digest, "counts": count_actions(artifact.coverage)}
     document = {name: value for name, value in document.items() if value is not ...}
     if "plan_checksum" not in changes:
         document["plan_checksum"] = checksum(document, operations)

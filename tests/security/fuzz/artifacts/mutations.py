@@ -1,8 +1,4 @@
-"""Ways to spoil an artifact, each a small function of an artifact and a source of chance.
-
-Files are spoiled as bytes, as lines, or as trees of JSON; then the attacker repairs what gives him away: identifiers
-and order, coverage, counts and checksum. ``chance`` is ``random.Random`` in a campaign and Hypothesis's in a test.
-"""
+"""Random mutations of a plan's bytes, lines and JSON values."""
 
 from __future__ import annotations
 
@@ -15,53 +11,53 @@ from typing import Any, Literal
 from tests.security.fuzz.artifacts.checker import CANARY
 from tests.security.fuzz.artifacts.files import (
     Artifact,
+    decode_lines,
     encode,
-    records_of,
 )
 from tests.security.fuzz.artifacts.repairs import REPAIRS
 from tests.security.fuzz.artifacts.values import NAMES, TEXTS, TOKENS, any_value
 
 FileName = Literal["manifest", "operations", "coverage"]
 MAX_SIZE = 200_000
-"""Bytes of one file of a small case; larger ones are the corpus's business."""
+"""The maximum size of a mutated file. The corpus covers larger ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """One way to spoil an artifact, by name."""
+    """A named mutation."""
 
     name: str
-    spoil: Callable[[Artifact, Random], Artifact]
+    damage: Callable[[Artifact, Random], Artifact]
 
 
-def spoiled(start: Artifact, chance: Random) -> tuple[Artifact, str]:
-    """One hostile artifact and how it was made: one to three mutations, then a repair by the attacker, or none."""
+def mutate(start: Artifact, rng: Random) -> tuple[Artifact, str]:
+    """Apply one to three mutations and one repair. Return the artifact and the names of the steps."""
     artifact = start
-    made_by = []
-    for _ in range(chance.choice((1, 1, 1, 2, 3))):
-        mutation = chance.choice(MUTATIONS)
-        artifact = mutation.spoil(artifact, chance)
-        made_by.append(mutation.name)
-    repair = chance.choice(REPAIRS)
-    made_by.append(repair.__name__)
-    return repair(artifact, chance), "+".join(made_by)
+    steps = []
+    for _ in range(rng.choice((1, 1, 1, 2, 3))):
+        mutation = rng.choice(MUTATIONS)
+        artifact = mutation.damage(artifact, rng)
+        steps.append(mutation.name)
+    repair = rng.choice(REPAIRS)
+    steps.append(repair.__name__)
+    return repair(artifact, rng), "+".join(steps)
 
 
 # --- bytes --------------------------------------------------------------------------------------------------------
 
 
-def _file(chance: Random) -> FileName:
+def _file(rng: Random) -> FileName:
     names: tuple[FileName, ...] = ("operations", "operations", "operations", "manifest", "manifest", "coverage")
-    return chance.choice(names)
+    return rng.choice(names)
 
 
 def _on_bytes(change: Callable[[bytes, Random], bytes]) -> Callable[[Artifact, Random], Artifact]:
-    def spoil(artifact: Artifact, chance: Random) -> Artifact:
-        name = _file(chance)
+    def damage(artifact: Artifact, rng: Random) -> Artifact:
+        name = _file(rng)
         data: bytes | None = getattr(artifact, name)
-        return artifact if data is None else _with(artifact, name, change(data, chance)[:MAX_SIZE])
+        return artifact if data is None else _with(artifact, name, change(data, rng)[:MAX_SIZE])
 
-    return spoil
+    return damage
 
 
 def _with(artifact: Artifact, name: FileName, data: bytes | None) -> Artifact:
@@ -74,50 +70,50 @@ def _with(artifact: Artifact, name: FileName, data: bytes | None) -> Artifact:
             return replace(artifact, coverage=data)
 
 
-def _flip_bit(data: bytes, chance: Random) -> bytes:
+def _flip_bit(data: bytes, rng: Random) -> bytes:
     if not data:
         return b"\x00"
-    at = chance.randrange(len(data))
-    return data[:at] + bytes([data[at] ^ (1 << chance.randrange(8))]) + data[at + 1 :]
+    at = rng.randrange(len(data))
+    return data[:at] + bytes([data[at] ^ (1 << rng.randrange(8))]) + data[at + 1 :]
 
 
-def _insert_token(data: bytes, chance: Random) -> bytes:
-    at = chance.choice((0, len(data), chance.randrange(len(data) + 1)))
-    return data[:at] + chance.choice(TOKENS) + data[at:]
+def _insert_token(data: bytes, rng: Random) -> bytes:
+    at = rng.choice((0, len(data), rng.randrange(len(data) + 1)))
+    return data[:at] + rng.choice(TOKENS) + data[at:]
 
 
-def _replace_range(data: bytes, chance: Random) -> bytes:
-    start = chance.randrange(len(data) + 1)
-    stop = min(len(data), start + chance.choice((1, 2, 8, 64)))
-    return data[:start] + chance.choice((b"", *TOKENS)) + data[stop:]
+def _replace_range(data: bytes, rng: Random) -> bytes:
+    start = rng.randrange(len(data) + 1)
+    stop = min(len(data), start + rng.choice((1, 2, 8, 64)))
+    return data[:start] + rng.choice((b"", *TOKENS)) + data[stop:]
 
 
-def _repeat_range(data: bytes, chance: Random) -> bytes:
-    start = chance.randrange(len(data) + 1)
-    part = data[start : start + chance.choice((1, 4, 40, 400))]
-    return data[:start] + part * chance.choice((2, 3, 20)) + data[start:]
+def _repeat_range(data: bytes, rng: Random) -> bytes:
+    start = rng.randrange(len(data) + 1)
+    part = data[start : start + rng.choice((1, 4, 40, 400))]
+    return data[:start] + part * rng.choice((2, 3, 20)) + data[start:]
 
 
-def _cut(data: bytes, chance: Random) -> bytes:
-    return data[: chance.randrange(len(data) + 1)]
+def _truncate(data: bytes, rng: Random) -> bytes:
+    return data[: rng.randrange(len(data) + 1)]
 
 
-def _reencode(data: bytes, chance: Random) -> bytes:
+def _reencode(data: bytes, rng: Random) -> bytes:
     text = data.decode("utf-8", "replace")
-    encoding = chance.choice(("utf-16", "utf-16-le", "utf-32", "utf-8-sig", "latin-1", "cp1252", "utf-7"))
+    encoding = rng.choice(("utf-16", "utf-16-le", "utf-32", "utf-8-sig", "latin-1", "cp1252", "utf-7"))
     return text.encode(encoding, "replace")
 
 
-def _line_ends(data: bytes, chance: Random) -> bytes:
-    return data.replace(b"\n", chance.choice((b"\r\n", b"\r", b"\n\n", b" \n", b"\xe2\x80\xa8", b"\x0b\n", b"")))
+def _line_ends(data: bytes, rng: Random) -> bytes:
+    return data.replace(b"\n", rng.choice((b"\r\n", b"\r", b"\n\n", b" \n", b"\xe2\x80\xa8", b"\x0b\n", b"")))
 
 
-def _absent(artifact: Artifact, chance: Random) -> Artifact:
-    return _with(artifact, _file(chance), chance.choice((None, b"", b"\n", b"null", b"{}", b"[]", b"\x00" * 100)))
+def _absent(artifact: Artifact, rng: Random) -> Artifact:
+    return _with(artifact, _file(rng), rng.choice((None, b"", b"\n", b"null", b"{}", b"[]", b"\x00" * 100)))
 
 
-def _swapped_files(artifact: Artifact, chance: Random) -> Artifact:
-    if chance.random() < 0.5:
+def _swapped_files(artifact: Artifact, rng: Random) -> Artifact:
+    if rng.random() < 0.5:
         return replace(artifact, manifest=artifact.operations, operations=artifact.manifest)
     return replace(artifact, operations=artifact.coverage, coverage=artifact.operations)
 
@@ -126,43 +122,43 @@ def _swapped_files(artifact: Artifact, chance: Random) -> Artifact:
 
 
 def _on_lines(change: Callable[[list[bytes], Random], list[bytes]]) -> Callable[[Artifact, Random], Artifact]:
-    def spoil(artifact: Artifact, chance: Random) -> Artifact:
-        name: FileName = chance.choice(("operations", "operations", "coverage"))
+    def damage(artifact: Artifact, rng: Random) -> Artifact:
+        name: FileName = rng.choice(("operations", "operations", "coverage"))
         data: bytes | None = getattr(artifact, name)
         if not data:
             return artifact
         lines = data.split(b"\n")[:-1] or [data]
-        return _with(artifact, name, b"".join(line + b"\n" for line in change(lines, chance))[:MAX_SIZE])
+        return _with(artifact, name, b"".join(line + b"\n" for line in change(lines, rng))[:MAX_SIZE])
 
-    return spoil
+    return damage
 
 
-def _drop_line(lines: list[bytes], chance: Random) -> list[bytes]:
-    at = chance.randrange(len(lines))
+def _drop_line(lines: list[bytes], rng: Random) -> list[bytes]:
+    at = rng.randrange(len(lines))
     return lines[:at] + lines[at + 1 :]
 
 
-def _double_line(lines: list[bytes], chance: Random) -> list[bytes]:
-    at, to = chance.randrange(len(lines)), chance.randrange(len(lines) + 1)
+def _double_line(lines: list[bytes], rng: Random) -> list[bytes]:
+    at, to = rng.randrange(len(lines)), rng.randrange(len(lines) + 1)
     return [*lines[:to], lines[at], *lines[to:]]
 
 
-def _shuffle(lines: list[bytes], chance: Random) -> list[bytes]:
-    return chance.sample(lines, len(lines))
+def _shuffle(lines: list[bytes], rng: Random) -> list[bytes]:
+    return rng.sample(lines, len(lines))
 
 
-def _many_lines(lines: list[bytes], chance: Random) -> list[bytes]:
-    return lines + [chance.choice((b"", b"{}", b"[]", b"0", b" ", lines[0]))] * chance.choice((1, 3, 200))
+def _many_lines(lines: list[bytes], rng: Random) -> list[bytes]:
+    return lines + [rng.choice((b"", b"{}", b"[]", b"0", b" ", lines[0]))] * rng.choice((1, 3, 200))
 
 
-def _respell(lines: list[bytes], chance: Random) -> list[bytes]:
-    """One line with another spelling of the same value."""
-    at = chance.randrange(len(lines))
+def _reformat(lines: list[bytes], rng: Random) -> list[bytes]:
+    """Re-encode one line in a non-canonical way."""
+    at = rng.randrange(len(lines))
     try:
         value = json.loads(lines[at])
     except (ValueError, RecursionError):
         return lines
-    spellings: tuple[Callable[[], str], ...] = (
+    encoders: tuple[Callable[[], str], ...] = (
         lambda: json.dumps(value, sort_keys=True, ensure_ascii=True, separators=(",", ":")),
         lambda: json.dumps(value, sort_keys=True, ensure_ascii=False),
         lambda: json.dumps(value, sort_keys=False, ensure_ascii=False, separators=(",", ":")) + " ",
@@ -176,18 +172,18 @@ def _respell(lines: list[bytes], chance: Random) -> list[bytes]:
         ),
         lambda: json.dumps(value, sort_keys=True, ensure_ascii=False, separators=(",", ":")).replace("/", "\\/"),
     )
-    lines[at] = chance.choice(spellings)().encode("utf-8", "surrogatepass")
+    lines[at] = rng.choice(encoders)().encode("utf-8", "surrogatepass")
     return lines
 
 
-def _double_key(lines: list[bytes], chance: Random) -> list[bytes]:
-    """One key of one object a second time, at whatever depth it stands."""
-    at = chance.randrange(len(lines))
+def _double_key(lines: list[bytes], rng: Random) -> list[bytes]:
+    """Insert a key, possibly a duplicate, into a random object."""
+    at = rng.randrange(len(lines))
     places = [index for index, byte in enumerate(lines[at]) if byte == ord("{")]
     if places:
-        place = chance.choice(places) + 1
-        key = chance.choice(NAMES)
-        lines[at] = lines[at][:place] + encode(key) + b":" + encode(any_value(chance, 1)) + b"," + lines[at][place:]
+        place = rng.choice(places) + 1
+        key = rng.choice(NAMES)
+        lines[at] = lines[at][:place] + encode(key) + b":" + encode(any_value(rng, 1)) + b"," + lines[at][place:]
     return lines
 
 
@@ -195,30 +191,32 @@ def _double_key(lines: list[bytes], chance: Random) -> list[bytes]:
 
 
 def _on_tree(change: Callable[[Any, Random], None]) -> Callable[[Artifact, Random], Artifact]:
-    """A change of the decoded manifest, or of one decoded record; it is written canonically again."""
+    """Wrap a change to the decoded manifest or to one decoded record."""
 
-    def spoil(artifact: Artifact, chance: Random) -> Artifact:
-        name = _file(chance)
+    def damage(artifact: Artifact, rng: Random) -> Artifact:
+        name = _file(rng)
         data: bytes | None = getattr(artifact, name)
         if name == "manifest":
             document = artifact.document
-            change(document, chance)
-            return replace(artifact, manifest=_spell(document, chance))
-        records = records_of(data)
+            change(document, rng)
+            return replace(artifact, manifest=_encode_with_tokens(document, rng))
+        records = decode_lines(data)
         if not records:
             return artifact
-        at = chance.randrange(len(records))
+        at = rng.randrange(len(records))
         holder = [records[at]]
-        change(holder[0] if isinstance(holder[0], dict | list) else holder, chance)
-        lines = [_spell(record, chance) if index == at else encode(record) for index, record in enumerate(records)]
+        change(holder[0] if isinstance(holder[0], dict | list) else holder, rng)
+        lines = [
+            _encode_with_tokens(record, rng) if index == at else encode(record) for index, record in enumerate(records)
+        ]
         return _with(artifact, name, b"".join(line + b"\n" for line in lines)[:MAX_SIZE])
 
-    return spoil
+    return damage
 
 
-def _spell(value: Any, chance: Random) -> bytes:
-    """Canonical bytes, with placeholders for what JSON cannot say replaced by the bare token."""
-    if chance.random() < 0.1:
+def _encode_with_tokens(value: Any, rng: Random) -> bytes:
+    """Encode a value, replacing placeholders with raw tokens."""
+    if rng.random() < 0.1:
         return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()  # escapes instead of raw surrogates
     data = encode(value)
     for token in (b"NaN", b"-Infinity", b"1e400", b"9" * 5000, b"1E2", b"[" * 100_000):
@@ -227,53 +225,53 @@ def _spell(value: Any, chance: Random) -> bytes:
 
 
 def _containers(value: Any) -> list[Any]:
-    found = [value] if isinstance(value, dict | list) else []
-    for item in found:
-        found += [
+    containers = [value] if isinstance(value, dict | list) else []
+    for item in containers:
+        containers += [
             inner for inner in (item.values() if isinstance(item, dict) else item) if isinstance(inner, dict | list)
         ]
-    return found
+    return containers
 
 
-def _set_value(tree: Any, chance: Random) -> None:
-    place = chance.choice(_containers(tree) or [[0]])
+def _set_value(tree: Any, rng: Random) -> None:
+    place = rng.choice(_containers(tree) or [[0]])
     if isinstance(place, dict) and place:
-        place[chance.choice(sorted(place))] = any_value(chance)
+        place[rng.choice(sorted(place))] = any_value(rng)
     elif isinstance(place, list) and place:
-        place[chance.randrange(len(place))] = any_value(chance)
+        place[rng.randrange(len(place))] = any_value(rng)
 
 
-def _add_key(tree: Any, chance: Random) -> None:
-    place = chance.choice(_containers(tree) or [[0]])
+def _add_key(tree: Any, rng: Random) -> None:
+    place = rng.choice(_containers(tree) or [[0]])
     if isinstance(place, dict):
-        place[chance.choice((*NAMES, *TEXTS))] = any_value(chance)
+        place[rng.choice((*NAMES, *TEXTS))] = any_value(rng)
     else:
-        place.append(any_value(chance))
+        place.append(any_value(rng))
 
 
-def _drop_key(tree: Any, chance: Random) -> None:
-    place = chance.choice(_containers(tree) or [[0]])
+def _drop_key(tree: Any, rng: Random) -> None:
+    place = rng.choice(_containers(tree) or [[0]])
     if isinstance(place, dict) and place:
-        del place[chance.choice(sorted(place))]
+        del place[rng.choice(sorted(place))]
     elif isinstance(place, list) and place:
-        del place[chance.randrange(len(place))]
+        del place[rng.randrange(len(place))]
 
 
-def _rename_key(tree: Any, chance: Random) -> None:
-    place = chance.choice(_containers(tree) or [[0]])
+def _rename_key(tree: Any, rng: Random) -> None:
+    place = rng.choice(_containers(tree) or [[0]])
     if isinstance(place, dict) and place:
-        place[chance.choice((*NAMES, *TEXTS))] = place.pop(chance.choice(sorted(place)))
+        place[rng.choice((*NAMES, *TEXTS))] = place.pop(rng.choice(sorted(place)))
 
 
-def _swap_values(tree: Any, chance: Random) -> None:
-    one, other = (chance.choice(_containers(tree) or [[0]]) for _ in range(2))
+def _swap_values(tree: Any, rng: Random) -> None:
+    one, other = (rng.choice(_containers(tree) or [[0]]) for _ in range(2))
     if isinstance(one, dict) and isinstance(other, dict) and one and other:
-        here, there = chance.choice(sorted(one)), chance.choice(sorted(other))
+        here, there = rng.choice(sorted(one)), rng.choice(sorted(other))
         one[here], other[there] = json.loads(json.dumps(other[there])), json.loads(json.dumps(one[here]))
 
 
-def _plant_secret(tree: Any, chance: Random) -> None:
-    """A secret where one can stand: a password attribute, the address, a key of the binding, a key of the manifest."""
+def _plant_secret(tree: Any, rng: Random) -> None:
+    """Put the canary in a password attribute or in the destination binding."""
     if not isinstance(tree, dict):
         return
     if "payload" in tree or "kind" in tree:
@@ -284,7 +282,7 @@ def _plant_secret(tree: Any, chance: Random) -> None:
     elif "run_id" in tree:
         binding = tree.get("destination_binding")
         if isinstance(binding, dict):
-            place = chance.randrange(3)
+            place = rng.randrange(3)
             if place == 0:
                 binding["url"] = f"http://ada:{CANARY}@infrahub.example:8000"
             elif place == 1:
@@ -298,7 +296,7 @@ MUTATIONS = (
     Mutation("insert", _on_bytes(_insert_token)),
     Mutation("replace", _on_bytes(_replace_range)),
     Mutation("repeat", _on_bytes(_repeat_range)),
-    Mutation("cut", _on_bytes(_cut)),
+    Mutation("cut", _on_bytes(_truncate)),
     Mutation("reencode", _on_bytes(_reencode)),
     Mutation("line-ends", _on_bytes(_line_ends)),
     Mutation("absent", _absent),
@@ -307,7 +305,7 @@ MUTATIONS = (
     Mutation("double-line", _on_lines(_double_line)),
     Mutation("shuffle", _on_lines(_shuffle)),
     Mutation("many-lines", _on_lines(_many_lines)),
-    Mutation("respell", _on_lines(_respell)),
+    Mutation("respell", _on_lines(_reformat)),
     Mutation("double-key", _on_lines(_double_key)),
     *(Mutation("set", _on_tree(_set_value)) for _ in range(4)),
     *(Mutation("add", _on_tree(_add_key)) for _ in range(2)),

@@ -1,4 +1,4 @@
-"""Valid plans that hostile ones are made of: the golden ones, and ones of our own with coverage and snapshots."""
+"""Valid plans that the fuzzer and the corpus start from."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from tests.security.fuzz.artifacts.files import (
     Artifact,
     coverage_order,
     encode,
-    lines_of,
+    encode_lines,
     operation_id,
-    sealed,
+    seal,
     with_ids,
 )
 from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, GOLDEN, GOLDEN_NAMES, RUN_ID, write_snapshot
@@ -27,7 +27,7 @@ SNAPSHOT = "A/BuiltinTag.parquet"
 
 
 def record(action: str, kind: str, identity: dict[str, Any], **more: Any) -> dict[str, Any]:
-    """An operation's record with its identifier; identity parts go into the payload unless a relationship has them."""
+    """Return an operation record, copying identity attributes into the payload."""
     fields = {reference["field"] for reference in more.get("relationships", ())}
     values = {"action": action, "identity": identity, "kind": kind, "tier": 0, **more}
     if action != "delete":
@@ -39,13 +39,13 @@ def record(action: str, kind: str, identity: dict[str, Any], **more: Any) -> dic
 
 
 def reference(field: str, peer_kind: str, *peers: dict[str, Any], many: bool = False) -> dict[str, Any]:
-    """A relationship of a record."""
+    """Return a relationship record."""
     cardinality = "many" if many else "one"
     return {"cardinality": cardinality, "field": field, "peer_kind": peer_kind, "peers": list(peers)}
 
 
 def operations() -> list[dict[str, Any]]:
-    """A small plan with every shape: creates, an update, a delete, references one and many, nested identities."""
+    """Return operations with every action, both cardinalities and nested identities."""
     site = {"identity": {"name": "dc1"}, "peer_kind": "LabSite"}
     return [
         record("create", "BuiltinTag", {"name": "prod"}, payload={"description": "a\u2028b \u00e9 \U0001f600"}),
@@ -74,23 +74,23 @@ def operations() -> list[dict[str, Any]]:
     ]
 
 
-def coverage_of(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """A coverage line for each operation, one resource that is unchanged and one that was left out."""
+def build_coverage(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return a coverage record per operation, plus one unchanged and one skipped resource."""
     actions = {"create": "create", "update": "update", "delete": "remove"}
     lines: list[dict[str, Any]] = []
-    for found in records:
+    for item in records:
         line = {
-            "action": actions[found["action"]],
+            "action": actions[item["action"]],
             "entry": _ENTRY,
-            "identity": found["identity"],
-            "kind": found["kind"],
-            "operation_id": found["operation_id"],
+            "identity": item["identity"],
+            "kind": item["kind"],
+            "operation_id": item["operation_id"],
             "providers": _PROVIDERS,
-            "tier": found["tier"],
+            "tier": item["tier"],
         }
-        if found["action"] != "create":
+        if item["action"] != "create":
             line["destination_id"] = DESTINATION_ID
-        if found["action"] == "update":
+        if item["action"] == "update":
             line["differences"] = {"description": {"desired": "new", "observed": None}}
         lines.append(line)
     rest = {"entry": _ENTRY, "kind": "BuiltinTag", "providers": _PROVIDERS, "tier": 0}
@@ -100,7 +100,7 @@ def coverage_of(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def manifest(**changes: Any) -> dict[str, Any]:
-    """A manifest without counts and checksum."""
+    """Return a manifest without counts or checksum."""
     return {
         "config_version": CONFIG_VERSION,
         "created_at": CREATED_AT.isoformat(),
@@ -114,60 +114,60 @@ def manifest(**changes: Any) -> dict[str, Any]:
     }
 
 
-def made_of(
+def build_artifact(
     records: list[dict[str, Any]],
     coverage: list[dict[str, Any]] | None = None,
     snapshots: dict[str, bytes] | None = None,
     **changes: Any,
 ) -> Artifact:
-    """A whole artifact of these records, sealed."""
-    told = None if coverage is None else lines_of(coverage)
-    bare = Artifact(encode(manifest(**changes)), lines_of(with_ids(records)), told, snapshots or {})
-    return sealed(bare)
+    """Return a valid artifact with these records."""
+    encoded = None if coverage is None else encode_lines(coverage)
+    bare = Artifact(encode(manifest(**changes)), encode_lines(with_ids(records)), encoded, snapshots or {})
+    return seal(bare)
 
 
 @cache
 def golden_plan(name: str) -> Artifact:
-    """One of the golden plans, with its snapshot."""
-    return Artifact.of(GOLDEN / name)
+    """Load a golden plan."""
+    return Artifact.load(GOLDEN / name)
 
 
 @cache
 def snapshot_bytes() -> tuple[bytes, dict[str, Any]]:
-    """A snapshot and its record, made by the product."""
+    """Return a valid snapshot and its manifest record."""
     with tempfile.TemporaryDirectory(prefix="apply-ledger-hostile-") as folder:
         run_dir = Path(folder)
         (run_dir / "A").mkdir()
-        found = write_snapshot(run_dir, {"0": "prod", "1": "\u00e9"})
-        return (run_dir / SNAPSHOT).read_bytes(), dict(found)
+        item = write_snapshot(run_dir, {"0": "prod", "1": "\u00e9"})
+        return (run_dir / SNAPSHOT).read_bytes(), dict(item)
 
 
 @cache
 def plain_plan() -> Artifact:
-    """Operations alone: no coverage, bound to no snapshot."""
-    return made_of(operations())
+    """Return a plan without coverage or snapshots."""
+    return build_artifact(operations())
 
 
 @cache
-def accounted_plan() -> Artifact:
-    """With coverage, bound to no snapshot."""
-    return made_of(operations(), coverage_of(operations()))
+def plan_with_coverage() -> Artifact:
+    """Return a plan with coverage."""
+    return build_artifact(operations(), build_coverage(operations()))
 
 
 @cache
-def covered_plan() -> Artifact:
-    """With coverage and a snapshot."""
-    data, found = snapshot_bytes()
-    return made_of(operations(), coverage_of(operations()), {SNAPSHOT: data}, source_snapshot=[found])
+def plan_with_snapshot() -> Artifact:
+    """Return a plan with coverage and a snapshot."""
+    data, item = snapshot_bytes()
+    return build_artifact(operations(), build_coverage(operations()), {SNAPSHOT: data}, source_snapshot=[item])
 
 
 @cache
 def seeds(*, with_snapshots: bool) -> tuple[Artifact, ...]:
-    """What the fuzzer starts from; reading a snapshot costs a process, so most cases are bound to none."""
-    covered = accounted_plan()
-    empty = made_of([], [])
-    one = made_of([record("create", "BuiltinTag", {"name": "a"})])
+    """Return the fuzzer's starting plans."""
+    covered = plan_with_coverage()
+    empty = build_artifact([], [])
+    one = build_artifact([record("create", "BuiltinTag", {"name": "a"})])
     if not with_snapshots:
-        bare = [sealed(golden_plan(name), source_snapshot=[]) for name in GOLDEN_NAMES]
+        bare = [seal(golden_plan(name), source_snapshot=[]) for name in GOLDEN_NAMES]
         return (plain_plan(), covered, covered, empty, one, *bare)
-    return (covered_plan(), *(golden_plan(name) for name in GOLDEN_NAMES))
+    return (plan_with_snapshot(), *(golden_plan(name) for name in GOLDEN_NAMES))

@@ -1,4 +1,4 @@
-"""What an attacker who knows the format does after he changed something, so that only deeper checks can notice."""
+"""Repairs that hide a mutation from the checksum, so that deeper checks are exercised."""
 
 from __future__ import annotations
 
@@ -9,51 +9,51 @@ from typing import Any
 from tests.security.fuzz.artifacts.files import (
     Artifact,
     coverage_order,
-    lines_of,
+    decode_lines,
+    encode_lines,
     operation_id,
-    records_of,
-    sealed,
+    seal,
     with_ids,
 )
 
-_OF_COVERAGE = {"create": "create", "update": "update", "remove": "delete"}
+_OPERATION_ACTION = {"create": "create", "update": "update", "remove": "delete"}
 
 
-def left_as_it_is(artifact: Artifact, chance: Random) -> Artifact:
-    """Nothing is repaired."""
+def no_repair(artifact: Artifact, rng: Random) -> Artifact:
+    """Return the artifact unchanged."""
     return artifact
 
 
-def resealed(artifact: Artifact, chance: Random) -> Artifact:
-    """Counts, digests and checksum fit the bytes, whatever those are."""
-    return sealed(artifact)
+def reseal(artifact: Artifact, rng: Random) -> Artifact:
+    """Recompute the counts, digests and checksum."""
+    return seal(artifact)
 
 
-def checksum_alone(artifact: Artifact, chance: Random) -> Artifact:
-    """The checksum fits; the count stays what it was."""
-    return sealed(artifact, operations_count=artifact.document.get("operations_count"))
+def fix_checksum(artifact: Artifact, rng: Random) -> Artifact:
+    """Recompute the checksum but keep the operation count."""
+    return seal(artifact, operations_count=artifact.document.get("operations_count"))
 
 
-def rewritten(artifact: Artifact, chance: Random) -> Artifact:
-    """Every readable line is canonical, has its right identifier and its place; then everything is sealed."""
-    operations = lines_of(with_ids(records_of(artifact.operations)))
-    told = artifact.coverage
-    if told is not None:
-        told = lines_of(sorted(map(_with_id, records_of(told)), key=coverage_order))
-    return sealed(replace(artifact, operations=operations, coverage=told))
+def rewrite(artifact: Artifact, rng: Random) -> Artifact:
+    """Fix the encoding, id and order of every decodable line, then reseal."""
+    operations = encode_lines(with_ids(decode_lines(artifact.operations)))
+    coverage = artifact.coverage
+    if coverage is not None:
+        coverage = encode_lines(sorted(map(_with_id, decode_lines(coverage)), key=coverage_order))
+    return seal(replace(artifact, operations=operations, coverage=coverage))
 
 
 def _with_id(line: Any) -> Any:
     if not isinstance(line, dict) or "operation_id" not in line:
         return line
-    action = _OF_COVERAGE.get(line["action"]) if isinstance(line.get("action"), str) else None
+    action = _OPERATION_ACTION.get(line["action"]) if isinstance(line.get("action"), str) else None
     return {**line, "operation_id": operation_id(action, line.get("kind"), line.get("identity"))}
 
 
-def identity_written(artifact: Artifact, chance: Random) -> Artifact:
-    """As :func:`rewritten`, and the payload says what the identity says."""
+def fix_payloads(artifact: Artifact, rng: Random) -> Artifact:
+    """Copy each identity into its payload, then rewrite."""
     records = []
-    for record in records_of(artifact.operations):
+    for record in decode_lines(artifact.operations):
         if isinstance(record, dict) and isinstance(record.get("identity"), dict):
             references = record.get("relationships")
             fields = (
@@ -65,13 +65,13 @@ def identity_written(artifact: Artifact, chance: Random) -> Artifact:
             if isinstance(record.get("payload"), dict):
                 record["payload"] = {**record["payload"], **own}
         records.append(record)
-    return rewritten(replace(artifact, operations=lines_of(records)), chance)
+    return rewrite(replace(artifact, operations=encode_lines(records)), rng)
 
 
-def covered(artifact: Artifact, chance: Random) -> Artifact:
-    """As :func:`rewritten`, without any coverage: nothing left that could disagree."""
-    bare = rewritten(replace(artifact, coverage=None), chance)
-    return sealed(bare, coverage=...)
+def drop_coverage(artifact: Artifact, rng: Random) -> Artifact:
+    """Drop the coverage report, then rewrite."""
+    bare = rewrite(replace(artifact, coverage=None), rng)
+    return seal(bare, coverage=...)
 
 
-REPAIRS = (left_as_it_is, resealed, resealed, checksum_alone, rewritten, rewritten, identity_written, covered)
+REPAIRS = (no_repair, reseal, reseal, fix_checksum, rewrite, rewrite, fix_payloads, drop_coverage)

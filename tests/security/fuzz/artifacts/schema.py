@@ -1,4 +1,4 @@
-"""The destination that hostile plans are made for: the golden plans' kinds, and one for each way of keying."""
+"""The destination schema for fuzzed plans."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.support.plans.lab_schema import attribute, lab_document, node, relati
 
 
 def hostile_schema() -> DestinationSchema:
-    """The lab's kinds and those of the golden plans."""
+    """Return the lab schema, extended with the kinds of the golden plans."""
     document = lab_document()
     name = attribute("name", unique=True)
     text = attribute("description", optional=True)

@@ -1,7 +1,6 @@
-"""``python -m tests.security.fuzz.artifacts.sizes FOLDER BYTES``: the large cases of the corpus in so much more memory.
+"""Run the large corpus cases under a memory limit, printing one JSON line per case.
 
-Each case is made in a process of its own, which has no limit; this process only judges, in an address space of what it
-has when all is imported and ``BYTES`` more. A line of JSON for each case.
+Usage: ``python -m tests.security.fuzz.artifacts.sizes FOLDER BYTES``. An unlimited subprocess builds the cases.
 """
 
 from __future__ import annotations
@@ -14,9 +13,9 @@ import sys
 from pathlib import Path
 
 from ledger.events.commit import PlanCommit
-from tests.security.fuzz.artifacts.cases import judged
-from tests.security.fuzz.artifacts.checker import Judge
-from tests.security.fuzz.artifacts.corpus.catalog import start_of
+from tests.security.fuzz.artifacts.cases import check_artifact
+from tests.security.fuzz.artifacts.checker import Checker
+from tests.security.fuzz.artifacts.corpus.catalog import get_base_plan
 from tests.security.fuzz.artifacts.corpus.files import SIZES
 from tests.security.fuzz.artifacts.files import Artifact
 
@@ -24,33 +23,33 @@ _NONE = Artifact(None, None, None, {})
 
 
 def _make(root: Path, number: int) -> PlanCommit:
-    """Spoil the plan of a run, and say what its maker commits."""
-    judge, case = Judge(root), SIZES[number]
-    start_of(case).write(judge.run_dir)
-    case.spoil(judge.run_dir)
-    return judge.commit(Artifact.of(judge.run_dir))
+    """Write a damaged plan and return its commit."""
+    checker, case = Checker(root), SIZES[number]
+    get_base_plan(case).write(checker.run_dir)
+    case.damage(checker.run_dir)
+    return checker.commit(Artifact.load(checker.run_dir))
 
 
-def main(folder: Path, more: int) -> None:
-    """Judge every large case below ``folder`` with ``more`` bytes of address space than there are now."""
-    with multiprocessing.get_context("spawn").Pool(1) as makers:
-        commits = [makers.apply(_make, (folder / str(number), number)) for number in range(len(SIZES))]
+def main(folder: Path, extra_bytes: int) -> None:
+    """Check every large case with at most ``extra_bytes`` of additional address space."""
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        commits = [pool.apply(_make, (folder / str(number), number)) for number in range(len(SIZES))]
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[0])
-    limit = pages * resource.getpagesize() + more
+    limit = pages * resource.getpagesize() + extra_bytes
     resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
     for number, case in enumerate(SIZES):
-        judge = Judge(folder / str(number))
-        # An empty artifact for the oracle: whatever is admitted here is wrong.
-        found = judged(judge, _NONE, commits[number], reviewed=True, rendered=True)
-        judge.close()
-        shutil.rmtree(judge.root)
-        told = {
+        checker = Checker(folder / str(number))
+        # The oracle rejects an empty artifact, so any admission is a violation.
+        result = check_artifact(checker, _NONE, commits[number], reviewed=True, rendered=True)
+        checker.close()
+        shutil.rmtree(checker.root)
+        report = {
             "name": case.name,
-            "refusal": found.verdict.refusal,
-            "findings": sorted(found.verdict.names),
-            "violations": list(found.violations),
+            "refusal": result.verdict.refusal,
+            "findings": sorted(result.verdict.names),
+            "violations": list(result.violations),
         }
-        print(json.dumps(told), flush=True)
+        print(json.dumps(report), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,4 @@
-"""Any artifact is a valid plan or a named refusal: mutations of valid ones, and structures out of nothing.
-
-The same mutations as in ``make fuzz``; here Hypothesis makes the choices, so that a failing one gets smaller.
-"""
+"""Every generated artifact is either valid or refused cleanly. ``make fuzz`` runs many more cases."""
 
 from __future__ import annotations
 
@@ -14,39 +11,38 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.security.fuzz.artifacts.cases import judged
-from tests.security.fuzz.artifacts.checker import Judge
-from tests.security.fuzz.artifacts.files import Artifact, encode, lines_of, sealed
-from tests.security.fuzz.artifacts.mutations import spoiled
-from tests.security.fuzz.artifacts.oracle import contradictions
+from tests.security.fuzz.artifacts.cases import check_artifact
+from tests.security.fuzz.artifacts.checker import Checker
+from tests.security.fuzz.artifacts.files import Artifact, encode, encode_lines, seal
+from tests.security.fuzz.artifacts.mutations import mutate
+from tests.security.fuzz.artifacts.oracle import find_violations
 from tests.security.fuzz.artifacts.plans import CONFIG_VERSION, RUN_ID, manifest, operations, seeds
 from tests.security.fuzz.artifacts.repairs import REPAIRS
 from tests.security.fuzz.artifacts.values import NAMES, TEXTS
 
 FUZZ = settings(derandomize=True, max_examples=150, deadline=None, database=None)
-"""The same examples in every run; ``make fuzz`` looks further."""
 
 
 @pytest.fixture(scope="module")
-def judge(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Judge]:
-    judge = Judge(tmp_path_factory.mktemp("hostile"))
-    yield judge
-    judge.close()
+def checker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Checker]:
+    checker = Checker(tmp_path_factory.mktemp("hostile"))
+    yield checker
+    checker.close()
 
 
-def assert_judged_well(judge: Judge, artifact: Artifact) -> None:
-    artifact.write(judge.run_dir)
-    case = judged(judge, artifact, judge.commit(artifact), reviewed=True, rendered=True)
+def assert_no_violations(checker: Checker, artifact: Artifact) -> None:
+    artifact.write(checker.run_dir)
+    case = check_artifact(checker, artifact, checker.commit(artifact), reviewed=True, rendered=True)
     assert case.violations == (), (case.verdict, artifact)
 
 
 @pytest.mark.rules("G1", "A83", "A87", "C31", "G11", "G12")
 @FUZZ
 @given(seed=st.integers(0, 2**32))
-def test_a_spoiled_plan_is_a_plan_or_a_named_refusal(judge: Judge, seed: int) -> None:
-    chance = Random(seed)
-    artifact, _ = spoiled(chance.choice(seeds(with_snapshots=False)), chance)
-    assert_judged_well(judge, artifact)
+def test_mutated_plan_is_valid_or_refused(checker: Checker, seed: int) -> None:
+    rng = Random(seed)
+    artifact, _ = mutate(rng.choice(seeds(with_snapshots=False)), rng)
+    assert_no_violations(checker, artifact)
 
 
 VALUES = st.recursive(
@@ -64,7 +60,7 @@ RECORDS = st.sampled_from(operations()) | st.dictionaries(st.sampled_from(NAMES)
 
 @st.composite
 def records(draw: st.DrawFn) -> Any:
-    """A record out of nothing, or a valid one with keys exchanged, added and taken away."""
+    """Generate a random record, or a valid one with keys changed."""
     record = dict(draw(RECORDS))
     record.update(draw(st.dictionaries(st.sampled_from(NAMES), VALUES, max_size=2)))
     for name in draw(st.lists(st.sampled_from(sorted(record)), max_size=2)) if record else ():
@@ -74,29 +70,29 @@ def records(draw: st.DrawFn) -> Any:
 
 @st.composite
 def artifacts(draw: st.DrawFn) -> Artifact:
-    """An artifact of such records and manifest keys, repaired in one of the ways in which an attacker would."""
+    """Generate an artifact from random records and apply a repair."""
     document = manifest(**draw(st.dictionaries(st.sampled_from(sorted(manifest())), VALUES, max_size=1)))
-    told = draw(st.none() | st.lists(records(), max_size=4))
-    made = Artifact(
+    coverage = draw(st.none() | st.lists(records(), max_size=4))
+    artifact = Artifact(
         manifest=encode(document),
-        operations=lines_of(draw(st.lists(records(), max_size=5))),
-        coverage=None if told is None else lines_of(told),
+        operations=encode_lines(draw(st.lists(records(), max_size=5))),
+        coverage=None if coverage is None else encode_lines(coverage),
         snapshots={},
     )
-    return draw(st.sampled_from(REPAIRS))(sealed(made), Random(0))
+    return draw(st.sampled_from(REPAIRS))(seal(artifact), Random(0))
 
 
 @pytest.mark.rules("A30", "A56", "C14", "C15", "C31", "G11")
+@pytest.mark.slow
 @FUZZ
 @given(artifact=artifacts())
-def test_a_structure_out_of_nothing_is_a_plan_or_a_named_refusal(judge: Judge, artifact: Artifact) -> None:
-    assert_judged_well(judge, artifact)
+def test_random_plan_is_valid_or_refused(checker: Checker, artifact: Artifact) -> None:
+    assert_no_violations(checker, artifact)
 
 
-def test_the_oracle_knows_a_valid_plan_from_others() -> None:
-    """What is asked of an admitted plan is not nothing: each mutation of one that matters is noticed."""
+def test_oracle_detects_invalid_plans() -> None:
     valid = seeds(with_snapshots=False)[0]
-    assert contradictions(valid, run_id=RUN_ID, config_version=CONFIG_VERSION) == []
+    assert find_violations(valid, run_id=RUN_ID, config_version=CONFIG_VERSION) == []
     lines = (valid.operations or b"").split(b"\n")[:-1]
     others = [
         b"\n".join(lines),
@@ -108,12 +104,13 @@ def test_the_oracle_knows_a_valid_plan_from_others() -> None:
     ]
     for data in others:
         assert data != valid.operations
-        other = sealed(Artifact(valid.manifest, data, valid.coverage, {}))
-        assert contradictions(other, run_id=RUN_ID, config_version=CONFIG_VERSION), data
-    assert contradictions(valid, run_id="another", config_version=CONFIG_VERSION)
+        other = seal(Artifact(valid.manifest, data, valid.coverage, {}))
+        assert find_violations(other, run_id=RUN_ID, config_version=CONFIG_VERSION), data
+    assert find_violations(valid, run_id="another", config_version=CONFIG_VERSION)
 
 
-def test_every_way_to_spoil_a_plan_is_tried_and_both_answers_occur(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_campaign_covers_mutations_and_outcomes(tmp_path: Path) -> None:
     from tests.security.fuzz.artifacts.__main__ import run
 
     tally = run(11, range(300), tmp_path)

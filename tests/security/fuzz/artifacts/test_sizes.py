@@ -1,4 +1,4 @@
-"""Hostile plans that are large, or claim to be: refused in a process that may use little memory and little time."""
+"""Oversized plans are refused in bounded memory."""
 
 from __future__ import annotations
 
@@ -12,21 +12,22 @@ import pytest
 from tests.security.fuzz.artifacts.corpus.files import MIB, SIZES
 
 MORE_MEMORY = 256 * MIB
-"""Bytes. The largest file here has 64 MiB, and some hold five million values in 15."""
+"""The additional address space in bytes. The largest input is 64 MiB."""
 
 
 @pytest.mark.rules("A12", "A92", "G11")
-def test_ff18_large_hostile_plans_are_refused_in_little_memory(tmp_path: Path) -> None:
-    done = subprocess.run(
+@pytest.mark.slow
+def test_ff18_large_plans_are_refused_in_bounded_memory(tmp_path: Path) -> None:
+    process = subprocess.run(
         [sys.executable, "-m", "tests.security.fuzz.artifacts.sizes", str(tmp_path), str(MORE_MEMORY)],
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr[-2000:]
-    told = [json.loads(line) for line in done.stdout.splitlines()]
-    assert [found["name"] for found in told] == [case.name for case in SIZES]
-    for found, case in zip(told, SIZES, strict=True):
-        assert found["violations"] == []
-        assert found["refusal"] == case.refusal, found
-        assert case.finding in found["findings"], found
+    assert process.returncode == 0, process.stderr[-2000:]
+    reports = [json.loads(line) for line in process.stdout.splitlines()]
+    assert [report["name"] for report in reports] == [case.name for case in SIZES]
+    for report, case in zip(reports, SIZES, strict=True):
+        assert report["violations"] == []
+        assert report["refusal"] == case.refusal, report
+        assert case.finding in report["findings"], report

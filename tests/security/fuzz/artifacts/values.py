@@ -1,4 +1,4 @@
-"""What a maker of trouble puts into a plan: bytes, texts, names and values of every kind that once broke something."""
+"""Edge-case bytes, strings and values for the fuzzer."""
 
 from __future__ import annotations
 
@@ -147,11 +147,11 @@ NAMES = (
 )
 
 
-def any_value(chance: Random, depth: int = 0) -> Any:
-    """Any value that a maker of trouble may think of."""
-    choice = chance.randrange(12)
+def any_value(rng: Random, depth: int = 0) -> Any:
+    """Return a random edge-case JSON value."""
+    choice = rng.randrange(12)
     if choice < 4 or depth > 3:
-        return chance.choice(TEXTS)
+        return rng.choice(TEXTS)
     if choice < 7:
         numbers = (
             0,
@@ -171,16 +171,16 @@ def any_value(chance: Random, depth: int = 0) -> Any:
             False,
             None,
         )
-        return chance.choice(numbers)
+        return rng.choice(numbers)
     if choice == 7:
-        return f"@{chance.choice(('NaN', '-Infinity', '1e400', '9' * 20, '1E2'))}@"
+        return f"@{rng.choice(('NaN', '-Infinity', '1e400', '9' * 20, '1E2'))}@"
     if choice == 8:
-        return [any_value(chance, depth + 1) for _ in range(chance.randrange(3))]
+        return [any_value(rng, depth + 1) for _ in range(rng.randrange(3))]
     if choice == 9:
-        return {chance.choice(NAMES): any_value(chance, depth + 1) for _ in range(chance.randrange(3))}
+        return {rng.choice(NAMES): any_value(rng, depth + 1) for _ in range(rng.randrange(3))}
     if choice == 10:
-        return {"identity": {chance.choice(NAMES): any_value(chance, depth + 1)}, "peer_kind": chance.choice(TEXTS)}
-    nested: Any = chance.choice(TEXTS)
-    for _ in range(chance.choice((10, 60, 90, 101, 400))):
-        nested = [nested] if chance.random() < 0.5 else {"a": nested}
+        return {"identity": {rng.choice(NAMES): any_value(rng, depth + 1)}, "peer_kind": rng.choice(TEXTS)}
+    nested: Any = rng.choice(TEXTS)
+    for _ in range(rng.choice((10, 60, 90, 101, 400))):
+        nested = [nested] if rng.random() < 0.5 else {"a": nested}
     return nested

@@ -1,4 +1,4 @@
-"""Artifacts that another program wrote: read, verified, digested and written again to the same bytes."""
+"""Byte-level compatibility with plans written by infrahub-sync."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, GOLDEN, GO
 
 
 def _created_at(manifest: bytes) -> range:
-    """Where the value of ``created_at`` stands."""
+    """Return the byte offsets of the ``created_at`` value."""
     text = CREATED_AT.isoformat().encode()
     start = manifest.index(text)
     return range(start, start + len(text))
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.parametrize("name", GOLDEN_NAMES)
 
 
 @pytest.mark.rules("A81", "A82", "A14", "A15", "A30", "A67", "C13", "C14", "P52")
-def test_a_golden_artifact_verifies_parses_and_may_be_applied(name: str) -> None:
+def test_golden_plan_verifies_and_parses(name: str) -> None:
     raw = read_raw_artifact(GOLDEN / name)
 
     assert verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION) == []
@@ -38,7 +38,7 @@ def test_a_golden_artifact_verifies_parses_and_may_be_applied(name: str) -> None
 
 
 @pytest.mark.rules("A5", "A14", "A21", "A53", "A57", "A58", "A59", "A61", "A66", "A69", "C13")
-def test_a_golden_artifact_is_written_again_byte_for_byte(name: str, tmp_path: Path) -> None:
+def test_writer_reproduces_golden_bytes(name: str, tmp_path: Path) -> None:
     artifact = load_plan_artifact(GOLDEN / name)
     run_dir = tmp_path / RUN_ID
     run_dir.mkdir()
@@ -62,40 +62,40 @@ def test_a_golden_artifact_is_written_again_byte_for_byte(name: str, tmp_path: P
 
 
 @pytest.mark.rules("A66", "A68", "A69", "C29")
-def test_the_golden_checksum_is_computed_again(name: str) -> None:
+def test_golden_checksum_matches(name: str) -> None:
     artifact = load_plan_artifact(GOLDEN / name)
 
     assert plan_checksum(artifact.manifest_document, artifact.raw.operations_bytes) == artifact.manifest.plan_checksum
 
 
 @pytest.mark.rules("A61", "A74")
-def test_the_golden_snapshot_digest_is_computed_again(name: str) -> None:
+def test_golden_snapshot_digest_matches(name: str) -> None:
     (recorded,) = load_plan_artifact(GOLDEN / name).manifest.source_snapshot
 
     assert snapshot_digest(GOLDEN / name / recorded.path) == (recorded.digest, recorded.row_count)
 
 
 @pytest.mark.rules("A53", "A23")
-def test_the_identifier_of_the_specifications_example(name: str) -> None:
+def test_operation_id_matches_specification(name: str) -> None:
     first = load_plan_artifact(GOLDEN / name).operations[0]
 
     assert operation_id("create", "BuiltinTag", {"name": "prod"}) == "op_3531c0d83d698fd1" == first.operation_id
 
 
 @pytest.mark.rules("G1", "A66", "C30", "C52")
-@pytest.mark.usefixtures("snapshots_read_here")
-def test_g01_any_changed_byte_of_a_golden_artifact_is_a_refusal(name: str, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("in_process_digests")
+def test_g01_any_flipped_byte_is_detected(name: str, tmp_path: Path) -> None:
     run_dir = golden_copy(name, tmp_path)
     for file in (OPERATIONS_FILE, MANIFEST_FILE):
-        whole = (run_dir / file).read_bytes()
-        # Each offset of the small one; the other costs seconds and has the same keys.
-        for offset in range(0, len(whole), 1 if name == GOLDEN_NAMES[0] else 11):
-            (run_dir / file).write_bytes(whole[:offset] + bytes([whole[offset] ^ 1]) + whole[offset + 1 :])
+        original = (run_dir / file).read_bytes()
+        # The larger plan has the same keys, so sampling it is enough.
+        for offset in range(0, len(original), 1 if name == GOLDEN_NAMES[0] else 11):
+            (run_dir / file).write_bytes(original[:offset] + bytes([original[offset] ^ 1]) + original[offset + 1 :])
             raw = read_raw_artifact(run_dir)
             failures = verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION)
-            if file == MANIFEST_FILE and offset in _created_at(whole):
-                # The time of writing is outside the checksum; the digest that a commit carries covers it.
-                assert raw.artifact_digest != artifact_digest(whole, raw.operations_bytes)
+            if file == MANIFEST_FILE and offset in _created_at(original):
+                # The checksum excludes created_at, but the commit's artifact digest covers it.
+                assert raw.artifact_digest != artifact_digest(original, raw.operations_bytes)
             else:
                 assert failures, (file, offset)
-        (run_dir / file).write_bytes(whole)
+        (run_dir / file).write_bytes(original)

@@ -1,4 +1,4 @@
-"""Which addresses of object stores are taken, and which keys can be made below them."""
+"""Validation of object store URLs and keys."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ledger.settings.installation import load_settings
         ("s3://runs.example/team/a", "runs.example/team/a/sync/run"),
     ],
 )
-def test_keys_stand_below_bucket_and_prefix(address: str, key: str) -> None:
+def test_key_includes_bucket_and_prefix(address: str, key: str) -> None:
     assert ObjectStore.from_url(address).build_key("sync/run") == key
 
 
@@ -41,27 +41,27 @@ def test_keys_stand_below_bucket_and_prefix(address: str, key: str) -> None:
         "s3://runs/te am",
     ],
 )
-def test_g12_other_addresses_are_refused_and_not_repeated(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(ConfigurationError) as refused:
+def test_g12_invalid_url_is_rejected_without_echo(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(ConfigurationError) as caught:
         ObjectStore.from_url(address)
-    assert "canary" not in str(refused.value)
+    assert "canary" not in str(caught.value)
     monkeypatch.setenv("APPLY_LEDGER_ARTIFACT_STORE", address)
-    with pytest.raises(ConfigurationError, match="artifact_store") as refused:
+    with pytest.raises(ConfigurationError, match="artifact_store") as caught:
         load_settings(config=None)
-    assert "canary" not in str(refused.value)
+    assert "canary" not in str(caught.value)
 
 
 @pytest.mark.rules("G1")
 @pytest.mark.parametrize("relative", ["../x", "/x", "a//b", "a/../../b", "a\\b", "a/\x00"])
-def test_g01_no_key_leads_out_of_the_prefix(relative: str) -> None:
+def test_g01_key_cannot_escape_prefix(relative: str) -> None:
     with pytest.raises(PathOutsideRunError):
         ObjectStore.from_url("s3://runs/team").build_key(relative)
 
 
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize("server", ["ftp://x", "http://key:canary-secret@host", "host:9000"])
-def test_g12_another_server_is_named_by_its_plain_address(server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_g12_invalid_endpoint_is_rejected_without_echo(server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL", server)
-    with pytest.raises(ConfigurationError, match="AWS_ENDPOINT_URL") as refused:
+    with pytest.raises(ConfigurationError, match="AWS_ENDPOINT_URL") as caught:
         ObjectStore.from_url("s3://runs").fetch("sync/run", Path("unused"), within=Path("unused"))
-    assert "canary" not in str(refused.value)
+    assert "canary" not in str(caught.value)

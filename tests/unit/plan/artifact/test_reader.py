@@ -1,4 +1,4 @@
-"""Reading an artifact: what is there, what is missing and what cannot be read are told apart."""
+"""The reader distinguishes absent, torn and unreadable plans."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tests.support.plans.lines import A, B, C
 
 @pytest.mark.rules("A7", "C33", "C34", "P101", "P104")
 @pytest.mark.parametrize("exists", [True, False])
-def test_a_run_without_plan_directory_names_all_three_causes(tmp_path: Path, exists: bool) -> None:
+def test_missing_plan_directory_lists_possible_causes(tmp_path: Path, exists: bool) -> None:
     run_dir = tmp_path / "20260726T1804-9f3ac210"
     if exists:
         run_dir.mkdir()
@@ -50,10 +50,10 @@ def test_a_run_without_plan_directory_names_all_three_causes(tmp_path: Path, exi
 
 @pytest.mark.rules("A8", "A9", "A10", "A62", "C23", "C33", "P104")
 @pytest.mark.parametrize(
-    ("damage", "says"),
+    ("damage", "expected"),
     [
         (lambda run: (run / MANIFEST_FILE).unlink(), "never completed"),
-        (lambda run: (run / MANIFEST_FILE).write_bytes(b""), "MalformedJsonError"),
+        (lambda run: (run / MANIFEST_FILE).write_bytes(b""), "an empty document"),
         (lambda run: (run / MANIFEST_FILE).write_bytes(b'{"format_version":3}'), "run_id"),
         (lambda run: (run / OPERATIONS_FILE).unlink(), "no such file"),
         (lambda run: (run / OPERATIONS_FILE).write_bytes(b""), "0 lines"),
@@ -61,11 +61,11 @@ def test_a_run_without_plan_directory_names_all_three_causes(tmp_path: Path, exi
         (lambda run: (run / OPERATIONS_FILE).write_bytes(A + B + C), "3 lines"),
     ],
 )
-def test_a_torn_artifact_says_which_part_is_torn(tmp_path: Path, damage: Callable[[Path], Any], says: str) -> None:
+def test_torn_plan_names_the_damage(tmp_path: Path, damage: Callable[[Path], Any], expected: str) -> None:
     run_dir = raw_run(tmp_path, A + B)
     damage(run_dir)
 
-    with pytest.raises(TornPlanArtifactError, match=says):
+    with pytest.raises(TornPlanArtifactError, match=expected):
         load_plan_artifact(run_dir)
 
 
@@ -118,7 +118,7 @@ UNREADABLE = {
 
 @pytest.mark.rules("A12", "A13")
 @pytest.mark.parametrize("make", UNREADABLE.values(), ids=UNREADABLE)
-def test_what_is_there_and_cannot_be_read_is_unreadable_and_named(tmp_path: Path, make: Callable[[Path], None]) -> None:
+def test_special_file_is_unreadable(tmp_path: Path, make: Callable[[Path], None]) -> None:
     run_dir = tmp_path / "run"
     run_dir.mkdir()
     make(run_dir)
@@ -128,7 +128,7 @@ def test_what_is_there_and_cannot_be_read_is_unreadable_and_named(tmp_path: Path
     assert str(run_dir / "plan") in str(caught.value)
 
 
-def test_a_manifest_beyond_any_plan_is_not_read_into_memory(tmp_path: Path) -> None:
+def test_oversized_manifest_is_rejected(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, A)
     with (run_dir / MANIFEST_FILE).open("wb") as file:
         file.truncate(10**12)
@@ -139,20 +139,18 @@ def test_a_manifest_beyond_any_plan_is_not_read_into_memory(tmp_path: Path) -> N
 
 @pytest.mark.rules("A12", "A13")
 @pytest.mark.parametrize("file", [MANIFEST_FILE, OPERATIONS_FILE, "plan"])
-def test_a_missing_permission_is_unreadable_and_not_absent(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
-) -> None:
+def test_permission_error_is_unreadable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str) -> None:
     run_dir = raw_run(tmp_path, A)
-    # An administrator may read anything, so the operating system's answer is put in its mouth.
+    # Root ignores permissions, so simulate the error.
     for name in ("open", "stat"):
         original = getattr(os, name)
 
-        def refusing(path: Any, *args: Any, original: Any = original, **kwargs: Any) -> Any:
+        def deny(path: Any, *args: Any, original: Any = original, **kwargs: Any) -> Any:
             if str(path) == str(run_dir / file):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
             return original(path, *args, **kwargs)
 
-        monkeypatch.setattr(os, name, refusing)
+        monkeypatch.setattr(os, name, deny)
 
     with pytest.raises(PlanArtifactUnreadableError, match="Permission denied") as caught:
         read_raw_artifact(run_dir)
@@ -160,7 +158,7 @@ def test_a_missing_permission_is_unreadable_and_not_absent(
 
 
 @pytest.mark.parametrize("file", [MANIFEST_FILE, OPERATIONS_FILE])
-def test_a_link_out_of_the_run_is_refused(tmp_path: Path, file: str) -> None:
+def test_symlink_outside_run_is_rejected(tmp_path: Path, file: str) -> None:
     run_dir = raw_run(tmp_path, A)
     outside = tmp_path / "outside"
     (run_dir / file).rename(outside)
@@ -170,7 +168,7 @@ def test_a_link_out_of_the_run_is_refused(tmp_path: Path, file: str) -> None:
         read_raw_artifact(run_dir)
 
 
-def test_a_plan_directory_that_is_a_link_out_of_the_run_is_refused(tmp_path: Path) -> None:
+def test_symlinked_plan_directory_is_rejected(tmp_path: Path) -> None:
     other = raw_run(tmp_path / "other", A)
     run_dir = tmp_path / "run"
     run_dir.mkdir()
@@ -180,7 +178,7 @@ def test_a_plan_directory_that_is_a_link_out_of_the_run_is_refused(tmp_path: Pat
         read_raw_artifact(run_dir)
 
 
-def test_a_run_that_is_reached_through_a_link_is_read(tmp_path: Path) -> None:
+def test_symlinked_run_is_read(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path / "cache", A)
     (tmp_path / "link").symlink_to(run_dir)
 
@@ -195,7 +193,7 @@ def test_a_stray_temporary_file_is_not_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A16", "A62", "C20", "P121")
-def test_an_empty_plan_is_a_zero_byte_file_and_no_missing_one(tmp_path: Path) -> None:
+def test_empty_plan_has_zero_byte_operations_file(tmp_path: Path) -> None:
     run_dir, _ = write_plan(tmp_path, [])
 
     assert (run_dir / OPERATIONS_FILE).read_bytes() == b""
@@ -217,14 +215,14 @@ def test_format_2_is_read_and_reviewed_but_not_applied(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("P107", "A10")
-def test_a_torn_format_2_plan_is_torn_and_not_merely_old(tmp_path: Path) -> None:
+def test_torn_format_2_plan_is_reported_as_torn(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, A, manifest_document(A, format_version=2, operations_count=2))
 
     with pytest.raises(TornPlanArtifactError):
         load_plan_artifact(run_dir)
 
 
-def test_reading_leaves_the_collector_of_cycles_as_it_was(tmp_path: Path) -> None:
+def test_reading_preserves_gc_state(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, b"{}\n")
     for enabled in (True, False):
         (gc.enable if enabled else gc.disable)()
@@ -237,10 +235,10 @@ def test_reading_leaves_the_collector_of_cycles_as_it_was(tmp_path: Path) -> Non
 
 
 @pytest.mark.rules("G11")
-def test_g11_each_verdict_is_a_refusal_before_any_write() -> None:
-    for verdict in (
+def test_g11_reader_errors_exit_as_refused() -> None:
+    for error_class in (
         PlanArtifactAbsentError, TornPlanArtifactError, UnrecognisedPlanFormatError, PlanArtifactUnreadableError,
         PlanFormatApplyUnsupportedError, UnsupportedOperationActionError,
     ):  # fmt: skip
-        assert issubclass(verdict, ApplyLedgerError)
-        assert verdict.exit_code is ExitCode.REFUSED
+        assert issubclass(error_class, ApplyLedgerError)
+        assert error_class.exit_code is ExitCode.REFUSED

@@ -1,4 +1,4 @@
-"""The gate before the first write: one attempt names everything that is wrong."""
+"""Plan verification reports every failure at once."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from typing import Any
 
 import pytest
 
+from ledger.core.errors import ErrorGroup
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.reader import read_raw_artifact
 from ledger.plan.artifact.verify import GATED_CHECKS, VerificationFailure, verify_plan
-from ledger.plan.format.errors import PlanArtifactUnreadableError, PlanVerificationError, RunIdInvalidError
+from ledger.plan.format.canonical import canonical_json_bytes
+from ledger.plan.format.errors import PlanArtifactUnreadableError, RunIdInvalidError
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, golden_copy, tags, write_plan, write_snapshot
 
@@ -40,11 +42,11 @@ def names(failures: list[VerificationFailure]) -> list[str]:
 
 
 def edit(run_dir: Path, *, sign: bool = True, **changes: Any) -> None:
-    """Change keys of the manifest; by default with a checksum that fits again."""
+    """Change manifest keys and, unless ``sign`` is false, recompute the checksum."""
     document = json.loads((run_dir / MANIFEST_FILE).read_bytes()) | changes
     if sign:
         document["plan_checksum"] = plan_checksum(document, (run_dir / OPERATIONS_FILE).read_bytes())
-    (run_dir / MANIFEST_FILE).write_bytes(json.dumps(document).encode())
+    (run_dir / MANIFEST_FILE).write_bytes(canonical_json_bytes(document))
 
 
 @pytest.mark.rules("A82", "C52", "P103")
@@ -86,20 +88,17 @@ def test_another_configuration_version_is_refused(run_dir: Path, current: str) -
 
 
 @pytest.mark.rules("A85")
-def test_a_review_has_no_configuration_to_compare_with(run_dir: Path) -> None:
+def test_config_version_none_skips_the_check(run_dir: Path) -> None:
     assert verify(run_dir, config_version=None) == []
 
 
 @pytest.mark.rules("P11", "P12", "C52")
-def test_a_destination_without_planned_writes_is_named_and_directed_to_sync(run_dir: Path) -> None:
+def test_destination_without_planned_writes_is_refused(run_dir: Path) -> None:
     (failure,) = verify(run_dir, write_surface_missing_on="NautobotAdapter")
 
     assert failure.name == "write_surface"
     assert "NautobotAdapter" in failure.found
     assert "sync" in failure.next_action
-
-
-# --- the format is a gate -----------------------------------------------------------------------------------------
 
 
 UNKNOWN_FORMATS = [
@@ -110,7 +109,7 @@ UNKNOWN_FORMATS = [
 
 @pytest.mark.rules("A86", "P117", "C21")
 @pytest.mark.parametrize("manifest", UNKNOWN_FORMATS)
-def test_an_unknown_format_says_that_nothing_else_was_evaluated(run_dir: Path, manifest: bytes | None) -> None:
+def test_unknown_format_skips_other_checks(run_dir: Path, manifest: bytes | None) -> None:
     (run_dir / MANIFEST_FILE).unlink()
     if manifest is not None:
         (run_dir / MANIFEST_FILE).write_bytes(manifest)
@@ -124,14 +123,14 @@ def test_an_unknown_format_says_that_nothing_else_was_evaluated(run_dir: Path, m
 
 
 @pytest.mark.rules("A86", "P11")
-def test_the_write_surface_is_judged_even_behind_a_closed_gate(run_dir: Path) -> None:
+def test_write_surface_is_checked_despite_unknown_format(run_dir: Path) -> None:
     (run_dir / MANIFEST_FILE).unlink()
 
     assert names(verify(run_dir, write_surface_missing_on="X")) == ["format_version", "write_surface"]
 
 
 @pytest.mark.rules("A87", "P118", "G11", "A83")
-def test_g11_a_tear_and_every_other_failure_are_named_together(run_dir: Path) -> None:
+def test_g11_all_failures_are_reported_together(run_dir: Path) -> None:
     (run_dir / SNAPSHOT).unlink()
     path = run_dir / OPERATIONS_FILE
     path.write_bytes(path.read_bytes().splitlines(keepends=True)[0])
@@ -148,14 +147,17 @@ def test_g11_a_tear_and_every_other_failure_are_named_together(run_dir: Path) ->
         assert failure.expected
         assert failure.found
         assert failure.next_action
-    group = PlanVerificationError(
-        checked="the plan", findings=[failure.to_finding() for failure in failures], next_action="plan again"
+    group = ErrorGroup(
+        "The plan failed verification.",
+        checked="the plan",
+        findings=[failure.to_finding() for failure in failures],
+        next_action="plan again",
     )
     assert all(name in str(group) for name in names(failures))
 
 
 @pytest.mark.rules("A9", "P118", "A87")
-def test_absent_operations_are_a_failure_beside_the_others(run_dir: Path) -> None:
+def test_missing_operations_do_not_hide_other_failures(run_dir: Path) -> None:
     (run_dir / OPERATIONS_FILE).unlink()
 
     failures = verify(run_dir, config_version="other")
@@ -164,14 +166,14 @@ def test_absent_operations_are_a_failure_beside_the_others(run_dir: Path) -> Non
 
 
 @pytest.mark.rules("A87")
-@pytest.mark.usefixtures("snapshots_read_here")
+@pytest.mark.usefixtures("in_process_digests")
 @pytest.mark.parametrize("value", [None, True, "3", [], {}, -1, 1.5, "x" * 100_000])
-def test_no_value_of_a_manifest_field_stops_the_gate(run_dir: Path, value: Any) -> None:
+def test_any_invalid_field_value_is_reported(run_dir: Path, value: Any) -> None:
     document = json.loads((run_dir / MANIFEST_FILE).read_bytes())
     for key in [key for key in document if key != "format_version" and document[key] is not value]:
-        (run_dir / MANIFEST_FILE).write_bytes(json.dumps({**document, key: value}).encode())
+        (run_dir / MANIFEST_FILE).write_bytes(canonical_json_bytes({**document, key: value}))
         failures = verify(run_dir)
-        # The time of writing is outside the checksum, yet it has to be one.
+        # This includes created_at, which is outside the checksum but must be a timestamp.
         assert failures, key
         assert all(len(failure.model_dump_json()) < 3000 for failure in failures)
 
@@ -205,7 +207,7 @@ SNAPSHOT_DAMAGE: dict[str, Callable[[Path], Any]] = {
 
 @pytest.mark.rules("A61", "A74", "A76", "C11", "C12", "C52")
 @pytest.mark.parametrize("damage", SNAPSHOT_DAMAGE.values(), ids=SNAPSHOT_DAMAGE)
-def test_a_damaged_source_snapshot_is_refused_and_named(run_dir: Path, damage: Callable[[Path], Any]) -> None:
+def test_damaged_snapshot_is_refused(run_dir: Path, damage: Callable[[Path], Any]) -> None:
     damage(run_dir)
 
     (failure,) = verify(run_dir)
@@ -214,7 +216,7 @@ def test_a_damaged_source_snapshot_is_refused_and_named(run_dir: Path, damage: C
 
 
 @pytest.mark.rules("C11", "C12")
-def test_the_plan_directory_alone_is_refused(run_dir: Path, tmp_path: Path) -> None:
+def test_plan_without_snapshots_is_refused(run_dir: Path, tmp_path: Path) -> None:
     alone = tmp_path / "archive" / RUN_ID
     alone.mkdir(parents=True)
     (run_dir / "plan").rename(alone / "plan")
@@ -223,15 +225,15 @@ def test_the_plan_directory_alone_is_refused(run_dir: Path, tmp_path: Path) -> N
     assert "keep the whole run directory" in failure.found
 
 
-PATHS_OUT = [
+INVALID_PATHS = [
     "../A/BuiltinTag.parquet", "/etc/passwd", "A/../../x", "A//x", "A/./x", "", "A/x\\y", "plan/manifest.json",
     "B/BuiltinTag.parquet", "A", "A/out.parquet", None, 7, ["A/x"],
 ]  # fmt: skip
 
 
 @pytest.mark.rules("A61", "G11")
-@pytest.mark.parametrize("path", PATHS_OUT)
-def test_a_recorded_path_never_leads_out_of_the_source_side(run_dir: Path, tmp_path: Path, path: Any) -> None:
+@pytest.mark.parametrize("path", INVALID_PATHS)
+def test_snapshot_path_must_be_on_source_side(run_dir: Path, tmp_path: Path, path: Any) -> None:
     (tmp_path / "outside.parquet").write_bytes((run_dir / SNAPSHOT).read_bytes())
     (run_dir / "A" / "out.parquet").symlink_to(tmp_path / "outside.parquet")
     document = json.loads((run_dir / MANIFEST_FILE).read_bytes())
@@ -241,7 +243,7 @@ def test_a_recorded_path_never_leads_out_of_the_source_side(run_dir: Path, tmp_p
 
 
 @pytest.mark.rules("A87")
-def test_each_of_several_snapshots_is_named(run_dir: Path) -> None:
+def test_every_missing_snapshot_is_reported(run_dir: Path) -> None:
     document = json.loads((run_dir / MANIFEST_FILE).read_bytes())
     record = document["source_snapshot"][0]
     edit(run_dir, source_snapshot=[record, {**record, "path": "A/gone.parquet"}, {**record, "path": "A/lost.parquet"}])
@@ -250,24 +252,22 @@ def test_each_of_several_snapshots_is_named(run_dir: Path) -> None:
 
 
 @pytest.mark.rules("A12", "A13")
-def test_a_snapshot_that_may_not_be_read_raises_and_is_no_failure(
-    run_dir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unreadable_snapshot_raises(run_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     raw = read_raw_artifact(run_dir)
     original = os.open
 
-    def refusing(path: Any, *args: Any, **kwargs: Any) -> int:
+    def deny(path: Any, *args: Any, **kwargs: Any) -> int:
         if str(path).endswith(".parquet"):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
         return original(path, *args, **kwargs)
 
-    monkeypatch.setattr(os, "open", refusing)
+    monkeypatch.setattr(os, "open", deny)
     with pytest.raises(PlanArtifactUnreadableError, match="Permission denied"):
         verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION)
 
 
 @pytest.mark.rules("C53", "A4")
-def test_the_other_files_of_a_run_are_no_part_of_the_gate(run_dir: Path) -> None:
+def test_unbound_files_are_ignored(run_dir: Path) -> None:
     for name in ("schema-sub-hash.txt", "run.json", "cursors.json", "plan.parquet", "errors.parquet"):
         (run_dir / name).write_bytes(b"anything")
     (run_dir / "B").mkdir()
@@ -277,7 +277,7 @@ def test_the_other_files_of_a_run_are_no_part_of_the_gate(run_dir: Path) -> None
 
 
 @pytest.mark.rules("C54")
-def test_the_destination_is_not_compared_in_this_gate(run_dir: Path) -> None:
+def test_destination_is_not_checked(run_dir: Path) -> None:
     edit(run_dir, destination_binding={"url": "http://elsewhere", "branch": "other"})
 
     assert verify(run_dir) == []
@@ -291,21 +291,21 @@ COVERAGE_DAMAGE: dict[str, Callable[[Path], Any]] = {
     "another line": lambda run: (run / COVERAGE_FILE).write_bytes(COVERAGE + b'{"action":"none"}\n'),
     "another text in a line": lambda run: (run / COVERAGE_FILE).write_bytes(COVERAGE.replace(b"}", b',"reason":"x"}')),
     "not covered": lambda run: edit(run, coverage=None),
-    "wrong counts": lambda run: edit(run, coverage=_stated(run, counts={**COUNTS, "none": 2})),
-    "a count left out": lambda run: edit(run, coverage=_stated(run, counts={"none": 1, "skip": 1})),
-    "a boolean count": lambda run: edit(run, coverage=_stated(run, counts={**COUNTS, "none": True})),
-    "no counts": lambda run: edit(run, coverage=_stated(run, counts=None)),
+    "wrong counts": lambda run: edit(run, coverage=_coverage_record(run, counts={**COUNTS, "none": 2})),
+    "a count left out": lambda run: edit(run, coverage=_coverage_record(run, counts={"none": 1, "skip": 1})),
+    "a boolean count": lambda run: edit(run, coverage=_coverage_record(run, counts={**COUNTS, "none": True})),
+    "no counts": lambda run: edit(run, coverage=_coverage_record(run, counts=None)),
 }
 
 
-def _stated(run: Path, **changes: Any) -> dict[str, Any]:
+def _coverage_record(run: Path, **changes: Any) -> dict[str, Any]:
     recorded: dict[str, Any] = json.loads((run / MANIFEST_FILE).read_bytes())["coverage"]
     return {**recorded, **changes}
 
 
 @pytest.mark.rules("H11", "H12", "G1")
 @pytest.mark.parametrize("damage", COVERAGE_DAMAGE.values(), ids=COVERAGE_DAMAGE)
-def test_coverage_that_is_not_the_recorded_one_is_refused(run_dir: Path, damage: Callable[[Path], Any]) -> None:
+def test_modified_coverage_is_refused(run_dir: Path, damage: Callable[[Path], Any]) -> None:
     damage(run_dir)
 
     assert "coverage" in names(verify(run_dir))
@@ -321,7 +321,7 @@ def test_a_run_id_is_one_path_segment(run_dir: Path, run_id: str) -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_long_and_secret_values_of_a_manifest_are_not_spilled(run_dir: Path) -> None:
+def test_g12_failures_hide_secrets_and_long_values(run_dir: Path) -> None:
     edit(run_dir, destination_binding={"url": "http://a:hunter2@b", "branch": "main", "token": "hunter2"})
     edit(run_dir, run_id="x" * 10_000)
 

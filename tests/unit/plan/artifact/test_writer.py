@@ -1,4 +1,4 @@
-"""Writing an artifact: the order of the files, what is refused before the first byte, and what never happens twice."""
+"""Writing plans: file order, validation and protection against overwriting."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_VALUES
 from ledger.plan.format.errors import (
     DuplicateOperationIdError,
-    LineTooLongError,
+    InvalidLineError,
+    JsonDocumentError,
     ManifestInvalidError,
     PlanAlreadyWrittenError,
     PlanArtifactError,
@@ -27,25 +28,25 @@ from ledger.plan.format.errors import (
     PlanWriteFailedError,
     RunIdInvalidError,
     SnapshotValueError,
-    TooManyValuesError,
     TornPlanArtifactError,
     UnserializablePayloadValueError,
 )
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.format.model import CHECKSUM_EXCLUDED, PlannedOperation, SourceSnapshotRecord
 from tests.support.plans.artifacts import CONFIG_VERSION, CREATED_AT, RUN_ID, operation, record, tags, write_plan
+from tests.support.plans.lines import classify
 
 COVERAGE = [b'{"action":"create"}\n', b'{"action":"none"}\n', b'{"action":"none"}\n']
 COUNTS = {"create": 1, "update": 0, "remove": 0, "skip": 0, "none": 2}
 
 
-def document_of(run_dir: Path) -> dict[str, Any]:
+def read_manifest(run_dir: Path) -> dict[str, Any]:
     document: dict[str, Any] = json.loads((run_dir / MANIFEST_FILE).read_bytes())
     return document
 
 
 @pytest.mark.rules("A1", "A2", "A4", "A5", "A57", "A58", "A62", "A63", "A66", "C10", "C13", "C24")
-def test_a_written_plan_verifies_and_says_what_was_written(tmp_path: Path) -> None:
+def test_written_plan_verifies_and_round_trips(tmp_path: Path) -> None:
     operations = [
         *tags("a", "b"),
         operation("update", identity={"name": "u"}),
@@ -57,7 +58,7 @@ def test_a_written_plan_verifies_and_says_what_was_written(tmp_path: Path) -> No
     assert verify_plan(artifact=raw, run_id=RUN_ID, config_version=CONFIG_VERSION) == []
     artifact = load_plan_artifact(run_dir)
     assert artifact.manifest == manifest
-    assert set(artifact.lines) == {made.line() for made in operations}
+    assert set(artifact.lines) == {item.line() for item in operations}
     assert manifest.format_version == 3
     assert manifest.operations_count == 4
     assert manifest.source == "from-netbox"
@@ -66,18 +67,16 @@ def test_a_written_plan_verifies_and_says_what_was_written(tmp_path: Path) -> No
 
 
 @pytest.mark.rules("A5", "A6", "C32")
-def test_coverage_and_operations_are_written_before_the_manifest_each_through_a_rename(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_manifest_is_written_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     placed: list[str] = []
     original = os.link
 
-    def noting(source: Any, target: Any, **kwargs: Any) -> None:
+    def spy(source: Any, target: Any, **kwargs: Any) -> None:
         assert Path(source).parent == Path(target).parent
         placed.append(Path(target).name)
         original(source, target, **kwargs)
 
-    monkeypatch.setattr(os, "link", noting)
+    monkeypatch.setattr(os, "link", spy)
     write_plan(tmp_path, tags("a"), coverage_lines=COVERAGE, coverage_counts=COUNTS)
 
     assert placed == ["coverage.jsonl", "operations.jsonl", "manifest.json"]
@@ -85,9 +84,7 @@ def test_coverage_and_operations_are_written_before_the_manifest_each_through_a_
 
 @pytest.mark.rules("A5", "A8", "C32", "C33")
 @pytest.mark.parametrize("failing", ["coverage.jsonl", "operations.jsonl", "manifest.json"])
-def test_a_death_before_the_manifest_leaves_a_torn_plan_and_no_half_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
-) -> None:
+def test_failed_write_leaves_no_partial_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str) -> None:
     original = os.fsync
 
     def full(descriptor: int) -> None:
@@ -125,14 +122,14 @@ def test_operations_are_stored_by_tier_and_identifier(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("A70", "A77", "A78", "A68", "C29")
-def test_two_plans_of_an_unchanged_world_differ_in_run_and_time_alone(tmp_path: Path) -> None:
+def test_equal_plans_differ_only_in_run_id_and_time(tmp_path: Path) -> None:
     one, first = write_plan(tmp_path, tags("a", "b"), coverage_lines=COVERAGE, coverage_counts=COUNTS)
     later: dict[str, Any] = {"run_id": "20260727T0900-00000000", "created_at": CREATED_AT + timedelta(days=1)}
     other, second = write_plan(tmp_path, tags("b", "a"), coverage_lines=COVERAGE, coverage_counts=COUNTS, **later)
 
     assert (one / OPERATIONS_FILE).read_bytes() == (other / OPERATIONS_FILE).read_bytes()
     assert first.plan_checksum == second.plan_checksum
-    documents = [document_of(run_dir) for run_dir in (one, other)]
+    documents = [read_manifest(run_dir) for run_dir in (one, other)]
     assert documents[0] != documents[1]
     for document in documents:
         del document["run_id"], document["created_at"]
@@ -140,7 +137,7 @@ def test_two_plans_of_an_unchanged_world_differ_in_run_and_time_alone(tmp_path: 
 
 
 @pytest.mark.rules("A63", "A79", "C37", "C38")
-def test_whether_deletes_were_computed_is_inside_the_checksum(tmp_path: Path) -> None:
+def test_checksum_covers_delete_flag(tmp_path: Path) -> None:
     _, computed = write_plan(tmp_path / "1", tags("a"), delete_operations_computed=True)
     _, not_computed = write_plan(tmp_path / "2", tags("a"), delete_operations_computed=False)
 
@@ -149,7 +146,7 @@ def test_whether_deletes_were_computed_is_inside_the_checksum(tmp_path: Path) ->
 
 
 @pytest.mark.rules("A54", "A66")
-def test_another_payload_under_the_same_identifier_is_another_checksum(tmp_path: Path) -> None:
+def test_checksum_covers_payload(tmp_path: Path) -> None:
     one, first = write_plan(tmp_path / "1", [operation()])
     other, second = write_plan(tmp_path / "2", [operation(payload={"name": "prod", "description": "x"})])
 
@@ -157,11 +154,8 @@ def test_another_payload_under_the_same_identifier_is_another_checksum(tmp_path:
     assert first.plan_checksum != second.plan_checksum
 
 
-# --- refusals before the first byte ---------------------------------------------------------------------------------
-
-
-def refused(root: Path, operations: list[PlannedOperation], **changes: Any) -> PlanArtifactError:
-    """The refusal of a plan of which nothing was written."""
+def write_invalid_plan(root: Path, operations: list[PlannedOperation], **changes: Any) -> PlanArtifactError:
+    """Return the error from writing an invalid plan, and check that nothing was written."""
     with pytest.raises(PlanArtifactError) as caught:
         write_plan(root, operations, **changes)
     assert not list(root.rglob("plan"))
@@ -169,8 +163,10 @@ def refused(root: Path, operations: list[PlannedOperation], **changes: Any) -> P
 
 
 @pytest.mark.rules("A55", "C15")
-def test_two_operations_of_one_identity_fail_the_plan_before_anything_is_written(tmp_path: Path) -> None:
-    error = refused(tmp_path, [*tags("a", "b"), operation(identity={"name": "a"}, payload={"name": "a", "x": 1})])
+def test_duplicate_operation_is_rejected(tmp_path: Path) -> None:
+    error = write_invalid_plan(
+        tmp_path, [*tags("a", "b"), operation(identity={"name": "a"}, payload={"name": "a", "x": 1})]
+    )
 
     assert type(error) is DuplicateOperationIdError
     assert error.found.count("create BuiltinTag") == 2
@@ -178,29 +174,29 @@ def test_two_operations_of_one_identity_fail_the_plan_before_anything_is_written
 
 
 @pytest.mark.rules("A55", "C15")
-def test_one_identity_in_two_tiers_is_the_same_operation(tmp_path: Path) -> None:
-    assert type(refused(tmp_path, [*tags("a", tier=0), *tags("a", tier=1)])) is DuplicateOperationIdError
+def test_duplicate_across_tiers_is_rejected(tmp_path: Path) -> None:
+    assert type(write_invalid_plan(tmp_path, [*tags("a", tier=0), *tags("a", tier=1)])) is DuplicateOperationIdError
 
 
 @pytest.mark.rules("A44", "P52")
-def test_an_update_without_a_recorded_id_is_never_written(tmp_path: Path) -> None:
+def test_update_without_destination_id_is_rejected(tmp_path: Path) -> None:
     values = record("update")
     del values["destination_id"]
 
-    assert type(refused(tmp_path, [PlannedOperation.model_validate(values)])) is PlanOperationInvalidError
+    assert type(write_invalid_plan(tmp_path, [PlannedOperation.model_validate(values)])) is PlanOperationInvalidError
 
 
-def test_an_operation_that_no_reader_accepts_is_never_written(tmp_path: Path) -> None:
+def test_oversized_operation_is_rejected(tmp_path: Path) -> None:
     huge = operation(payload={"name": "prod", "x": "y" * (16 * 1024 * 1024)})
 
-    assert type(refused(tmp_path, [huge])) is LineTooLongError
+    assert classify(write_invalid_plan(tmp_path, [huge]).findings[0]) == "line-too-long"
     many = operation(payload={"name": "prod", "x": [1] * MAX_VALUES})
-    assert type(refused(tmp_path / "many", [many])) is TooManyValuesError
+    assert classify(write_invalid_plan(tmp_path / "many", [many]).findings[0]) == "too-many-values"
 
 
 @pytest.mark.rules("A5", "C32")
-def test_an_account_that_no_reader_accepts_leaves_no_manifest(tmp_path: Path) -> None:
-    hostile = {b"1," * MAX_VALUES: TooManyValuesError, b"1" * MAX_LINE_BYTES: LineTooLongError}
+def test_oversized_coverage_leaves_no_manifest(tmp_path: Path) -> None:
+    hostile = {b"1," * MAX_VALUES: JsonDocumentError, b"1" * MAX_LINE_BYTES: InvalidLineError}
     for number, (value, error) in enumerate(hostile.items()):
         lines = [b'{"action":"none","x":[' + value + b"1]}\n"]
         with pytest.raises(error, match=r"plan/coverage\.jsonl line 1"):
@@ -209,14 +205,14 @@ def test_an_account_that_no_reader_accepts_leaves_no_manifest(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("run_id", ["..", "", "a/b", "-x", "a\n"])
-def test_a_run_id_that_is_no_segment_is_never_written(tmp_path: Path, run_id: str) -> None:
+def test_invalid_run_id_is_rejected(tmp_path: Path, run_id: str) -> None:
     with pytest.raises(RunIdInvalidError):
         writer.write_plan_artifact(tmp_path / "run", **_arguments(run_id=run_id))
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.rules("A58")
-def test_a_plan_is_written_into_the_directory_of_its_own_run(tmp_path: Path) -> None:
+def test_directory_must_match_run_id(tmp_path: Path) -> None:
     with pytest.raises(ManifestInvalidError, match="named like the run"):
         writer.write_plan_artifact(tmp_path / "other", **_arguments())
 
@@ -229,7 +225,7 @@ def _arguments(**changes: Any) -> dict[str, Any]:
     }  # fmt: skip
 
 
-REFUSED_HEADERS: dict[str, tuple[dict[str, Any], type[PlanArtifactError]]] = {
+INVALID_MANIFESTS: dict[str, tuple[dict[str, Any], type[PlanArtifactError]]] = {
     "a time without a zone": ({"created_at": datetime(2026, 1, 1)}, ManifestInvalidError),
     "no configuration version": ({"config_version": ""}, ManifestInvalidError),
     "a binding with a password": (
@@ -248,46 +244,43 @@ REFUSED_HEADERS: dict[str, tuple[dict[str, Any], type[PlanArtifactError]]] = {
 
 
 @pytest.mark.rules("A59", "A60", "A61", "A64", "A67", "C24", "C25", "G12")
-@pytest.mark.parametrize(("changes", "error"), REFUSED_HEADERS.values(), ids=REFUSED_HEADERS)
-def test_a_header_that_would_be_refused_is_never_written(
-    tmp_path: Path, changes: dict[str, Any], error: type[PlanArtifactError]
-) -> None:
-    found = refused(tmp_path, tags("a"), **changes)
+@pytest.mark.parametrize(("changes", "error"), INVALID_MANIFESTS.values(), ids=INVALID_MANIFESTS)
+def test_invalid_manifest_is_rejected(tmp_path: Path, changes: dict[str, Any], error: type[PlanArtifactError]) -> None:
+    raised = write_invalid_plan(tmp_path, tags("a"), **changes)
 
-    assert type(found) is error
-    assert "hunter2" not in str(found)
+    assert type(raised) is error
+    assert "hunter2" not in str(raised)
 
 
 @pytest.mark.rules("C30", "A67")
-def test_further_keys_are_written_and_inside_the_checksum(tmp_path: Path) -> None:
+def test_extra_keys_are_written(tmp_path: Path) -> None:
     run_dir, manifest = write_plan(tmp_path, tags("a"), extra={"row_counts": {"BuiltinTag": 3}})
 
-    assert document_of(run_dir)["row_counts"] == {"BuiltinTag": 3}
+    assert read_manifest(run_dir)["row_counts"] == {"BuiltinTag": 3}
     assert manifest.model_extra == {"row_counts": {"BuiltinTag": 3}}
-    assert not {"config_id", "registry_version", "package_checksum", "schema_fingerprint"} & document_of(run_dir).keys()
+    assert (
+        not {"config_id", "registry_version", "package_checksum", "schema_fingerprint"} & read_manifest(run_dir).keys()
+    )
 
 
 @pytest.mark.rules("A61")
-def test_snapshots_are_recorded_in_the_order_of_their_paths(tmp_path: Path) -> None:
+def test_snapshots_are_sorted_by_path(tmp_path: Path) -> None:
     records = [SourceSnapshotRecord(path=f"A/{name}.parquet", digest="0" * 64, row_count=0) for name in ("b", "a", "B")]
     run_dir, _ = write_plan(tmp_path, tags("a"), source_snapshot=records)
 
-    assert [found["path"] for found in document_of(run_dir)["source_snapshot"]] == [
+    assert [item["path"] for item in read_manifest(run_dir)["source_snapshot"]] == [
         "A/B.parquet", "A/a.parquet", "A/b.parquet",
     ]  # fmt: skip
 
 
 @pytest.mark.rules("A59")
-def test_the_time_of_writing_is_stored_in_utc(tmp_path: Path) -> None:
-    moment = datetime(2026, 1, 1, 1, tzinfo=timezone(timedelta(hours=2)))
+def test_created_at_is_stored_in_utc(tmp_path: Path) -> None:
+    timestamp = datetime(2026, 1, 1, 1, tzinfo=timezone(timedelta(hours=2)))
 
-    assert write_plan(tmp_path, [], created_at=moment)[1].created_at == "2025-12-31T23:00:00.000000+00:00"
-
-
-# --- a run that is there --------------------------------------------------------------------------------------------
+    assert write_plan(tmp_path, [], created_at=timestamp)[1].created_at == "2025-12-31T23:00:00.000000+00:00"
 
 
-def test_a_run_that_has_a_plan_is_never_overwritten(tmp_path: Path) -> None:
+def test_existing_plan_is_not_overwritten(tmp_path: Path) -> None:
     run_dir, manifest = write_plan(tmp_path, tags("a"))
     before = {path: path.read_bytes() for path in (run_dir / "plan").iterdir()}
 
@@ -297,20 +290,20 @@ def test_a_run_that_has_a_plan_is_never_overwritten(tmp_path: Path) -> None:
     assert load_plan_artifact(run_dir).manifest == manifest
 
 
-def test_a_torn_plan_is_left_as_it_is(tmp_path: Path) -> None:
+def test_torn_plan_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / RUN_ID / "plan").mkdir(parents=True)
 
     with pytest.raises(PlanAlreadyWrittenError):
         writer.write_plan_artifact(tmp_path / RUN_ID, **_arguments())
 
 
-def test_of_two_planners_of_one_run_one_is_refused(tmp_path: Path) -> None:
+def test_only_one_concurrent_planner_succeeds(tmp_path: Path) -> None:
     (tmp_path / RUN_ID).mkdir()
-    together = threading.Barrier(8)
+    barrier = threading.Barrier(8)
     results: list[type] = []
 
     def plan(name: str) -> None:
-        together.wait()
+        barrier.wait()
         try:
             results.append(type(writer.write_plan_artifact(tmp_path / RUN_ID, **_arguments(operations=tags(name)))))
         except PlanAlreadyWrittenError as exc:
@@ -351,7 +344,7 @@ BAD_COUNTS: dict[str, tuple[list[bytes], dict[str, int] | None]] = {
 
 @pytest.mark.rules("H12", "H14")
 @pytest.mark.parametrize(("lines", "counts"), BAD_COUNTS.values(), ids=BAD_COUNTS)
-def test_coverage_with_other_counts_leaves_no_manifest(
+def test_wrong_coverage_counts_leave_no_manifest(
     tmp_path: Path, lines: list[bytes], counts: dict[str, int] | None
 ) -> None:
     with pytest.raises(ManifestInvalidError):
@@ -359,7 +352,7 @@ def test_coverage_with_other_counts_leaves_no_manifest(
     assert not (tmp_path / RUN_ID / MANIFEST_FILE).exists()
 
 
-def test_an_error_of_the_coverage_passes_through_and_leaves_no_manifest(tmp_path: Path) -> None:
+def test_coverage_iterator_error_propagates(tmp_path: Path) -> None:
     def lines() -> Any:
         yield COVERAGE[0]
         raise OSError("the source of the lines")
@@ -370,5 +363,5 @@ def test_an_error_of_the_coverage_passes_through_and_leaves_no_manifest(tmp_path
 
 
 @pytest.mark.rules("A67")
-def test_the_excluded_keys_are_those_of_the_format() -> None:
+def test_checksum_excludes_three_keys() -> None:
     assert CHECKSUM_EXCLUDED == ("plan_checksum", "run_id", "created_at")

@@ -1,4 +1,4 @@
-"""The canonical encoding: which values there are, and that equal bytes mean equal values."""
+"""Canonical JSON values and their encoding."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.plan.format import canonical as encoding
 from ledger.plan.format.canonical import (
     MAX_INTEGER_DIGITS,
     MAX_VALUE_NESTING,
@@ -33,7 +32,7 @@ from ledger.plan.format.decode import MAX_NESTING
 from ledger.plan.format.errors import UnserializablePayloadValueError
 
 
-class Colour(str, enum.Enum):  # noqa: UP042  # the older form, whose str() is not its content, is the point
+class Colour(str, enum.Enum):  # noqa: UP042  # Unlike StrEnum, its str() differs from its value.
     RED = "red"
 
 
@@ -103,7 +102,7 @@ def test_lists_keep_their_order_and_mappings_are_sorted_at_every_depth() -> None
 @pytest.mark.parametrize(
     "wrap", [lambda v: v, lambda v: [v], lambda v: {"x": {"y": [v]}}], ids=["alone", "list", "deep"]
 )
-def test_what_has_no_canonical_form_is_refused_with_kind_field_and_type(value: Any, wrap: Any) -> None:
+def test_unsupported_value_error_names_kind_field_and_type(value: Any, wrap: Any) -> None:
     with pytest.raises(UnserializablePayloadValueError) as caught:
         canonical(wrap(value))
 
@@ -113,7 +112,7 @@ def test_what_has_no_canonical_form_is_refused_with_kind_field_and_type(value: A
 
 
 @pytest.mark.rules("A20")
-def test_there_is_no_fallback_in_the_encoder() -> None:
+def test_encoder_has_no_fallback() -> None:
     for value in (Decimal(1), b"x", date(2026, 1, 1), {1, 2}):
         with pytest.raises(TypeError):
             canonical_json_bytes({"a": value})
@@ -122,7 +121,7 @@ def test_there_is_no_fallback_in_the_encoder() -> None:
 
 
 @pytest.mark.rules("A20")
-def test_endless_nesting_is_refused_and_not_a_recursion_error() -> None:
+def test_excessive_nesting_is_rejected() -> None:
     endless: list[Any] = []
     endless.append(endless)
     with pytest.raises(UnserializablePayloadValueError, match="levels"):
@@ -137,7 +136,7 @@ def test_endless_nesting_is_refused_and_not_a_recursion_error() -> None:
     assert MAX_VALUE_NESTING + 6 <= MAX_NESTING, "what can be written can be read"
 
 
-def test_members_of_enumerations_become_their_plain_content() -> None:
+def test_enum_members_become_their_values() -> None:
     assert [type(canonical(value)) for value in (Colour.RED, Size.SMALL)] == [str, int]
     assert [canonical(value) for value in (Colour.RED, Size.SMALL)] == ["red", 1]
 
@@ -151,7 +150,7 @@ def test_g12_a_refused_value_is_not_shown() -> None:
 
 
 @pytest.mark.rules("A26", "A53", "P70")
-def test_an_identity_is_sorted_at_every_depth_and_keys_the_same_bytes() -> None:
+def test_identity_ignores_key_order() -> None:
     one = {"site": {"peer_kind": "Site", "identity": {"b": 1, "a": 2}}, "name": "x"}
     other = {"name": "x", "site": {"identity": {"a": 2, "b": 1}, "peer_kind": "Site"}}
 
@@ -183,7 +182,7 @@ def test_the_operation_id_covers_action_kind_and_identity() -> None:
     }
 
     assert len(ids) == 12
-    assert all(len(found) == 19 and found.startswith("op_") for found in ids)
+    assert all(len(item) == 19 and item.startswith("op_") for item in ids)
 
 
 SCALARS = st.sampled_from([None, True, False, 0, 1, 2, 0.0, -0.0, 1.0, 1.5, "", "0", "1", "true", "None"])
@@ -194,11 +193,11 @@ VALUES = st.recursive(
 
 @pytest.mark.rules("A46", "P70")
 @given(VALUES, VALUES)
-def test_same_bytes_says_what_the_encoding_says(one: Any, other: Any) -> None:
+def test_same_bytes_agrees_with_encoding(one: Any, other: Any) -> None:
     assert same_bytes(one, other) == (canonical_json_bytes(one) == canonical_json_bytes(other))
 
 
-def test_language_equality_is_not_sameness() -> None:
+def test_same_bytes_distinguishes_equal_python_values() -> None:
     for one, other in combinations([1, 1.0, True], 2):
         assert one == other
         assert not same_bytes(one, other)
@@ -213,7 +212,7 @@ def test_language_equality_is_not_sameness() -> None:
         max_leaves=12,
     )
 )
-def test_the_short_ways_of_encoding_give_what_the_standard_library_gives(value: Any) -> None:
+def test_encoding_matches_standard_library(value: Any) -> None:
     def encoded(encode: Callable[[Any], str]) -> str | type[Exception]:
         try:
             return encode(value)
@@ -222,13 +221,3 @@ def test_the_short_ways_of_encoding_give_what_the_standard_library_gives(value: 
 
     standard = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
     assert encoded(canonical_json_text) == encoded(standard.encode)
-
-
-def test_an_interpreter_without_a_c_encoder_encodes_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
-    value = {"b": [1, 1.5, None, True, "é\n"], "a": {"d": {}, "c": []}}
-    expected = canonical_json_text(value)
-    for instead in (None, lambda: None, lambda *_: lambda *_: ("something else",)):
-        monkeypatch.setattr(json.encoder, "c_make_encoder", instead)
-        encode = encoding._made_once()
-        monkeypatch.undo()
-        assert encode(value) == expected

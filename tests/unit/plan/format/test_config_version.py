@@ -1,4 +1,4 @@
-"""The configuration version: everything but the location, and of the values only a digest."""
+"""The configuration version digest."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.core.errors import ConfigurationError
-from ledger.plan.format.config_version import config_version, require_config_version
+from ledger.plan.format.config_version import config_version
 from ledger.plan.format.errors import UnserializablePayloadValueError
 
 DOCUMENT: dict[str, Any] = {
@@ -20,7 +19,7 @@ DOCUMENT: dict[str, Any] = {
 
 
 @pytest.mark.rules("A71", "A73")
-def test_a_version_is_a_digest_and_does_not_depend_on_the_checkout() -> None:
+def test_version_ignores_checkout_location() -> None:
     version = config_version(DOCUMENT)
 
     assert re.fullmatch(r"[0-9a-f]{64}", version)
@@ -41,24 +40,15 @@ def test_a_version_is_a_digest_and_does_not_depend_on_the_checkout() -> None:
         {"overrides": {"directory": "day1"}},
     ],
 )
-def test_every_setting_is_inside(change: dict[str, Any]) -> None:
+def test_version_covers_every_setting(change: dict[str, Any]) -> None:
     assert config_version({**DOCUMENT, **change}) != config_version(DOCUMENT)
 
 
 @pytest.mark.rules("A73", "G12")
 @pytest.mark.parametrize("bad", [float("nan"), {1: "hunter2"}, {"x": b"hunter2"}, "hunter2\x00"])
-def test_g12_a_value_that_cannot_be_digested_is_named_and_not_shown(bad: Any) -> None:
+def test_g12_error_hides_unsupported_value(bad: Any) -> None:
     with pytest.raises(UnserializablePayloadValueError, match=r"configuration\.source") as caught:
         config_version({**DOCUMENT, "source": bad})
     assert "hunter2" not in str(caught.value)
     with pytest.raises(UnserializablePayloadValueError):
         config_version({True: "a key that YAML reads as a boolean"})  # type: ignore[dict-item]  # what YAML can give
-
-
-@pytest.mark.rules("A60")
-def test_a_supplied_version_is_taken_as_it_is_or_refused() -> None:
-    for version in ("1", "v 1.0", "~"):
-        assert require_config_version(version) == version
-    for version in ("", "é", "a\n", "\t"):
-        with pytest.raises(ConfigurationError):
-            require_config_version(version)

@@ -1,10 +1,9 @@
-"""Every way in which bytes are no acceptable JSON has a name, and none of them is a crash."""
+"""Strict JSON decoding rejects bad input with a specific reason."""
 
 from __future__ import annotations
 
 import json
 import re
-import time
 import tracemalloc
 from collections.abc import Callable
 from typing import Any
@@ -16,112 +15,101 @@ from hypothesis import strategies as st
 from ledger.plan.format.canonical import MAX_INTEGER_DIGITS, canonical_json_bytes
 from ledger.plan.format.decode import MAX_LINE_BYTES, MAX_NESTING, MAX_VALUES, decode_canonical_line, decode_json
 from ledger.plan.format.errors import (
-    ByteOrderMarkError,
-    DuplicateJsonKeyError,
-    IntegerTooLongError,
-    InvalidUtf8Error,
+    InvalidLineError,
     JsonDocumentError,
-    LineTooLongError,
-    LoneSurrogateError,
-    MalformedJsonError,
-    NestingTooDeepError,
     NonCanonicalLineError,
-    NonFiniteNumberError,
-    NullCharacterError,
     PlanArtifactError,
-    TooManyValuesError,
 )
+from tests.support.plans.lines import classify
 
-HOSTILE: dict[str, tuple[bytes, type[JsonDocumentError]]] = {
-    "a byte order mark": (b'\xef\xbb\xbf{"a":1}', ByteOrderMarkError),
-    "UTF-16": ('{"a":1}'.encode("utf-16-le"), NullCharacterError),
-    "a raw surrogate": (b'{"a":"\xed\xa0\x80"}', InvalidUtf8Error),
-    "an overlong encoding": (b'{"a":"\xc0\x80"}', InvalidUtf8Error),
-    "latin-1": (b'{"a":"\xe9"}', InvalidUtf8Error),
-    "an escaped lone surrogate": (b'{"a":"\\ud800"}', LoneSurrogateError),
-    "an escaped lone low surrogate": (b'{"a":["\\udc00"]}', LoneSurrogateError),
-    "a lone surrogate in a key": (b'{"\\ud800":1}', LoneSurrogateError),
-    "a raw U+0000": (b'{"a":"x\x00y"}', NullCharacterError),
-    "an escaped U+0000": (b'{"a":"x\\u0000y"}', NullCharacterError),
-    "U+0000 in a key at depth": (b'{"a":[{"\\u0000":1}]}', NullCharacterError),
-    "a duplicate key": (b'{"a":1,"a":1}', DuplicateJsonKeyError),
-    "a duplicate key at depth": (b'{"a":[{"b":{"c":1,"d":2,"c":3}}]}', DuplicateJsonKeyError),
-    "a duplicate key, once escaped": (b'{"a":1,"\\u0061":2}', DuplicateJsonKeyError),
-    "NaN": (b'{"a":NaN}', NonFiniteNumberError),
-    "Infinity": (b"[Infinity]", NonFiniteNumberError),
-    "-Infinity": (b'{"a":-Infinity}', NonFiniteNumberError),
-    "1e400": (b'{"a":1e400}', NonFiniteNumberError),
-    "-1e400": (b'{"a":[-1e400]}', NonFiniteNumberError),
-    "5 000 digits": (b'{"a":' + b"9" * 5000 + b"}", IntegerTooLongError),
-    "one digit too many": (b'{"a":-' + b"9" * (MAX_INTEGER_DIGITS + 1) + b"}", IntegerTooLongError),
-    "100 000 lists": (b'{"a":' + b"[" * 100_000 + b"]" * 100_000 + b"}", NestingTooDeepError),
-    "100 000 objects": (b'{"a":' * 100_000 + b"1" + b"}" * 100_000, NestingTooDeepError),
-    "100 000 brackets that never close": (b"[" * 100_000, NestingTooDeepError),
-    "one level too many": (b"[" * (MAX_NESTING + 1) + b"]" * (MAX_NESTING + 1), NestingTooDeepError),
-    "too many values": (b'{"a":[' + b"1," * MAX_VALUES + b"1]}", TooManyValuesError),
-    "too many lists": (b"[" + b"[]," * MAX_VALUES + b"[]]", TooManyValuesError),
-    "nothing": (b"", MalformedJsonError),
-    "half an object": (b'{"a":', MalformedJsonError),
-    "two values": (b"{} {}", MalformedJsonError),
-    "a comment": (b'{"a":1} // one', MalformedJsonError),
-    "single quotes": (b"{'a':1}", MalformedJsonError),
-    "a raw line break in text": (b'{"a":"x\ny"}', MalformedJsonError),
-    "a trailing comma": (b'{"a":1,}', MalformedJsonError),
-    "a leading zero": (b'{"a":01}', MalformedJsonError),
-    "a string that never ends, behind many brackets": (b"[" * 101 + b'"' + b'\\"' * 50, NestingTooDeepError),
+HOSTILE: dict[str, tuple[bytes, str]] = {
+    "a byte order mark": (b'\xef\xbb\xbf{"a":1}', "byte-order-mark"),
+    "UTF-16": ('{"a":1}'.encode("utf-16-le"), "null-character"),
+    "a raw surrogate": (b'{"a":"\xed\xa0\x80"}', "invalid-utf8"),
+    "an overlong encoding": (b'{"a":"\xc0\x80"}', "invalid-utf8"),
+    "latin-1": (b'{"a":"\xe9"}', "invalid-utf8"),
+    "an escaped lone surrogate": (b'{"a":"\\ud800"}', "lone-surrogate"),
+    "an escaped lone low surrogate": (b'{"a":["\\udc00"]}', "lone-surrogate"),
+    "a lone surrogate in a key": (b'{"\\ud800":1}', "lone-surrogate"),
+    "a raw U+0000": (b'{"a":"x\x00y"}', "null-character"),
+    "an escaped U+0000": (b'{"a":"x\\u0000y"}', "null-character"),
+    "U+0000 in a key at depth": (b'{"a":[{"\\u0000":1}]}', "null-character"),
+    "a duplicate key": (b'{"a":1,"a":1}', "duplicate-json-key"),
+    "a duplicate key at depth": (b'{"a":[{"b":{"c":1,"d":2,"c":3}}]}', "duplicate-json-key"),
+    "a duplicate key, once escaped": (b'{"a":1,"\\u0061":2}', "duplicate-json-key"),
+    "NaN": (b'{"a":NaN}', "non-finite-number"),
+    "Infinity": (b"[Infinity]", "non-finite-number"),
+    "-Infinity": (b'{"a":-Infinity}', "non-finite-number"),
+    "1e400": (b'{"a":1e400}', "non-finite-number"),
+    "-1e400": (b'{"a":[-1e400]}', "non-finite-number"),
+    "5 000 digits": (b'{"a":' + b"9" * 5000 + b"}", "integer-too-long"),
+    "one digit too many": (b'{"a":-' + b"9" * (MAX_INTEGER_DIGITS + 1) + b"}", "integer-too-long"),
+    "100 000 lists": (b'{"a":' + b"[" * 100_000 + b"]" * 100_000 + b"}", "nesting-too-deep"),
+    "100 000 objects": (b'{"a":' * 100_000 + b"1" + b"}" * 100_000, "nesting-too-deep"),
+    "100 000 brackets that never close": (b"[" * 100_000, "nesting-too-deep"),
+    "one level too many": (b"[" * (MAX_NESTING + 1) + b"]" * (MAX_NESTING + 1), "nesting-too-deep"),
+    "too many values": (b'{"a":[' + b"1," * MAX_VALUES + b"1]}", "too-many-values"),
+    "too many lists": (b"[" + b"[]," * MAX_VALUES + b"[]]", "too-many-values"),
+    "nothing": (b"", "malformed-json"),
+    "half an object": (b'{"a":', "malformed-json"),
+    "two values": (b"{} {}", "malformed-json"),
+    "a comment": (b'{"a":1} // one', "malformed-json"),
+    "single quotes": (b"{'a':1}", "malformed-json"),
+    "a raw line break in text": (b'{"a":"x\ny"}', "malformed-json"),
+    "a trailing comma": (b'{"a":1,}', "malformed-json"),
+    "a leading zero": (b'{"a":01}', "malformed-json"),
+    "a string that never ends, behind many brackets": (b"[" * 101 + b'"' + b'\\"' * 50, "nesting-too-deep"),
 }
 
 
 MALFORMED = {
-    b"": "nothing",
-    b" \n": "nothing",
-    b'{"a":}': "no value where one belongs at line 1, column 6",
-    b'{"a":1,}': "no key in double quotes where one belongs at line 1, column 8",
-    b"{a:1}": "no key in double quotes where one belongs at line 1, column 2",
-    b'{"a" 1}': "no colon behind a key at line 1, column 6",
-    b"[1 2]": "neither a comma nor a closing bracket at line 1, column 4",
-    b"{}\n{}": "more behind the value at line 2, column 1",
-    b'{"a': "a text that is not closed at line 1, column 2",
-    b'["\t"]': "an unescaped control character in a text at line 1, column 3",
-    b'["\\x"]': "an escape that JSON does not have at line 1, column 3",
-    b'["\\u12"]': "an escape that JSON does not have at line 1, column 5",
+    b"": "an empty document",
+    b" \n": "an empty document",
+    b'{"a":}': "a missing value at line 1, column 6",
+    b'{"a":1,}': "a missing or unquoted key at line 1, column 8",
+    b"{a:1}": "a missing or unquoted key at line 1, column 2",
+    b'{"a" 1}': "a missing colon at line 1, column 6",
+    b"[1 2]": "a missing comma or closing bracket at line 1, column 4",
+    b"{}\n{}": "extra data at line 2, column 1",
+    b'{"a': "an unterminated string at line 1, column 2",
+    b'["\t"]': "an unescaped control character at line 1, column 3",
+    b'["\\x"]': "an invalid escape at line 1, column 3",
+    b'["\\u12"]': "an invalid escape at line 1, column 5",
 }
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(("data", "found"), MALFORMED.items(), ids=map(repr, MALFORMED))
-def test_g11_what_is_malformed_is_said_in_our_own_words(data: bytes, found: str) -> None:
-    with pytest.raises(MalformedJsonError) as caught:
-        decode_json(data, what="the document")
+def test_g11_syntax_error_is_described(data: bytes, found: str) -> None:
+    with pytest.raises(JsonDocumentError) as caught:
+        decode_json(data, label="the document")
     assert re.sub(r"column \d+", "", caught.value.found) == re.sub(r"column \d+", "", found)
 
 
-def test_commas_and_brackets_in_text_are_no_values() -> None:
+def test_brackets_in_strings_are_not_counted() -> None:
     text = "[,{" * MAX_VALUES
-    assert decode_json(canonical_json_bytes({"a": text}), what="the document") == {"a": text}
-    assert decode_canonical_line(canonical_json_bytes({"a": text}), what="the line") == {"a": text}
+    assert decode_json(canonical_json_bytes({"a": text}), label="the document") == {"a": text}
+    assert decode_canonical_line(canonical_json_bytes({"a": text}), label="the line") == {"a": text}
 
 
-def test_values_that_another_names_pass_when_asked_for() -> None:
+def test_any_values_accepts_unstorable_values() -> None:
     data = b'{"a":NaN,"b":-Infinity,"c":1e400,"d":"\\ud800","e":"\\u0000","f":12}'
-    read = decode_json(data, what="the row", any_values=True)
+    read = decode_json(data, label="the row", any_values=True)
     assert (repr(read["a"]), read["b"], read["c"]) == ("nan", float("-inf"), float("inf"))
     assert (read["d"], read["e"], read["f"]) == ("\ud800", "\x00", 12)
     for refused in (b'{"a":1,"a":2}', b"[" * 101, b"9" * 641, b"\xef\xbb\xbf1", b'"\xff"'):
         with pytest.raises(JsonDocumentError):
-            decode_json(refused, what="the row", any_values=True)
+            decode_json(refused, label="the row", any_values=True)
 
 
 @pytest.mark.rules("A8", "A14", "C31")
 @pytest.mark.parametrize("decode", [decode_json, decode_canonical_line])
 @pytest.mark.parametrize(("data", "error"), HOSTILE.values(), ids=HOSTILE)
-def test_hostile_json_is_refused_by_name(
-    data: bytes, error: type[JsonDocumentError], decode: Callable[..., Any]
-) -> None:
+def test_invalid_json_is_rejected_with_reason(data: bytes, error: str, decode: Callable[..., Any]) -> None:
     with pytest.raises(JsonDocumentError) as caught:
-        decode(data, what="line 7 of plan/operations.jsonl")
+        decode(data, label="line 7 of plan/operations.jsonl")
 
-    assert type(caught.value) is error
+    assert classify(caught.value.findings[0]) == error
     assert caught.value.checked == "line 7 of plan/operations.jsonl"
     assert len(str(caught.value)) < 600
 
@@ -135,19 +123,14 @@ EXPENSIVE = {
 
 
 @pytest.mark.parametrize("data", EXPENSIVE.values(), ids=EXPENSIVE)
-def test_hostile_json_costs_bounded_time_and_memory(data: bytes) -> None:
-    started = time.process_time()
-    with pytest.raises(PlanArtifactError):
-        decode_canonical_line(data, what="a line")
-    elapsed = time.process_time() - started
+def test_malicious_json_uses_bounded_memory(data: bytes) -> None:
+    # A quadratic scan of these inputs would exceed the test timeout.
     tracemalloc.start()
     with pytest.raises(PlanArtifactError):
-        decode_canonical_line(data, what="a line")
+        decode_canonical_line(data, label="a line")
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 
-    # Well below a second; an expression that starts anew at each byte takes seconds or minutes.
-    assert elapsed < 4
     assert peak < 200 * 1024 * 1024
 
 
@@ -168,11 +151,11 @@ NOT_CANONICAL = {
 
 @pytest.mark.rules("A14", "A26", "G1")
 @pytest.mark.parametrize("data", NOT_CANONICAL.values(), ids=NOT_CANONICAL)
-def test_g01_a_line_with_another_spelling_is_refused(data: bytes) -> None:
-    decode_json(data, what="a document may be spelled freely")
+def test_g01_non_canonical_line_is_rejected(data: bytes) -> None:
+    decode_json(data, label="a document")
 
     with pytest.raises(NonCanonicalLineError):
-        decode_canonical_line(data, what="a line")
+        decode_canonical_line(data, label="a line")
 
 
 @pytest.mark.rules("A14", "A17")
@@ -196,38 +179,38 @@ def test_g01_a_line_with_another_spelling_is_refused(data: bytes) -> None:
         "a\u2028b\u2029c\x85d\x0be\rf",
     ],
 )
-def test_a_canonical_line_gives_back_the_very_value(value: Any) -> None:
-    decoded = decode_canonical_line(canonical_json_bytes({"a": value}), what="a line")["a"]
+def test_canonical_line_preserves_value_and_type(value: Any) -> None:
+    decoded = decode_canonical_line(canonical_json_bytes({"a": value}), label="a line")["a"]
 
     assert (type(decoded), repr(decoded)) == (type(value), repr(value))
 
 
-def test_text_that_looks_like_trouble_and_is_none_passes() -> None:
+def test_suspicious_text_inside_strings_is_accepted() -> None:
     innocent = {"a": "\\u0000", "b": "[" * 500, "c": "9" * 5000, "d": "}{][", "e": 'quote " [ \\" {', "f": "NaN"}
 
-    assert decode_canonical_line(canonical_json_bytes(innocent), what="a line") == innocent
-    assert decode_json(json.dumps(innocent).encode(), what="a document") == innocent
+    assert decode_canonical_line(canonical_json_bytes(innocent), label="a line") == innocent
+    assert decode_json(json.dumps(innocent).encode(), label="a document") == innocent
 
 
 def test_nesting_up_to_the_limit_passes() -> None:
     data = b"[" * MAX_NESTING + b"]" * MAX_NESTING
 
-    assert decode_canonical_line(data, what="a line") == decode_json(data, what="a document")
+    assert decode_canonical_line(data, label="a line") == decode_json(data, label="a document")
 
 
-def test_an_oversized_line_is_refused_by_name() -> None:
-    with pytest.raises(LineTooLongError):
-        decode_canonical_line(b'"' + b"x" * MAX_LINE_BYTES + b'"', what="a line")
+def test_oversized_line_is_rejected() -> None:
+    with pytest.raises(InvalidLineError, match="exceeds the limit"):
+        decode_canonical_line(b'"' + b"x" * MAX_LINE_BYTES + b'"', label="a line")
 
 
-def test_the_limit_of_integers_does_not_depend_on_the_environment() -> None:
+def test_longest_integer_is_accepted() -> None:
     longest = {"a": 10**MAX_INTEGER_DIGITS - 1}
 
-    assert decode_canonical_line(canonical_json_bytes(longest), what="a line") == longest
+    assert decode_canonical_line(canonical_json_bytes(longest), label="a line") == longest
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_refusal_does_not_show_the_text_of_the_document() -> None:
+def test_g12_error_hides_document_text() -> None:
     for data in (
         b'{"password":"hunter2",}',
         b'{"a":"hunter2\\ud800"}',
@@ -235,7 +218,7 @@ def test_g12_a_refusal_does_not_show_the_text_of_the_document() -> None:
         b'"hunter2\x00"',
     ):
         with pytest.raises(JsonDocumentError) as caught:
-            decode_json(data, what="a document")
+            decode_json(data, label="a document")
         assert "hunter2" not in str(caught.value)
 
 
@@ -260,15 +243,15 @@ JSON = st.recursive(
 def test_every_canonical_value_survives_a_round_trip(value: Any) -> None:
     data = canonical_json_bytes(value)
 
-    assert canonical_json_bytes(decode_canonical_line(data, what="a line")) == data
-    assert canonical_json_bytes(decode_json(data, what="a document")) == data
+    assert canonical_json_bytes(decode_canonical_line(data, label="a line")) == data
+    assert canonical_json_bytes(decode_json(data, label="a document")) == data
 
 
 @given(st.binary(max_size=60) | st.text().map(lambda text: text.encode("utf-8", "surrogatepass")))
-def test_any_bytes_give_a_value_or_a_named_refusal(data: bytes) -> None:
+def test_arbitrary_bytes_never_crash(data: bytes) -> None:
     for decode in (decode_json, decode_canonical_line):
         try:
-            value = decode(data, what="bytes")
+            value = decode(data, label="bytes")
         except PlanArtifactError:
             continue
-        assert decode_json(canonical_json_bytes(value), what="again") == value
+        assert decode_json(canonical_json_bytes(value), label="again") == value

@@ -1,4 +1,4 @@
-"""The manifest: its fields, what it keeps, what it refuses, and what the checksum covers."""
+"""Manifest fields and what the checksum covers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ BINDING = {"branch": "main", "url": "http://infrahub.example:8000"}
     ["run_id", "created_at", "config_version", "source_snapshot", "operations_count", "delete_operations_computed",
      "plan_checksum"],
 )  # fmt: skip
-def test_each_field_of_the_manifest_is_required_and_named(key: str) -> None:
+def test_missing_field_is_reported(key: str) -> None:
     document = manifest_document(b"")
     del document[key]
 
@@ -70,7 +70,7 @@ WRONG: dict[str, dict[str, Any]] = {
 
 @pytest.mark.rules("A59", "A60", "A61", "A62", "A63", "A64", "A66", "C24", "G12")
 @pytest.mark.parametrize("change", WRONG.values(), ids=WRONG)
-def test_g12_a_wrong_field_is_named_and_its_value_is_not_shown(change: dict[str, Any]) -> None:
+def test_g12_invalid_field_is_reported_without_value(change: dict[str, Any]) -> None:
     with pytest.raises(ManifestInvalidError) as caught:
         parse_manifest({**manifest_document(b""), **change})
 
@@ -79,7 +79,7 @@ def test_g12_a_wrong_field_is_named_and_its_value_is_not_shown(change: dict[str,
 
 
 @pytest.mark.rules("G11")
-def test_g11_every_wrong_field_is_named_at_once() -> None:
+def test_g11_all_invalid_fields_are_reported() -> None:
     with pytest.raises(ManifestInvalidError) as caught:
         parse_manifest({**manifest_document(b""), "operations_count": "1", "config_version": "", "created_at": 1})
 
@@ -96,10 +96,10 @@ def test_a_configuration_version_is_opaque() -> None:
 def test_a_binding_may_be_absent_or_hold_the_fingerprint_of_a_query() -> None:
     assert parse_manifest(manifest_document(b"", destination_binding=...)).destination_binding is None
     url = "http://infrahub/?query-sha256=" + "0" * 64
-    found = parse_manifest(manifest_document(b"", destination_binding={**BINDING, "url": url})).destination_binding
-    assert found is not None
-    assert found.normalised().url == found.normalised().normalised().url
-    assert url.split("?")[1] in found.normalised().url
+    binding = parse_manifest(manifest_document(b"", destination_binding={**BINDING, "url": url})).destination_binding
+    assert binding is not None
+    assert binding.normalised().url == binding.normalised().normalised().url
+    assert url.split("?")[1] in binding.normalised().url
 
 
 REGISTRY_FAULTS = {
@@ -113,14 +113,14 @@ REGISTRY_FAULTS = {
 
 @pytest.mark.rules("A67", "A92")
 @pytest.mark.parametrize("keys", REGISTRY_FAULTS.values(), ids=REGISTRY_FAULTS)
-def test_the_keys_of_a_registry_come_all_or_none_and_with_a_fingerprint(keys: dict[str, Any]) -> None:
+def test_incomplete_registry_keys_are_rejected(keys: dict[str, Any]) -> None:
     with pytest.raises(ManifestInvalidError):
         parse_manifest(manifest_document(b"", **keys))
 
 
 @pytest.mark.rules("A67", "A92")
 @pytest.mark.parametrize("keys", [REGISTRY, {"schema_fingerprint": "b" * 64}, {}])
-def test_whole_registry_keys_are_taken(keys: dict[str, Any]) -> None:
+def test_complete_registry_keys_are_accepted(keys: dict[str, Any]) -> None:
     assert parse_manifest(manifest_document(b"", **keys)).config_id == keys.get("config_id")
 
 
@@ -135,15 +135,15 @@ def test_an_unknown_key_is_kept_and_inside_the_checksum() -> None:
 
 
 @pytest.mark.rules("A58", "A59", "A66", "A68", "C29")
-def test_three_keys_are_removed_from_the_checksum_and_nothing_else() -> None:
+def test_checksum_excludes_exactly_three_keys() -> None:
     document = manifest_document(b"x\n", source="netbox", coverage={"digest": "0" * 64, "counts": {}}, **REGISTRY)
-    whole = plan_checksum(document, b"x\n")
+    checksum = plan_checksum(document, b"x\n")
 
     for key in document:
         without = {name: value for name, value in document.items() if name != key}
         excluded = key in ("plan_checksum", "run_id", "created_at")
-        assert (plan_checksum(without, b"x\n") == whole) is excluded, key
-        assert (plan_checksum({**document, key: None}, b"x\n") == whole) is excluded, key
+        assert (plan_checksum(without, b"x\n") == checksum) is excluded, key
+        assert (plan_checksum({**document, key: None}, b"x\n") == checksum) is excluded, key
 
 
 @pytest.mark.rules("A66", "A69")
@@ -167,7 +167,7 @@ def test_an_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
 
 @pytest.mark.rules("A3", "A11", "C21")
 @pytest.mark.parametrize("version", ["1", "4", "0", "-3", "3.0", "true", "null", '"3"', "[3]", "{}", "9" * 640])
-def test_an_unknown_format_version_has_its_own_verdict(version: str) -> None:
+def test_unknown_format_version_is_rejected(version: str) -> None:
     with pytest.raises(UnrecognisedPlanFormatError) as caught:
         decode_manifest(f'{{"format_version":{version}}}'.encode())
 
@@ -184,8 +184,8 @@ def test_formats_2_and_3_are_read() -> None:
 
 
 @pytest.mark.rules("A66")
-def test_the_spelling_of_the_manifest_is_not_part_of_the_checksum() -> None:
+def test_checksum_ignores_manifest_formatting() -> None:
     document = manifest_document(b"")
-    spelled = json.dumps(dict(reversed(document.items())), indent=3).encode() + b"\n"
+    reformatted = json.dumps(dict(reversed(document.items())), indent=3).encode() + b"\n"
 
-    assert plan_checksum(decode_json(spelled, what="manifest"), b"") == document["plan_checksum"]
+    assert plan_checksum(decode_json(reformatted, label="manifest"), b"") == document["plan_checksum"]

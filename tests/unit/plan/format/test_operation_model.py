@@ -1,4 +1,4 @@
-"""One operation record: what it must and must not carry."""
+"""Validation of operation records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.plans.artifacts import operation, record
 
 
 def decoded(values: dict[str, Any]) -> PlannedOperation:
-    """As the reader does it: from the values of a line."""
+    """Validate a record as the reader does."""
     return PlannedOperation.model_validate(values, context=DECODED)
 
 
@@ -34,7 +34,7 @@ def rack(**changes: Any) -> dict[str, Any]:
 
 @pytest.mark.rules("A23", "A24", "A25", "A26", "A27", "A28", "C18")
 @pytest.mark.parametrize("action", ["create", "update", "delete"])
-def test_a_whole_record_is_taken_and_written_alike(action: str) -> None:
+def test_valid_record_round_trips(action: str) -> None:
     values = record(action)
 
     assert decoded(values).record() == values
@@ -44,7 +44,7 @@ def test_a_whole_record_is_taken_and_written_alike(action: str) -> None:
 
 @pytest.mark.rules("A23", "A24", "A25", "A26", "A27", "C31")
 @pytest.mark.parametrize("key", ["operation_id", "action", "kind", "identity", "tier"])
-def test_each_required_key_is_required(key: str) -> None:
+def test_missing_key_is_rejected(key: str) -> None:
     values = record()
     del values[key]
 
@@ -86,7 +86,7 @@ def test_a_record_with_a_wrong_key_is_refused(change: dict[str, Any]) -> None:
 
 @pytest.mark.rules("A28", "C18")
 def test_a_delete_carries_no_payload_and_others_need_one() -> None:
-    with pytest.raises(ValidationError, match="a delete carries no payload"):
+    with pytest.raises(ValidationError, match="a delete must not have a payload"):
         decoded(record("delete", payload={}))
     for action in ("create", "update"):
         values = record(action)
@@ -98,7 +98,7 @@ def test_a_delete_carries_no_payload_and_others_need_one() -> None:
 @pytest.mark.rules("A41", "A44", "P24")
 @pytest.mark.parametrize("action", ["create", "delete"])
 def test_only_an_update_records_a_destination_id(action: str) -> None:
-    with pytest.raises(ValidationError, match="carries no destination_id"):
+    with pytest.raises(ValidationError, match="must not have a destination_id"):
         decoded(record(action, destination_id="18d5"))
 
 
@@ -130,7 +130,7 @@ def test_two_references_for_one_field_are_refused() -> None:
 
 
 @pytest.mark.rules("A40", "A46", "A47", "C17", "C19")
-def test_a_component_that_crosses_a_relationship_is_the_peers_identity() -> None:
+def test_relationship_in_identity_must_match_peer() -> None:
     assert decoded(rack()).identity["site"] == site()
     reference = rack()["relationships"][0]
     for other in ({**reference, "peers": [{"name": "dc2"}]}, {**reference, "peer_kind": "LocationBuilding"}):
@@ -166,7 +166,7 @@ BAD_PEERS: dict[str, Any] = {
 
 @pytest.mark.rules("A21", "A47", "C19")
 @pytest.mark.parametrize("peers", BAD_PEERS.values(), ids=BAD_PEERS)
-def test_peers_of_a_stored_set_are_identities_in_canonical_order_each_once(peers: Any) -> None:
+def test_stored_peers_must_be_sorted_unique_identities(peers: Any) -> None:
     values = {"cardinality": "many", "field": "tags", "peer_kind": "BuiltinTag", "peers": peers}
 
     with pytest.raises(ValidationError):
@@ -174,15 +174,15 @@ def test_peers_of_a_stored_set_are_identities_in_canonical_order_each_once(peers
 
 
 @pytest.mark.rules("A21", "A22", "A32")
-def test_peers_are_ordered_when_made_while_lists_of_a_payload_are_not() -> None:
+def test_peers_are_sorted_but_payload_lists_are_not() -> None:
     reference = RelationshipReference(
         field="tags", peer_kind="BuiltinTag", cardinality="many", peers=[{"name": n} for n in ("b", "a", "b")]
     )
-    made = operation(payload={"name": "prod", "labels": ["b", "a", "b"]}, relationships=[reference])
+    planned = operation(payload={"name": "prod", "labels": ["b", "a", "b"]}, relationships=[reference])
     empty = RelationshipReference(field="tags", peer_kind="BuiltinTag", cardinality="many", peers=[])
 
     assert reference.peers == [{"name": "a"}, {"name": "b"}]
-    assert made.payload == {"name": "prod", "labels": ["b", "a", "b"]}
+    assert planned.payload == {"name": "prod", "labels": ["b", "a", "b"]}
     assert b'"peers":[]' in operation(relationships=[empty]).line()
 
 
@@ -191,26 +191,26 @@ def test_identities_nest_to_any_depth() -> None:
     identity: dict[str, Any] = {"name": "x"}
     for _ in range(10):
         identity = {"parent": {"identity": identity, "peer_kind": "LocationRegion"}}
-    made = operation(kind="LocationRegion", identity=identity)
+    planned = operation(kind="LocationRegion", identity=identity)
 
-    assert decoded(json.loads(made.line())) == made
+    assert decoded(json.loads(planned.line())) == planned
 
 
 @pytest.mark.rules("A17", "A18", "A20")
-def test_values_made_in_a_program_are_brought_into_canonical_form() -> None:
+def test_constructed_values_are_canonicalised() -> None:
     identity = {"asn": Decimal("1")}
-    made = operation(identity=identity, payload={"asn": Decimal("1"), "list": ("b", "a")})
+    planned = operation(identity=identity, payload={"asn": Decimal("1"), "list": ("b", "a")})
 
-    assert made.payload == {"asn": "1", "list": ["b", "a"]}
-    assert made.identity == {"asn": "1"}
-    assert made.operation_id == operation_id("create", "BuiltinTag", {"asn": "1"})
+    assert planned.payload == {"asn": "1", "list": ["b", "a"]}
+    assert planned.identity == {"asn": "1"}
+    assert planned.operation_id == operation_id("create", "BuiltinTag", {"asn": "1"})
     for bad in (float("nan"), "\x00", b"x", {1: 2}):
         with pytest.raises(UnserializablePayloadValueError, match=r"BuiltinTag\.note"):
             operation(payload={"name": "prod", "note": bad})
 
 
 @pytest.mark.rules("A54")
-def test_the_payload_does_not_enter_the_identifier() -> None:
+def test_operation_id_ignores_payload() -> None:
     assert operation(payload={"name": "prod"}).operation_id == operation(payload={"name": "prod", "x": 1}).operation_id
 
 
@@ -223,5 +223,5 @@ def test_g12_a_validation_never_quotes_a_value() -> None:
 
 
 @pytest.mark.rules("A36")
-def test_a_relationship_that_is_not_mentioned_leaves_no_trace() -> None:
+def test_absent_relationships_are_omitted() -> None:
     assert b"relationships" not in operation().line()

@@ -1,4 +1,4 @@
-"""Secrets by the name of their field, for a review that has no schema to ask: plans made by hand are shown as well."""
+"""Without a schema, secret fields are recognised by name."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ SHOWN = [
 
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize("name", HIDDEN)
-def test_g12_a_name_that_speaks_of_a_secret_hides_its_value(name: str) -> None:
+def test_g12_secret_field_name_is_masked(name: str) -> None:
     assert mask_value("AnyKind", name, "hunter2", SecretFields()) == SENSITIVE
     assert "hunter2" not in format_identity("AnyKind", {name: "hunter2"})
 
@@ -83,7 +83,7 @@ def test_an_ordinary_name_is_shown(name: str) -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_where_a_schema_is_known_its_kinds_decide_and_not_the_name() -> None:
+def test_g12_schema_decides_when_available() -> None:
     secrets = SecretFields(lab_schema())
     assert mask_value("LabDevice", "secret", "hunter2", secrets) == SENSITIVE
     assert mask_value("LabDevice", "name", "password", secrets) == "password"

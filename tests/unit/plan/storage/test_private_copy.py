@@ -1,4 +1,4 @@
-"""Large files are copied once into a file without a name; everything is read from there, and not from the path."""
+"""Large plan files are read from an anonymous temporary copy."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from ledger.plan.format.errors import PlanArtifactUnreadableError, PlanCopyFaile
 from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.storage import private_copy
 from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy, get_temp_folder
-from ledger.plan.storage.private_copy import private_copy as copy_of
+from ledger.plan.storage.private_copy import private_copy as copy_file
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, manifest_document, raw_run, tags, write_plan
 
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Every file counts as large, and is copied into a folder that can be looked into."""
+    """Copy every file to disk, in a directory that the test can inspect."""
     folder = tmp_path / "copies"
     folder.mkdir()
     monkeypatch.setenv("TMPDIR", str(folder))
@@ -36,19 +36,19 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def _descriptors() -> set[tuple[int, int]]:
-    """The files that this process holds open."""
-    found = set()
+    """Return the unlinked files that this process has open."""
+    inodes = set()
     for name in os.listdir("/proc/self/fd"):
         try:
             status = os.fstat(int(name))
         except OSError:  # the descriptor with which the folder was listed
             continue
         if stat.S_ISREG(status.st_mode) and status.st_nlink == 0:
-            found.add((status.st_dev, status.st_ino))
-    return found
+            inodes.add((status.st_dev, status.st_ino))
+    return inodes
 
 
-def _nameless(before: set[tuple[int, int]]) -> Iterator[os.stat_result]:
+def _new_anonymous_files(before: set[tuple[int, int]]) -> Iterator[os.stat_result]:
     for name in os.listdir("/proc/self/fd"):
         try:
             status = os.fstat(int(name))
@@ -59,13 +59,13 @@ def _nameless(before: set[tuple[int, int]]) -> Iterator[os.stat_result]:
 
 
 @pytest.mark.rules("G1", "P102", "A84")
-def test_g01_what_happens_to_large_files_after_the_read_changes_nothing(tmp_path: Path) -> None:
+def test_g01_copy_ignores_later_changes(tmp_path: Path) -> None:
     run_dir, _ = write_plan(tmp_path, tags(*map(str, range(300))))
     expected = (run_dir / OPERATIONS_FILE).read_bytes()
     raw = read_raw_artifact(run_dir)
     assert not raw.operations.in_memory
 
-    # In place, so that a descriptor of the original would show it.
+    # Modify in place, so that an open descriptor of the original would see the change.
     with (run_dir / OPERATIONS_FILE).open("r+b") as file:
         file.write(b"x" * 100)
         file.truncate(1000)
@@ -76,20 +76,20 @@ def test_g01_what_happens_to_large_files_after_the_read_changes_nothing(tmp_path
     assert b"".join(artifact.lines) == expected == raw.operations_bytes
     assert b"".join(operation.line() for operation in artifact.operations) == expected
     assert artifact.operations[299].line() == artifact.lines[-1]
-    assert [one.operation_id for one in artifact.operations[7:9]] == [
+    assert [item.operation_id for item in artifact.operations[7:9]] == [
         artifact.operations[7].operation_id,
         artifact.operations[8].operation_id,
     ]
 
 
 @pytest.mark.rules("G1")
-def test_g01_a_copy_has_no_name_belongs_to_its_owner_alone_and_ends_with_it(tmp_path: Path, folder: Path) -> None:
+def test_g01_copy_is_anonymous_private_and_released(tmp_path: Path, folder: Path) -> None:
     before = _descriptors()
     (tmp_path / "file").write_bytes(b"a\nb\n")
 
-    copy = copy_of(tmp_path / "file")
+    copy = copy_file(tmp_path / "file")
     assert copy is not None
-    (status,) = _nameless(before)
+    (status,) = _new_anonymous_files(before)
     assert (stat.S_IMODE(status.st_mode), status.st_nlink, status.st_size) == (0o600, 0, 4)
     assert os.listdir(folder) == []
     assert copy.read() == b"a\nb\n"
@@ -103,26 +103,26 @@ def test_a_small_file_needs_no_folder(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.setenv("TMPDIR", str(tmp_path / "nowhere"))
     (tmp_path / "file").write_bytes(b"0123456789")
 
-    copy = copy_of(tmp_path / "file")
+    copy = copy_file(tmp_path / "file")
     assert copy is not None
     assert copy.in_memory
     (tmp_path / "file").write_bytes(b"0123456789+")
     with pytest.raises(PlanCopyFailedError, match="nowhere"):
-        copy_of(tmp_path / "file")
+        copy_file(tmp_path / "file")
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EIO])
-def test_g11_a_full_disk_is_told_with_the_folder_that_has_no_room(
+def test_g11_full_disk_error_names_directory(
     tmp_path: Path, folder: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     run_dir, _ = write_plan(tmp_path, tags("a", "b"))
     before = _descriptors()
-    wrote = os.write
+    real_write = os.write
 
     def full(descriptor: int, data: memoryview) -> int:
-        if len(data) < 64:  # the first pieces still find room
+        if len(data) < 64:
             raise OSError(code, os.strerror(code))
-        return wrote(descriptor, data[:10])
+        return real_write(descriptor, data[:10])
 
     monkeypatch.setattr(os, "write", full)
     with pytest.raises(PlanCopyFailedError) as caught:
@@ -131,13 +131,13 @@ def test_g11_a_full_disk_is_told_with_the_folder_that_has_no_room(
     assert str(folder) in caught.value.checked
     assert "TMPDIR" in caught.value.next_action
     assert caught.value.found == os.strerror(code)
-    assert caught.value.exit_code is ExitCode.ERROR  # it says nothing about the plan, so its order stays open
+    assert caught.value.exit_code is ExitCode.ERROR  # The plan is not at fault, so it is not refused.
     del caught
     assert _descriptors() == before
     assert os.listdir(folder) == []
 
 
-def test_a_file_beyond_any_plan_is_refused_by_its_size_before_it_is_copied(tmp_path: Path) -> None:
+def test_oversized_file_is_rejected_before_copying(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, b"")
     for file in (OPERATIONS_FILE, COVERAGE_FILE):
         with (run_dir / file).open("wb") as opened:
@@ -147,13 +147,13 @@ def test_a_file_beyond_any_plan_is_refused_by_its_size_before_it_is_copied(tmp_p
         (run_dir / file).write_bytes(b"")
 
 
-def test_a_file_that_grows_beyond_any_plan_while_it_is_read_is_refused(tmp_path: Path) -> None:
+def test_file_growing_past_limit_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"x" * 200)
     with (tmp_path / "file").open("rb") as file, pytest.raises(PlanArtifactUnreadableError, match="more than 100"):
         PrivateCopy.read_from(file, path=tmp_path / "file", max_size=100)
 
 
-def test_the_folder_is_the_one_that_is_named_and_never_memory_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_temp_folder_defaults_to_var_tmp(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", "/named")
     assert get_temp_folder() == Path("/named")
     monkeypatch.delenv("TMPDIR")
@@ -170,7 +170,7 @@ def test_a_copy_on_disk_reads_like_one_in_memory(
 ) -> None:
     path = tmp_path_factory.mktemp("copy") / "file"
     path.write_bytes(content)
-    on_disk, in_memory = copy_of(path), PrivateCopy(content)
+    on_disk, in_memory = copy_file(path), PrivateCopy(content)
 
     assert on_disk is not None
     assert on_disk.in_memory == (content == b"")
@@ -187,15 +187,16 @@ def test_a_copy_on_disk_reads_like_one_in_memory(
     assert on_disk.digest(b"before") == in_memory.digest(b"before")
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sixteen bytes for each operation stay; a model of one takes a kilobyte and more."""
+    """The index takes 16 bytes per operation, whereas a model takes over a kilobyte."""
     monkeypatch.undo()
     monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 0)
-    monkeypatch.setattr(private_copy, "_CHUNK", 4096)  # what is read at once is no longer the whole of a small file
+    monkeypatch.setattr(private_copy, "_CHUNK", 4096)  # Keep the read buffer smaller than the file.
     peaks = []
     for count in (500, 4500):
-        made = sorted(tags(*map(str, range(count))), key=lambda operation: operation.operation_id)
-        data = b"".join(operation.line() for operation in made)
+        operations = sorted(tags(*map(str, range(count))), key=lambda operation: operation.operation_id)
+        data = b"".join(operation.line() for operation in operations)
         run_dir = raw_run(tmp_path / str(count), data, manifest_document(data))
         load_plan_artifact(run_dir)
         tracemalloc.start()

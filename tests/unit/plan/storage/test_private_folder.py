@@ -1,4 +1,4 @@
-"""Folders of processes that were killed are removed by the next one, and nothing else is."""
+"""Cleanup of private folders left by killed processes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Holder = tuple[subprocess.Popen[str], Path]
 
 @pytest.fixture
 def holder(tmp_path: Path) -> Iterator[Callable[[], Holder]]:
-    """Starts a process that holds a private folder with a run in it."""
+    """Return a function that starts a process holding a private folder."""
     started: list[subprocess.Popen[str]] = []
 
     def start() -> Holder:
@@ -50,21 +50,19 @@ def holder(tmp_path: Path) -> Iterator[Callable[[], Holder]]:
         process.communicate()
 
 
-def _killed(process: subprocess.Popen[str]) -> None:
+def _kill(process: subprocess.Popen[str]) -> None:
     process.send_signal(signal.SIGKILL)
     process.wait()
 
 
 @pytest.mark.rules("G1")
-def test_what_a_killed_process_left_is_gone_with_the_next_folder_and_a_living_one_keeps_its_own(
-    holder: Callable[[], Holder], tmp_path: Path
-) -> None:
-    killed, left = holder()
+def test_cleanup_removes_only_folders_of_dead_processes(holder: Callable[[], Holder], tmp_path: Path) -> None:
+    killed, abandoned = holder()
     living, held = holder()
-    _killed(killed)
-    assert (left / "run" / "manifest.json").is_file()
+    _kill(killed)
+    assert (abandoned / "run" / "manifest.json").is_file()
     with private_folder(tmp_path) as own:
-        assert not left.parent.exists()
+        assert not abandoned.parent.exists()
         assert (held / "run" / "manifest.json").read_bytes() == b"{}"
         assert own.stat().st_mode & 0o777 == 0o700
         assert sorted(tmp_path.iterdir()) == sorted([own.parent, held.parent])
@@ -72,14 +70,14 @@ def test_what_a_killed_process_left_is_gone_with_the_next_folder_and_a_living_on
     assert living.poll() is None
 
 
-def test_a_process_that_ends_by_itself_leaves_nothing(holder: Callable[[], Holder], tmp_path: Path) -> None:
+def test_normal_exit_removes_folder(holder: Callable[[], Holder], tmp_path: Path) -> None:
     process, _ = holder()
     process.communicate("")
     assert process.returncode == 0
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_folder_whose_maker_died_before_it_was_locked_is_removed_while_it_is_empty(tmp_path: Path) -> None:
+def test_folder_without_lock_is_removed_only_if_empty(tmp_path: Path) -> None:
     (tmp_path / f"{PREFIX}empty").mkdir(mode=0o700)
     (tmp_path / f"{PREFIX}full").mkdir(mode=0o700)
     (tmp_path / f"{PREFIX}full" / "something").touch()
@@ -88,13 +86,13 @@ def test_a_folder_whose_maker_died_before_it_was_locked_is_removed_while_it_is_e
 
 
 @pytest.mark.rules("G12")
-def test_what_is_not_provably_our_own_is_left_alone(
+def test_cleanup_ignores_foreign_entries(
     holder: Callable[[], Holder], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    process, left = holder()
-    _killed(process)
+    process, abandoned = holder()
+    _kill(process)
     elsewhere = tmp_path / "elsewhere"
-    left.parent.rename(elsewhere)
+    abandoned.parent.rename(elsewhere)
     (tmp_path / f"{PREFIX}link").symlink_to(elsewhere)
     (tmp_path / f"{PREFIX}file").touch()
     open_to_others = tmp_path / f"{PREFIX}open"
@@ -104,13 +102,13 @@ def test_what_is_not_provably_our_own_is_left_alone(
     assert sorted(tmp_path.rglob("*")) == before
 
     (tmp_path / f"{PREFIX}link").unlink()
-    elsewhere.rename(left.parent)
+    elsewhere.rename(abandoned.parent)
     with monkeypatch.context() as patched:
         patched.setattr(os, "geteuid", lambda: os.getuid() + 1)
         remove_abandoned(tmp_path)
-        assert left.exists()
+        assert abandoned.exists()
     remove_abandoned(tmp_path)
-    assert not left.parent.exists()
+    assert not abandoned.parent.exists()
 
 
 @pytest.mark.parametrize(
@@ -120,39 +118,37 @@ def test_what_is_not_provably_our_own_is_left_alone(
         "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 / {folder} rw shared:1 - fuse.sshfs host:/ rw\n",
         "",
     ],
-    ids=["a share", "a file system of a program", "nothing tells"],
+    ids=["nfs", "fuse", "unknown"],
 )
-def test_on_a_file_system_whose_locks_others_may_not_see_nothing_is_removed(
+def test_cleanup_skips_remote_file_systems(
     holder: Callable[[], Holder], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mounts: str
 ) -> None:
-    process, left = holder()
-    _killed(process)
-    told = tmp_path / "mountinfo"
-    told.write_text(mounts.format(folder=str(tmp_path).replace(" ", "\\040")))
-    monkeypatch.setattr(module, "_MOUNTS", str(told))
+    process, abandoned = holder()
+    _kill(process)
+    mountinfo = tmp_path / "mountinfo"
+    mountinfo.write_text(mounts.format(folder=str(tmp_path).replace(" ", "\\040")))
+    monkeypatch.setattr(module, "_MOUNTS", str(mountinfo))
     remove_abandoned(tmp_path)
-    assert left.exists()
+    assert abandoned.exists()
 
 
-def test_a_folder_that_is_taken_for_abandoned_while_it_is_made_is_made_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # Another process looks exactly between the making of a folder and the lock on it.
+def test_creation_retries_after_concurrent_cleanup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Simulate a cleanup between creating the folder and locking it.
     make: Callable[..., str] = tempfile.mkdtemp
-    made: list[str] = []
+    created: list[str] = []
 
-    def made_and_looked_at(*, prefix: str, dir: Path) -> str:
-        made.append(make(prefix=prefix, dir=dir))
-        if len(made) == 1:
+    def create_then_clean(*, prefix: str, dir: Path) -> str:
+        created.append(make(prefix=prefix, dir=dir))
+        if len(created) == 1:
             remove_abandoned(tmp_path)
-        return made[-1]
+        return created[-1]
 
-    monkeypatch.setattr(tempfile, "mkdtemp", made_and_looked_at)
+    monkeypatch.setattr(tempfile, "mkdtemp", create_then_clean)
     with private_folder(tmp_path) as folder:
-        assert len(made) == 2
-        assert folder.parent == Path(made[1])
+        assert len(created) == 2
+        assert folder.parent == Path(created[1])
 
 
-def test_a_folder_that_cannot_be_made_says_so(tmp_path: Path) -> None:
+def test_missing_parent_raises(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="nowhere"), private_folder(tmp_path / "nowhere"):
         pass

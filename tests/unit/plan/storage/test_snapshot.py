@@ -1,4 +1,4 @@
-"""Snapshots: nothing lost, nothing changed, and a digest over the rows that does not depend on the run."""
+"""Writing and digesting Parquet snapshots."""
 
 from __future__ import annotations
 
@@ -18,14 +18,13 @@ from ledger.plan.format.errors import (
     PlanArtifactUnreadableError,
     PlanWriteFailedError,
     SnapshotCorruptError,
-    SnapshotReadBackError,
     SnapshotValueError,
     UnserializablePayloadValueError,
 )
 from ledger.plan.format.model import SourceSnapshotRecord
 from ledger.plan.storage import snapshot
 from ledger.plan.storage import snapshot_digest as digest_module
-from ledger.plan.storage.snapshot import ColumnType, EncodedCell, SnapshotWriter
+from ledger.plan.storage.snapshot import ColumnType, SnapshotWriter
 from ledger.plan.storage.snapshot_digest import snapshot_digest
 
 COLUMNS = {
@@ -35,7 +34,7 @@ COLUMNS = {
     "enabled": ColumnType.BOOLEAN,
     "data": ColumnType.JSON,
 }
-TAKEN = datetime(2026, 7, 26, 18, tzinfo=UTC)
+EXTRACTED_AT = datetime(2026, 7, 26, 18, tzinfo=UTC)
 
 
 @pytest.fixture
@@ -45,7 +44,11 @@ def side(tmp_path: Path) -> Path:
 
 
 def write(
-    side: Path, rows: list[dict[str, Any]], *, taken: datetime = TAKEN, columns: dict[str, ColumnType] | None = None
+    side: Path,
+    rows: list[dict[str, Any]],
+    *,
+    taken: datetime = EXTRACTED_AT,
+    columns: dict[str, ColumnType] | None = None,
 ) -> SourceSnapshotRecord:
     path = side / "DcimDevice.parquet"
     with SnapshotWriter(path, kind="DcimDevice", columns=columns or COLUMNS, extracted_at=taken) as writer:
@@ -73,24 +76,13 @@ def test_every_row_and_value_is_read_back_unchanged(side: Path) -> None:
 
     assert record.path == "A/DcimDevice.parquet"
     assert record.row_count == 6
-    found = read(side)
-    for number, (row, stored) in enumerate(zip(rows, found, strict=True)):
+    stored_rows = read(side)
+    for number, (row, stored) in enumerate(zip(rows, stored_rows, strict=True)):
         data = row.get("data")
         expected = {name: row.get(name) for name in COLUMNS}
         expected["data"] = None if data is None else canonical_json_bytes(data).decode()
         assert repr({name: stored[name] for name in COLUMNS}) == repr(expected)
-        assert (stored["_source_id"], stored["_tombstone"], stored["_extract_ts"]) == (str(number), False, TAKEN)
-
-
-@pytest.mark.rules("A74", "A20")
-def test_a_cell_that_was_encoded_before_is_the_cell_of_its_value(side: Path) -> None:
-    value = [{"unique_id": 'é "1"', "id": None}, 1.5]
-    cell = EncodedCell.of(value, kind="DcimDevice", field="data")
-    assert write(side, [{"name": "a", "data": cell}] * 2) == write(side, [{"name": "a", "data": value}] * 2)
-    # only a column of JSON takes it as it is: in one of text it is a text, checked like any other
-    assert write(side, [{"name": cell}]) == write(side, [{"name": str(cell)}])
-    with pytest.raises(UnserializablePayloadValueError, match=r"DcimDevice\.data"):
-        EncodedCell.of([b"x"], kind="DcimDevice", field="data")
+        assert (stored["_source_id"], stored["_tombstone"], stored["_extract_ts"]) == (str(number), False, EXTRACTED_AT)
 
 
 @pytest.mark.rules("A61", "A76", "C4")
@@ -103,11 +95,11 @@ def test_a_kind_without_rows_has_a_file_with_all_columns(side: Path) -> None:
 
 
 @pytest.mark.rules("A74", "A75")
-def test_the_digest_leaves_out_the_time_of_extraction_and_nothing_else(side: Path) -> None:
+def test_digest_excludes_only_extraction_time(side: Path) -> None:
     rows = [{"name": "a"}, {"name": "b"}]
     record = write(side, rows)
 
-    assert write(side, rows, taken=TAKEN + timedelta(days=1)) == record
+    assert write(side, rows, taken=EXTRACTED_AT + timedelta(days=1)) == record
     assert write(side, list(reversed(rows))).digest != record.digest
     assert write(side, [{"name": "a"}, {"name": "c"}]).digest != record.digest
     with SnapshotWriter(side / "DcimDevice.parquet", kind="DcimDevice", columns=COLUMNS) as writer:
@@ -144,7 +136,7 @@ WRONG_VALUES: dict[str, tuple[str, Any]] = {
 
 @pytest.mark.rules("A76", "G11")
 @pytest.mark.parametrize(("field", "value"), WRONG_VALUES.values(), ids=WRONG_VALUES)
-def test_a_value_that_its_column_would_change_fails_naming_kind_and_field(side: Path, field: str, value: Any) -> None:
+def test_value_of_wrong_type_is_rejected(side: Path, field: str, value: Any) -> None:
     with pytest.raises(SnapshotValueError, match=rf"DcimDevice\.{field}"):
         write(side, [{"name": "first"}, {field: value}])
     assert list(side.iterdir()) == []
@@ -172,7 +164,7 @@ def test_times_and_decimals_are_kept_as_their_text(side: Path) -> None:
     assert [row["name"] for row in read(side)] == ["2026-01-01", "2026-01-01T10:00:00+00:00", "2.50"]
 
 
-def test_a_column_of_our_own_cannot_be_a_field(side: Path) -> None:
+def test_reserved_column_name_is_rejected(side: Path) -> None:
     with pytest.raises(SnapshotValueError, match="_tombstone"):
         SnapshotWriter(side / "x.parquet", kind="x", columns={"_tombstone": ColumnType.BOOLEAN})
     assert list(side.iterdir()) == []
@@ -191,26 +183,24 @@ def test_a_snapshot_that_reads_back_differently_is_removed_and_refused(
 ) -> None:
     monkeypatch.setattr(snapshot, "snapshot_digest", lambda path: ("0" * 64, 1))
 
-    with pytest.raises(SnapshotReadBackError, match="DcimDevice"):
+    with pytest.raises(SnapshotCorruptError, match="DcimDevice"):
         write(side, [{"name": "a"}])
     assert list(side.iterdir()) == []
 
 
 @pytest.mark.rules("A61", "A74")
-def test_values_that_arrow_would_change_are_caught_with_kind_and_field(
-    side: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lossy_arrow_conversion_is_detected(side: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     original = pa.array
 
     def lossy(values: list[Any], type: Any) -> Any:
         return original([value.upper() if isinstance(value, str) else value for value in values], type=type)
 
     monkeypatch.setattr(pa, "array", lossy)
-    with pytest.raises(SnapshotReadBackError, match="DcimDevice, name"):
+    with pytest.raises(SnapshotCorruptError, match="DcimDevice, name"):
         write(side, [{"name": "a"}])
 
 
-def test_a_full_disk_is_a_named_failure(side: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_raises_write_error(side: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(self: Any, batch: Any) -> None:
         raise OSError(28, "No space left on device")
 
@@ -225,10 +215,10 @@ def test_a_full_disk_is_a_named_failure(side: Path, monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.rules("A74", "A76")
 def test_foreign_types_are_digested_by_their_canonical_form(side: Path) -> None:
-    moment = datetime(2026, 1, 1, 10, tzinfo=UTC)
+    timestamp = datetime(2026, 1, 1, 10, tzinfo=UTC)
     rows = [
         {
-            "when": moment,
+            "when": timestamp,
             "day": date(2026, 1, 1),
             "amount": Decimal("1.50"),
             "tags": ["b", "a"],
@@ -254,22 +244,22 @@ def test_foreign_values_without_canonical_form_are_corrupt(side: Path, rows: lis
 
 
 @pytest.mark.rules("A76")
-def test_no_flipped_byte_of_a_snapshot_is_a_crash(side: Path) -> None:
+def test_flipped_bytes_never_crash(side: Path) -> None:
     write(side, [{"name": "prod", "vlan": 1}, {"name": "staging"}])
     path = side / "DcimDevice.parquet"
-    whole = path.read_bytes()
+    original = path.read_bytes()
     refused = 0
-    for offset in range(0, len(whole), 7):
-        path.write_bytes(whole[:offset] + bytes([whole[offset] ^ 0xFF]) + whole[offset + 1 :])
+    for offset in range(0, len(original), 7):
+        path.write_bytes(original[:offset] + bytes([original[offset] ^ 0xFF]) + original[offset + 1 :])
         try:
-            snapshot_digest(path)  # A byte of a statistic or of the time of extraction is no part of the rows.
+            snapshot_digest(path)  # Statistics and the extraction time are outside the digest.
         except SnapshotCorruptError:
             refused += 1
-    assert refused > len(whole) // 7 // 4
+    assert refused > len(original) // 7 // 4
 
 
 @pytest.mark.rules("A12")
-def test_an_absent_snapshot_is_no_empty_one(side: Path) -> None:
+def test_missing_snapshot_raises(side: Path) -> None:
     with pytest.raises(PlanArtifactUnreadableError):
         snapshot_digest(side / "gone.parquet")
 
@@ -281,11 +271,11 @@ def test_a_large_snapshot_is_digested_in_batches(side: Path, monkeypatch: pytest
     sizes: list[int] = []
     original = pq.ParquetFile.iter_batches
 
-    def noting(self: Any, **arguments: Any) -> Iterator[Any]:
+    def spy(self: Any, **arguments: Any) -> Iterator[Any]:
         for batch in original(self, **arguments):
             sizes.append(batch.num_rows)
             yield batch
 
-    monkeypatch.setattr(pq.ParquetFile, "iter_batches", noting)
+    monkeypatch.setattr(pq.ParquetFile, "iter_batches", spy)
     assert snapshot_digest(side / "DcimDevice.parquet")[1] == 1000
     assert max(sizes) <= 100

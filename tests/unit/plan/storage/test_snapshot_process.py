@@ -1,4 +1,4 @@
-"""Snapshots are read by another process: what it says, what its end means, and what it may take and see."""
+"""Digesting snapshots in a subprocess with resource limits."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TAGS = GOLDEN / "every-shape" / "A" / "BuiltinTag.parquet"
 
 
 def bomb(path: Path) -> Path:
-    """512 bytes that become eight GiB: a thousand rows of one text of 8 MiB, which the file holds once."""
+    """Write a 512-byte file that expands to 8 GiB."""
     text = pa.array(["x" * (8 * 1024 * 1024)])
     rows = pa.DictionaryArray.from_arrays(pa.array([0] * 1_000, pa.int32()), text)
     pq.write_table(
@@ -34,19 +34,20 @@ def bomb(path: Path) -> Path:
 
 
 @pytest.mark.rules("A74", "A76")
-def test_readings_come_in_the_order_of_the_paths(tmp_path: Path) -> None:
+def test_results_follow_path_order(tmp_path: Path) -> None:
     (tmp_path / "torn").write_bytes(TAGS.read_bytes()[:100])
     paths = [TAGS, tmp_path / "torn", tmp_path / "gone", TAGS]
     good, torn, gone, again = digest_in_subprocess(paths)
     assert good == again == digest_in_process(TAGS)
     assert (good.rows, good.problem) == (3, "")
     assert torn == DigestResult(problem="bytes that are not a Parquet table (ArrowInvalid)")
-    assert (gone.problem, gone.unreadable) == ("nothing", True)
+    assert (gone.problem, gone.unreadable) == ("no such file", True)
     assert digest_in_subprocess([]) == []
 
 
 @pytest.mark.rules("A76", "A92")
-def test_a_table_that_needs_too_much_memory_is_a_problem_of_that_table(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_decompression_bomb_is_reported(tmp_path: Path) -> None:
     assert bomb(tmp_path / "bomb").stat().st_size < 2_000
     big, good = digest_in_subprocess([tmp_path / "bomb", TAGS])
     assert big.problem == TOO_LARGE
@@ -54,12 +55,10 @@ def test_a_table_that_needs_too_much_memory_is_a_problem_of_that_table(tmp_path:
 
 
 @pytest.mark.rules("A76", "A92")
-def test_what_the_process_does_not_survive_is_a_verdict_and_the_rest_is_not_looked_at(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_crash_blames_current_file_and_skips_the_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     dying = tmp_path / "python"
-    # Says what it read of the first, and dies of the second.
-    dying.write_text('#!/bin/sh\necho begun\necho \'{"digest": "d", "rows": 1}\'\nkill -SEGV $$\n', encoding="utf-8")
+    # Reports the first file, then crashes on the second.
+    dying.write_text('#!/bin/sh\necho ready\necho \'{"digest": "d", "rows": 1}\'\nkill -SEGV $$\n', encoding="utf-8")
     dying.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(dying))
     first, second, third = digest_in_subprocess([TAGS, TAGS, TAGS])
@@ -68,27 +67,23 @@ def test_what_the_process_does_not_survive_is_a_verdict_and_the_rest_is_not_look
     assert "another snapshot" in third.problem
 
 
-def test_a_process_that_cannot_begin_is_no_verdict_about_the_plan(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_startup_failure_is_resource_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", str(tmp_path / "no python"))
     with pytest.raises(ResourceExhaustedError, match="No such file"):
         digest_in_subprocess([TAGS])
     monkeypatch.setattr(sys, "executable", "/bin/false")
-    with pytest.raises(ResourceExhaustedError, match="before it had begun"):
+    with pytest.raises(ResourceExhaustedError, match="during startup"):
         digest_in_subprocess([TAGS])
 
 
 @pytest.mark.rules("G12")
-def test_g12_the_process_sees_no_credential_and_imports_nothing_from_the_working_folder(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_g12_subprocess_is_isolated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "json.py").write_text("raise SystemExit('imported from the working folder')", encoding="utf-8")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("INFRAHUB_API_TOKEN", "canary")
     assert digest_in_subprocess([TAGS])[0].rows == 3
     spy = tmp_path / "spy"
-    spy.write_text(f"#!/bin/sh\nenv > {tmp_path}/seen\necho begun\n", encoding="utf-8")
+    spy.write_text(f"#!/bin/sh\nenv > {tmp_path}/seen\necho ready\n", encoding="utf-8")
     spy.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(spy))
     digest_in_subprocess([TAGS])
@@ -96,20 +91,20 @@ def test_g12_the_process_sees_no_credential_and_imports_nothing_from_the_working
 
 
 @pytest.mark.parametrize(
-    ("table", "says"),
+    ("table", "problem"),
     [
-        (pa.table({"a": pa.nulls(20_000_001, pa.int8())}), "the claim of 20,000,001 rows, and 20,000,000 are the most"),
-        (pa.Table.from_arrays([pa.array([1])] * 2, names=["a", "a"]), "several columns of one name"),
+        (pa.table({"a": pa.nulls(20_000_001, pa.int8())}), "20,000,001 rows (the limit is 20,000,000)"),
+        (pa.Table.from_arrays([pa.array([1])] * 2, names=["a", "a"]), "duplicate column names"),
         (pa.table({"a": pa.array([2**62], pa.timestamp("us"))}), "columns that cannot be read (OverflowError)"),
     ],
     ids=["rows", "names", "times"],
 )
-def test_what_cannot_be_read_is_said(tmp_path: Path, table: pa.Table, says: str) -> None:
+def test_invalid_table_is_described(tmp_path: Path, table: pa.Table, problem: str) -> None:
     pq.write_table(table, tmp_path / "x.parquet")
-    assert digest_in_process(tmp_path / "x.parquet") == DigestResult(problem=says)
+    assert digest_in_process(tmp_path / "x.parquet") == DigestResult(problem=problem)
 
 
-def test_the_limits_hold_for_the_reading_process_alone() -> None:
+def test_limits_do_not_affect_parent() -> None:
     before = resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)
     digest_in_subprocess([TAGS])
     assert (resource.getrlimit(resource.RLIMIT_AS), resource.getrlimit(resource.RLIMIT_CPU)) == before

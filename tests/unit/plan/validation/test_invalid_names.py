@@ -1,4 +1,4 @@
-"""Names with which a schema is accepted and writes are not: refused by name, for exactly the actions that fail."""
+"""Names that Infrahub accepts in a schema but that make writes fail."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def schema_with(*kinds: dict[str, Any]) -> DestinationSchema:
     return parse_schema(document | {"nodes": [*document["nodes"], *kinds]})
 
 
-def named(name: str, *fields: str, hfid: bool = True) -> dict[str, Any]:
+def make_kind(name: str, *fields: str, hfid: bool = True) -> dict[str, Any]:
     attributes = [attribute("name", unique=True), *(attribute(field, optional=True) for field in fields)]
     return node(
         "Odd", name, attributes=attributes, hfid=["name__value"] if hfid else None, constraints=[["name__value"]]
@@ -37,26 +37,26 @@ def operations(kind: str) -> dict[str, PlannedOperation]:
     }
 
 
-def refused(kind: dict[str, Any]) -> set[str]:
-    """The actions that are refused, in plan, gate and write surface alike: they ask the same function."""
+def rejected_actions(kind: dict[str, Any]) -> set[str]:
+    """Return the actions that validation rejects for a kind."""
     schema = schema_with(kind)
     name = kind["kind"]
-    found = set()
+    actions = set()
     for action, operation in operations(name).items():
         faults = check_operation_values(operation, schema.kinds[name], schema=schema)
         assert all(isinstance(fault, ReservedNameError) for fault in faults)
         findings = validate_operations([operation], schema)
         assert [finding.found for finding in findings] == [fault.found for fault in faults]
         if faults:
-            found.add(action)
-    return found
+            actions.add(action)
+    return actions
 
 
 @pytest.mark.rules("P63", "G5", "G11")
 @pytest.mark.parametrize("method", METHODS)
-def test_of_a_mappings_methods_three_stand_in_the_way(method: str) -> None:
+def test_reserved_field_names_are_rejected(method: str) -> None:
     expected = {"get": {"create", "update"}, "items": {"update"}, "keys": {"update"}}
-    assert refused(named("Word", method)) == expected.get(method, set())
+    assert rejected_actions(make_kind("Word", method)) == expected.get(method, set())
 
 
 @pytest.mark.rules("P63", "G5", "G11")
@@ -74,13 +74,13 @@ def test_of_a_mappings_methods_three_stand_in_the_way(method: str) -> None:
         ("Word", True, set()),
     ],
 )
-def test_an_action_in_the_name_of_a_kind_stands_in_the_way_of_others(name: str, hfid: bool, expected: set[str]) -> None:
-    assert refused(named(name, hfid=hfid)) == expected
+def test_action_in_kind_name_is_rejected(name: str, hfid: bool, expected: set[str]) -> None:
+    assert rejected_actions(make_kind(name, hfid=hfid)) == expected
 
 
-def test_a_refusal_names_what_has_to_be_renamed() -> None:
-    kind = schema_with(named("FirmwareUpdate", "get")).kinds["OddFirmwareUpdate"]
+def test_error_names_the_reserved_name() -> None:
+    kind = schema_with(make_kind("FirmwareUpdate", "get")).kinds["OddFirmwareUpdate"]
     assert find_reserved_names(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
     (fault, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], kind)
     assert "a field named 'get'" in str(fault)
-    assert "change that name in the destination's schema" in str(fault)
+    assert "Change that name in the destination's schema" in str(fault)

@@ -1,4 +1,4 @@
-"""Whether the destination can match a create: coverage and values, two mechanisms (P21, P22, P40 to P60, FF06)."""
+"""Key coverage and key values of creates."""
 
 from __future__ import annotations
 
@@ -35,37 +35,37 @@ DEFAULT = {"name": "default"}
 
 
 def address(namespace: Any = DEFAULT, value: Any = "10.0.0.1/32", **extra: Any) -> Any:
-    """A create of an address with the whole key."""
+    """Return a create of an IP address with a complete key."""
     identity = {"address": value, "ip_namespace": pair("IpamNamespace", **namespace)}
     return create("IpamIPAddress", identity, extra, ref("ip_namespace", "IpamNamespace", namespace))
 
 
-def both(planned: Any, of: Any) -> None:
-    check_key_coverage(planned, of)
-    check_key_values(planned, of)
+def check_key(planned: Any, definition: Any) -> None:
+    check_key_coverage(planned, definition)
+    check_key_values(planned, definition)
 
 
 @pytest.mark.rules("P44", "P46", "P48", "A40", "A41")
-def test_a_create_with_its_whole_key_passes_both_checks() -> None:
-    both(address(), IP)
-    both(create("LocationSite", {"name": "dc1"}), SITE)
+def test_complete_key_passes() -> None:
+    check_key(address(), IP)
+    check_key(create("LocationSite", {"name": "dc1"}), SITE)
 
 
 @pytest.mark.rules("P21", "P44", "P56", "P57", "A38", "A43", "G5")
-def test_g05_a_component_in_the_payload_but_not_in_the_identity_still_refuses() -> None:
+def test_g05_key_field_must_be_in_identity() -> None:
     planned = create(
         "IpamIPAddress", {"address": "10.0.0.1/32"}, {}, ref("ip_namespace", "IpamNamespace", {"name": "default"})
     )
-    check_key_values(planned, IP)  # the value is there; the proof of the key is not
-    with pytest.raises(UnkeyedCreateRefusedError) as refusal:
+    check_key_values(planned, IP)  # The value is present, but not in the identity.
+    with pytest.raises(UnkeyedCreateRefusedError) as caught:
         check_key_coverage(planned, IP)
-    assert "ip_namespace__name__value is not in the identity" in refusal.value.found
-    assert "IpamIPAddress" in refusal.value.checked
-    assert planned.operation_id in refusal.value.checked
+    assert "ip_namespace__name__value is not in the identity" in caught.value.found
+    assert "IpamIPAddress" in caught.value.checked
+    assert planned.operation_id in caught.value.checked
 
 
 @pytest.mark.rules("P30", "P44")
-def test_coverage_is_answered_before_any_value_is_looked_at() -> None:
+def test_coverage_check_ignores_values() -> None:
     blank = address(namespace={"name": "   "})
     check_key_coverage(blank, IP)
     with pytest.raises(UnaccountedIdentityComponentError):
@@ -85,11 +85,11 @@ def test_coverage_is_answered_before_any_value_is_looked_at() -> None:
         ({"from_pool": {"id": "p"}}, "comes from a pool"),
     ],
 )
-def test_g05_an_unusable_direct_component_is_refused_naming_kind_and_component(value: Any, word: str) -> None:
-    with pytest.raises(UnaccountedIdentityComponentError) as refusal:
+def test_g05_unusable_key_value_is_rejected(value: Any, word: str) -> None:
+    with pytest.raises(UnaccountedIdentityComponentError) as caught:
         check_key_values(create("LocationSite", {"name": value}), SITE)
-    assert f"name__value {word}" in refusal.value.found
-    assert "LocationSite" in refusal.value.checked
+    assert f"name__value {word}" in caught.value.found
+    assert "LocationSite" in caught.value.checked
 
 
 @pytest.mark.rules("P47")
@@ -102,9 +102,9 @@ def test_zero_and_false_and_a_zero_width_character_are_usable(value: Any) -> Non
 @pytest.mark.rules("P48", "P49", "P58", "A40")
 @pytest.mark.parametrize("value", [None, "", "  ", {"from_pool": "x"}])
 def test_a_crossing_component_takes_its_value_from_the_peers_own_identity(value: Any) -> None:
-    with pytest.raises(UnaccountedIdentityComponentError) as refusal:
+    with pytest.raises(UnaccountedIdentityComponentError) as caught:
         check_key_values(address(namespace={"name": value}), IP)
-    assert "ip_namespace__name__value" in refusal.value.found
+    assert "ip_namespace__name__value" in caught.value.found
 
 
 @pytest.mark.rules("P48", "P58")
@@ -114,12 +114,12 @@ def test_a_peer_identity_without_the_crossed_attribute_is_refused() -> None:
 
 
 @pytest.mark.rules("P48", "P50")
-def test_every_component_without_a_value_is_named_at_once() -> None:
+def test_all_missing_key_values_are_reported() -> None:
     planned = create("IpamIPAddress", {"address": "  "})
-    with pytest.raises(UnaccountedIdentityComponentError) as refusal:
+    with pytest.raises(UnaccountedIdentityComponentError) as caught:
         check_key_values(planned, IP)
-    assert "address__value is blank" in refusal.value.found
-    assert "ip_namespace__name__value has no peer" in refusal.value.found
+    assert "address__value is blank" in caught.value.found
+    assert "ip_namespace__name__value has no peer" in caught.value.found
 
 
 @pytest.mark.rules("P48")
@@ -135,14 +135,14 @@ def test_a_crossing_component_given_as_many_peers_is_refused() -> None:
 
 
 @pytest.mark.rules("P31", "P34", "P41", "P53", "P54", "A44")
-@pytest.mark.parametrize("of", [IP, SITE, VLAN, CABLE])
-def test_an_update_may_omit_or_blank_any_component(of: Any) -> None:
-    both(update(of.kind, {"address": "  "}), of)
-    both(update(of.kind, {"label": "x"}), of)
+@pytest.mark.parametrize("definition", [IP, SITE, VLAN, CABLE])
+def test_an_update_may_omit_or_blank_any_component(definition: Any) -> None:
+    check_key(update(definition.kind, {"address": "  "}), definition)
+    check_key(update(definition.kind, {"label": "x"}), definition)
 
 
 def test_a_recorded_delete_is_not_checked() -> None:
-    both(operation("delete", "DcimCable", {"label": ""}), CABLE)
+    check_key(operation("delete", "DcimCable", {"label": ""}), CABLE)
 
 
 @pytest.mark.rules("P45", "P59", "A42")
@@ -154,20 +154,20 @@ def test_a_kind_without_human_friendly_id_needs_one_covered_constraint() -> None
         {},
         ref("vlan_group", "IpamVLANGroup", group),
     )
-    both(planned, VLAN)
-    both(create("IpamVLAN", {"serial": "s1"}), VLAN)
+    check_key(planned, VLAN)
+    check_key(create("IpamVLAN", {"serial": "s1"}), VLAN)
 
 
 @pytest.mark.rules("P45", "P60", "A42")
-def test_a_half_covered_constraint_is_no_cover_and_every_way_out_is_named() -> None:
-    with pytest.raises(UnkeyedCreateRefusedError) as refusal:
+def test_partly_covered_constraint_is_rejected() -> None:
+    with pytest.raises(UnkeyedCreateRefusedError) as caught:
         check_key_coverage(create("IpamVLAN", {"vlan_id": 10}), VLAN)
-    assert "vlan_group is not in the identity" in refusal.value.found
-    assert "serial__value is not in the identity" in refusal.value.found
+    assert "vlan_group is not in the identity" in caught.value.found
+    assert "serial__value is not in the identity" in caught.value.found
 
 
 @pytest.mark.rules("P59", "P50")
-def test_a_covered_constraint_with_a_blank_value_is_refused_unless_another_one_holds() -> None:
+def test_one_usable_constraint_is_enough() -> None:
     group = {"name": "g"}
     identity = {"vlan_id": None, "vlan_group": pair("IpamVLANGroup", **group)}
     with pytest.raises(UnaccountedIdentityComponentError, match="vlan_id__value is null"):
@@ -177,7 +177,7 @@ def test_a_covered_constraint_with_a_blank_value_is_refused_unless_another_one_h
 
 
 @pytest.mark.rules("P59")
-def test_a_bare_relationship_in_a_constraint_needs_a_peer_with_something_in_it() -> None:
+def test_peer_in_constraint_needs_usable_value() -> None:
     group = {"name": " "}
     identity = {"vlan_id": 1, "vlan_group": pair("IpamVLANGroup", **group)}
     with pytest.raises(UnaccountedIdentityComponentError, match="without any usable value"):
@@ -187,9 +187,9 @@ def test_a_bare_relationship_in_a_constraint_needs_a_peer_with_something_in_it()
 @pytest.mark.rules("P60", "A42")
 def test_a_kind_with_neither_key_nor_constraint_is_refused() -> None:
     cable = real_schema().kinds["DcimCable"]
-    for of in (CABLE, cable):
-        with pytest.raises(UnkeyedCreateRefusedError, match="one more object"):
-            check_key_coverage(create("DcimCable", {"label": "c1"}), of)
+    for definition in (CABLE, cable):
+        with pytest.raises(UnkeyedCreateRefusedError, match="create a duplicate"):
+            check_key_coverage(create("DcimCable", {"label": "c1"}), definition)
 
 
 @pytest.mark.rules("P44", "P59", "G5")
@@ -201,7 +201,7 @@ def test_a_kind_with_neither_key_nor_constraint_is_refused() -> None:
         Attribute(name="other", kind="Text"),
     ],
 )
-def test_g05_a_key_part_that_no_create_can_supply_is_refused(attribute: Attribute) -> None:
+def test_g05_unwritable_key_field_is_rejected(attribute: Attribute) -> None:
     for keyed in (kind("X", hfid=["name__value"], attributes=[attribute]), kind("X", unique=[["name__value"]])):
         with pytest.raises(UnkeyedCreateRefusedError, match=r"name__value (is read-only|comes from a pool|is not in)"):
             check_key_coverage(create("X", {"name": "a"}), keyed)
@@ -215,7 +215,7 @@ def test_g05_a_key_part_that_no_create_can_supply_is_refused(attribute: Attribut
         (Relationship(name="site", peer="S", cardinality="many"), "has many peers"),
     ],
 )
-def test_a_relationship_that_cannot_key_is_refused(relationship: Relationship, word: str) -> None:
+def test_unsuitable_key_relationship_is_rejected(relationship: Relationship, word: str) -> None:
     keyed = kind("X", hfid=["site__name__value"], relationships=[relationship])
     planned = create("X", {"site": pair("S", name="a")}, {}, ref("site", "S", {"name": "a"}))
     with pytest.raises(UnkeyedCreateRefusedError, match=word):
@@ -244,21 +244,21 @@ def test_the_key_is_read_from_the_destination_schema_not_from_the_identifiers() 
 @pytest.mark.rules("P56", "P63")
 @pytest.mark.parametrize("name", ["", "   ", None])
 def test_planning_refuses_an_unusable_value_as_an_unkeyed_create(name: Any) -> None:
-    with pytest.raises(UnkeyedCreateRefusedError) as refusal:
+    with pytest.raises(UnkeyedCreateRefusedError) as caught:
         check_create_key(address(namespace={"name": name}), IP)
-    assert isinstance(refusal.value.__cause__, UnaccountedIdentityComponentError)
-    assert refusal.value.found == refusal.value.__cause__.found
+    assert isinstance(caught.value.__cause__, UnaccountedIdentityComponentError)
+    assert caught.value.found == caught.value.__cause__.found
 
 
 @pytest.mark.rules("P56")
-def test_planning_passes_a_proven_key() -> None:
+def test_planning_accepts_complete_key() -> None:
     check_create_key(address(), IP)
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_secret_key_part_is_named_and_not_shown() -> None:
+def test_g12_secret_key_value_is_masked() -> None:
     secret = kind("X", hfid=["code__value", "name__value"], attributes=[Attribute(name="code", kind="Password"), NAME])
-    with pytest.raises(UnkeyedCreateRefusedError) as refusal:
+    with pytest.raises(UnkeyedCreateRefusedError) as caught:
         check_key_coverage(create("X", {"code": "hunter2"}), secret)
-    assert "hunter2" not in str(refusal.value)
-    assert "(sensitive)" in str(refusal.value)
+    assert "hunter2" not in str(caught.value)
+    assert "(sensitive)" in str(caught.value)

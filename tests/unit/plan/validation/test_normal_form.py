@@ -1,4 +1,4 @@
-"""One normal form per attribute kind, equal to what the destination stores (design 4.8, FF03, FF15, FF16)."""
+"""Normalisation of values to the form that Infrahub stores."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from ledger.plan.validation.normal_form import normal_form, normalise_peer_ident
 from tests.support.plans.validation import kind, pair, schema
 
 KINDS = ["Text", "TextArea", "Number", "Boolean", "Dropdown", "DateTime", "URL", "Email", "List", "JSON", "Any"]
-RESPELLED = ["IPHost", "IPNetwork", "IPAddress", "MacAddress"]
+NORMALISED_KINDS = ["IPHost", "IPNetwork", "IPAddress", "MacAddress"]
 
 
-def form(attribute_kind: str, value: Any, default: Any = None) -> Any:
+def normalise(attribute_kind: str, value: Any, default: Any = None) -> Any:
     return normal_form(Attribute(name="field", kind=attribute_kind, default=default), value, kind="TestKind")
 
 
@@ -55,10 +55,8 @@ def form(attribute_kind: str, value: Any, default: Any = None) -> Any:
         ("MacAddress", "0:11:22:a:b:c", "00:11:22:0A:0B:0C"),
     ],
 )
-def test_two_spellings_of_one_value_have_the_spelling_that_the_destination_stores(
-    attribute_kind: str, value: str, stored: str
-) -> None:
-    assert form(attribute_kind, value) == stored
+def test_value_is_normalised(attribute_kind: str, value: str, stored: str) -> None:
+    assert normalise(attribute_kind, value) == stored
 
 
 @pytest.mark.rules("G11")
@@ -76,33 +74,33 @@ def test_two_spellings_of_one_value_have_the_spelling_that_the_destination_store
         ("MacAddress", "00:11:22:aa:bb:cc\n"),
     ],
 )
-def test_a_value_without_normal_form_stays_as_it_is_and_is_a_named_fault(attribute_kind: str, value: str) -> None:
-    assert form(attribute_kind, value) == value
+def test_invalid_value_is_unchanged_and_reported(attribute_kind: str, value: str) -> None:
+    assert normalise(attribute_kind, value) == value
     assert len(check_value(Attribute(name="field", kind=attribute_kind), value)) == 1
 
 
 @pytest.mark.rules("H31", "H32", "A77")
-@given(attribute_kind=st.sampled_from(KINDS + RESPELLED), value=st.text() | st.ip_addresses().map(str))
-def test_the_normal_form_of_a_normal_form_is_itself(attribute_kind: str, value: str) -> None:
+@given(attribute_kind=st.sampled_from(KINDS + NORMALISED_KINDS), value=st.text() | st.ip_addresses().map(str))
+def test_normalisation_is_idempotent(attribute_kind: str, value: str) -> None:
     if "\x00" in value:
         return
-    once = form(attribute_kind, value)
-    assert form(attribute_kind, once) == once
+    once = normalise(attribute_kind, value)
+    assert normalise(attribute_kind, once) == once
 
 
 @pytest.mark.rules("H32")
 @given(value=st.ip_addresses(v=6))
-def test_ipv6_has_one_spelling_on_every_python(value: Any) -> None:
-    assert form("IPHost", value.exploded) == form("IPHost", value.compressed)
-    assert "." not in form("IPHost", value.compressed)
+def test_ipv6_has_one_normal_form(value: Any) -> None:
+    assert normalise("IPHost", value.exploded) == normalise("IPHost", value.compressed)
+    assert "." not in normalise("IPHost", value.compressed)
 
 
 @pytest.mark.rules("H32")
-def test_ipv4_mapped_addresses_do_not_follow_the_interpreters_spelling(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ipv4_mapped_form_ignores_python_version(monkeypatch: pytest.MonkeyPatch) -> None:
     # Python 3.13 prints ::ffff:10.0.0.1 where 3.11 prints ::ffff:a00:1; the destination stores the second.
     monkeypatch.setattr(ipaddress.IPv6Address, "__str__", lambda _: "the interpreter's")
-    assert form("IPHost", "::ffff:10.0.0.1") == "::ffff:a00:1/128"
-    assert form("IPHost", "2001:db8::1") == "the interpreter's/128"
+    assert normalise("IPHost", "::ffff:10.0.0.1") == "::ffff:a00:1/128"
+    assert normalise("IPHost", "2001:db8::1") == "the interpreter's/128"
 
 
 @pytest.mark.rules("H31", "H32")
@@ -111,21 +109,21 @@ def test_ipv4_mapped_addresses_do_not_follow_the_interpreters_spelling(monkeypat
     [("Boolean", False, False), ("Number", 42, 42), ("Dropdown", "active", "active"), ("IPHost", "::1", "::1/128")],
 )
 def test_null_under_a_default_is_the_default(attribute_kind: str, default: Any, stored: Any) -> None:
-    assert form(attribute_kind, None, default) == stored
-    assert form(attribute_kind, stored, default) == stored
+    assert normalise(attribute_kind, None, default) == stored
+    assert normalise(attribute_kind, stored, default) == stored
 
 
 def test_null_without_a_default_stays_null() -> None:
-    assert form("Text", None) is None
+    assert normalise("Text", None) is None
 
 
 @pytest.mark.rules("H31")
-def test_empty_text_and_null_are_two_values_so_that_neither_update_vanishes() -> None:
-    assert form("Text", "") == ""
-    assert form("Text", None) is None
-    # What was sent is what is stored, and then what is read: the second plan compares equal forms.
-    assert form("Text", form("Text", "")) == form("Text", "")
-    assert form("Text", "", default="n/a") == ""
+def test_empty_text_differs_from_null() -> None:
+    assert normalise("Text", "") == ""
+    assert normalise("Text", None) is None
+    # The destination stores empty text as sent, so the next plan sees no change.
+    assert normalise("Text", normalise("Text", "")) == normalise("Text", "")
+    assert normalise("Text", "", default="n/a") == ""
 
 
 @pytest.mark.rules("P70")
@@ -139,26 +137,26 @@ def test_empty_text_and_null_are_two_values_so_that_neither_update_vanishes() ->
         ("a\r\nb", "a\nb"),
     ],
 )
-def test_text_is_byte_exact_as_it_is_at_the_destination(one: str, other: str) -> None:
-    assert form("Text", one) == one
-    assert form("Text", one) != form("Text", other)
+def test_text_is_unchanged(one: str, other: str) -> None:
+    assert normalise("Text", one) == one
+    assert normalise("Text", one) != normalise("Text", other)
 
 
 @pytest.mark.rules("A46", "A53")
-def test_one_and_one_point_zero_and_true_stay_three_values() -> None:
-    forms = {canonical_json_bytes(form("Any", value)) for value in (1, 1.0, True, "1")}
+def test_number_types_are_preserved() -> None:
+    forms = {canonical_json_bytes(normalise("Any", value)) for value in (1, 1.0, True, "1")}
     assert len(forms) == 4
 
 
 @pytest.mark.rules("A22")
 def test_list_attributes_keep_their_order() -> None:
-    assert form("List", [2, 1]) == [2, 1]
+    assert normalise("List", [2, 1]) == [2, 1]
 
 
 @pytest.mark.rules("A18")
 def test_dates_are_their_iso_text_and_are_not_rewritten() -> None:
-    assert form("DateTime", datetime(2026, 1, 1, tzinfo=UTC)) == "2026-01-01T00:00:00+00:00"
-    assert form("DateTime", "2026-01-01T02:00:00+02:00") == "2026-01-01T02:00:00+02:00"
+    assert normalise("DateTime", datetime(2026, 1, 1, tzinfo=UTC)) == "2026-01-01T00:00:00+00:00"
+    assert normalise("DateTime", "2026-01-01T02:00:00+02:00") == "2026-01-01T02:00:00+02:00"
 
 
 @pytest.mark.rules("A20")
@@ -175,10 +173,10 @@ def test_dates_are_their_iso_text_and_are_not_rewritten() -> None:
     ],
 )
 def test_a_value_without_canonical_form_is_refused_naming_kind_field_and_type(value: Any, type_name: str) -> None:
-    with pytest.raises(UnserializablePayloadValueError) as refusal:
-        form("Any", value)
-    assert "TestKind.field" in refusal.value.checked
-    assert type_name in refusal.value.found
+    with pytest.raises(UnserializablePayloadValueError) as caught:
+        normalise("Any", value)
+    assert "TestKind.field" in caught.value.checked
+    assert type_name in caught.value.found
 
 
 PREFIX = kind(
@@ -192,15 +190,15 @@ ADDRESS = kind("IpamAddress", attributes=[Attribute(name="address", kind="IPHost
 @pytest.mark.rules("P70", "A47", "C17")
 def test_a_peer_identity_is_normalised_to_any_depth() -> None:
     known = schema(PREFIX, ADDRESS)
-    given_elsewhere = {"prefix": "2001:DB8::/32", "scope": pair("IpamAddress", address="10.0.0.1"), "free": "X"}
-    ours = {"prefix": "2001:db8::/32", "scope": pair("IpamAddress", address="10.0.0.1/32"), "free": "X"}
-    found = normalise_peer_identity(known, "IpamPrefix", given_elsewhere)
-    assert found == ours
-    assert object_key("IpamPrefix", found) == object_key("IpamPrefix", ours)
+    raw = {"prefix": "2001:DB8::/32", "scope": pair("IpamAddress", address="10.0.0.1"), "free": "X"}
+    expected = {"prefix": "2001:db8::/32", "scope": pair("IpamAddress", address="10.0.0.1/32"), "free": "X"}
+    normalised = normalise_peer_identity(known, "IpamPrefix", raw)
+    assert normalised == expected
+    assert object_key("IpamPrefix", normalised) == object_key("IpamPrefix", expected)
 
 
 def test_lists_of_references_and_unknown_kinds_pass_through() -> None:
     identity = {"scope": [pair("IpamAddress", address="10.0.0.1"), "text"], "prefix": None}
-    found = normalise_peer_identity(schema(PREFIX, ADDRESS), "IpamPrefix", identity)
-    assert found == {"scope": [pair("IpamAddress", address="10.0.0.1/32"), "text"], "prefix": None}
+    normalised = normalise_peer_identity(schema(PREFIX, ADDRESS), "IpamPrefix", identity)
+    assert normalised == {"scope": [pair("IpamAddress", address="10.0.0.1/32"), "text"], "prefix": None}
     assert normalise_peer_identity(schema(), "Unknown", {"b": 1, "a": "x"}) == {"a": "x", "b": 1}

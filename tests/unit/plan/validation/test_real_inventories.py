@@ -1,7 +1,4 @@
-"""The traps of two real inventories, met by the rules: what a change of the configuration would let through.
-
-Rows come from the test data; the operations are made here by hand, so that the rules are tested without a plan maker.
-"""
+"""Validation of hand-built operations on two real inventories."""
 
 from __future__ import annotations
 
@@ -40,14 +37,15 @@ def template(row: dict[str, Any], types: dict[str, dict[str, Any]]) -> PlannedOp
     payload = {"port_type": row["type"]["value"]} | {
         name: row[name] for name in ("mgmt_only", "label", "description") if name in row
     }
-    made: PlannedOperation = create(
+    planned: PlannedOperation = create(
         "DcimInterfaceTemplate", identity, payload, ref("device_type", "DcimDeviceType", peer)
     )
-    return made
+    return planned
 
 
 @pytest.mark.rules("P59", "P61", "C52")
-def test_13_233_interface_templates_of_a_kind_without_human_friendly_id_pass_the_gate() -> None:
+@pytest.mark.slow
+def test_interface_templates_without_hfid_are_valid() -> None:
     types = {row["id"]: device_type(row) for row in rows(LIBRARY, "dcim.device-types")}
     operations = [template(row, types) for row in rows(LIBRARY, "dcim.interface-templates")]
     assert len(operations) == 13_233
@@ -55,33 +53,33 @@ def test_13_233_interface_templates_of_a_kind_without_human_friendly_id_pass_the
 
 
 @pytest.mark.rules("G11")
-def test_the_two_tenants_without_customer_id_are_named_when_the_transform_is_dropped() -> None:
+def test_tenants_without_customer_id_are_reported() -> None:
     operations = [
         create(
             "OrganizationTenant", {"name": row["name"]}, {"customer_id": (row["custom_fields"] or {}).get("cust_id")}
         )
         for row in rows(NETBOX, "tenancy.tenants")
     ]
-    found = validate_operations(operations, SCHEMA)
-    assert sorted(finding.checked.split('"')[3] for finding in found) == [
+    results = validate_operations(operations, SCHEMA)
+    assert sorted(finding.checked.split('"')[3] for finding in results) == [
         "Jimbob's Banking & Trust",
         "NC State University",
     ]
-    assert all("customer_id" in finding.checked for finding in found)
+    assert all("customer_id" in finding.checked for finding in results)
 
 
 @pytest.mark.rules("G11")
 def test_fractional_heights_are_refused_and_zero_heights_are_not() -> None:
     height = SCHEMA.kinds["DcimDeviceType"].attributes["height"]
-    found = Counter(
+    results = Counter(
         bool(check_value(height, normal_form(height, value, kind="DcimDeviceType")))
         for row in rows(LIBRARY, "dcim.device-types")
         if isinstance(value := row["u_height"], (int, float)) and not (value and float(value).is_integer())
     )
-    assert found == {True: 2, False: 389}
+    assert results == {True: 2, False: 389}
 
 
-def typed(identity: dict[str, Any], **extra: Any) -> Any:
+def create_device_type(identity: dict[str, Any], **extra: Any) -> Any:
     maker = identity["manufacturer"]["identity"]
     return create("DcimDeviceType", identity, extra, ref("manufacturer", "OrganizationManufacturer", maker))
 
@@ -102,15 +100,15 @@ def test_device_types_identified_by_name_alone_are_not_keyed() -> None:
 
 
 @pytest.mark.rules("P61")
-def test_the_two_sources_keep_their_near_misses_apart_and_name_them() -> None:
-    there = [device_type(row) for row in rows(NETBOX, "dcim.device-types")]
+def test_similar_device_types_across_sources_warn() -> None:
+    existing = [device_type(row) for row in rows(NETBOX, "dcim.device-types")]
     index = CollisionIndex(SCHEMA)
-    for identity in there:
+    for identity in existing:
         peers = {"manufacturer": identity["manufacturer"]}
         index.add("DcimDeviceType", identity, {"name": identity["name"]}, peers, "destination")
     for row in rows(LIBRARY, "dcim.device-types"):
-        if device_type(row) not in there:
-            index.add_operation(typed(device_type(row)))
+        if device_type(row) not in existing:
+            index.add_operation(create_device_type(device_type(row)))
     assert index.find_collisions() == []
     (warning,) = [text for text in index.find_near_misses() if "Flex" in text]
     assert 'name="Flex System"' in warning
@@ -118,9 +116,9 @@ def test_the_two_sources_keep_their_near_misses_apart_and_name_them() -> None:
 
 
 @pytest.mark.rules("H31", "H32")
-def test_an_absent_boolean_under_a_default_is_no_change() -> None:
-    only_management = SCHEMA.kinds["DcimInterfaceTemplate"].attributes
-    defaults = [attribute for attribute in only_management.values() if attribute.default is not None]
+def test_absent_value_equals_default() -> None:
+    attributes = SCHEMA.kinds["DcimInterfaceTemplate"].attributes
+    defaults = [attribute for attribute in attributes.values() if attribute.default is not None]
     assert defaults
     for attribute in defaults:
         assert normal_form(attribute, None, kind="DcimInterfaceTemplate") == attribute.default

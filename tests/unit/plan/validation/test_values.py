@@ -1,4 +1,4 @@
-"""Fields and values against the destination's schema: every fault by object and field (design 4.6, FF12, FF13)."""
+"""Validation of fields and values against the schema."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ledger.plan.format.errors import (
     SecretValueRefusedError,
 )
 from ledger.plan.validation.attribute_values import MAX_TEXT_BYTES, check_value
-from ledger.plan.validation.validate import unsent_nulls
+from ledger.plan.validation.validate import find_unsent_nulls
 from ledger.plan.validation.values import check_operation_values, require_known_kind
 from tests.support.plans.validation import create, kind, operation, pair, ref, schema, update
 
@@ -57,8 +57,8 @@ def device(payload: dict[str, Any] | None = None, *references: Any) -> Any:
 
 
 def value_fault(attribute_kind: str, value: Any, **fields: Any) -> str:
-    found = check_value(Attribute(name="field", kind=attribute_kind, **fields), value)
-    return "; ".join(f"{fault.expected} / {fault.found}" for fault in found)
+    errors = check_value(Attribute(name="field", kind=attribute_kind, **fields), value)
+    return "; ".join(f"{fault.expected} / {fault.found}" for fault in errors)
 
 
 def test_a_complete_create_has_no_fault() -> None:
@@ -66,17 +66,17 @@ def test_a_complete_create_has_no_fault() -> None:
 
 
 @pytest.mark.rules("G11")
-def test_g11_every_fault_of_one_operation_is_named_with_object_and_field() -> None:
+def test_g11_every_error_names_object_and_field() -> None:
     planned = create("DcimDevice", {"name": 5}, {"descripton": "x", "label": "x"})
-    found = faults(planned)
+    errors = faults(planned)
     for field in ("name", "descripton", "label", "serial", "site", "ends"):
-        assert len([fault for fault in found if f'field "{field}" of create DcimDevice(name=5)' in fault]) == 1
-    assert len(found) == 6
-    assert all(planned.operation_id in fault for fault in found)
+        assert len([fault for fault in errors if f'field "{field}" of create DcimDevice(name=5)' in fault]) == 1
+    assert len(errors) == 6
+    assert all(planned.operation_id in fault for fault in errors)
 
 
 @pytest.mark.rules("G11")
-def test_a_field_that_the_schema_does_not_have_is_refused_by_name() -> None:
+def test_unknown_field_is_rejected() -> None:
     assert "'descripton', which the schema does not have" in faults(device({"descripton": "x"}))[0]
     assert "'id', which the schema does not have" in faults(device({"id": "18d5"}))[0]
     unknown = ref("owner", "LocationSite", {"name": "a"})
@@ -97,14 +97,14 @@ def test_a_field_in_the_wrong_place_is_refused() -> None:
 
 class TestMandatory:
     def test_a_create_names_every_mandatory_field_that_is_missing(self) -> None:
-        found = check_operation_values(create("DcimDevice", {"name": "sw1"}), DEVICE)
-        assert all(isinstance(fault, SchemaMismatchError) for fault in found)
-        assert [fault.checked.split('"')[1] for fault in found] == ["serial", "site", "ends"]
+        errors = check_operation_values(create("DcimDevice", {"name": "sw1"}), DEVICE)
+        assert all(isinstance(fault, SchemaMismatchError) for fault in errors)
+        assert [fault.checked.split('"')[1] for fault in errors] == ["serial", "site", "ends"]
 
     def test_a_default_makes_an_attribute_optional(self) -> None:
         assert not [fault for fault in faults(device()) if "height" in fault]
 
-    def test_an_update_sends_what_it_changes_only(self) -> None:
+    def test_update_may_omit_mandatory_fields(self) -> None:
         assert faults(update("DcimDevice", {"name": "sw1"}, {"description": None})) == []
 
     @pytest.mark.rules("G6")
@@ -116,29 +116,29 @@ class TestMandatory:
 
 class TestRelationships:
     @pytest.mark.rules("P92", "G5")
-    def test_g05_a_null_mandatory_relationship_has_a_refusal_of_its_own(self) -> None:
+    def test_g05_null_mandatory_relationship_is_rejected(self) -> None:
         for planned in (
             create("DcimDevice", {"name": "sw1"}, {"serial": "s", "site": None}, ENDS),
             update("DcimDevice", {"name": "sw1"}, {"site": None}),
         ):
-            found = check_operation_values(planned, DEVICE, schema=SCHEMA)
-            assert [type(fault) for fault in found] == [NullRelationshipValueError]
-            assert '"site"' in found[0].checked
+            errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+            assert [type(fault) for fault in errors] == [NullRelationshipValueError]
+            assert '"site"' in errors[0].checked
 
     @pytest.mark.rules("P88", "P89", "P90", "A34", "A36")
-    def test_a_null_optional_relationship_is_no_fault_and_is_named_as_unsent(self) -> None:
+    def test_null_optional_relationship_is_accepted(self) -> None:
         for planned in (device({"parent": None}), update("DcimDevice", {"name": "sw1"}, {"parent": None})):
             assert faults(planned) == []
-            assert unsent_nulls(planned, DEVICE) == ("parent",)
-        assert unsent_nulls(device({"description": None}), DEVICE) == ()
+            assert find_unsent_nulls(planned, DEVICE) == ("parent",)
+        assert find_unsent_nulls(device({"description": None}), DEVICE) == ()
 
-    def test_cardinality_is_the_schemas(self) -> None:
+    def test_cardinality_must_match_schema(self) -> None:
         assert "cardinality many; one" in faults(device({}, ref("tags", "BuiltinTag", {"name": "t"})))[0]
         many = update("DcimDevice", {"name": "a"}, {}, ref("parent", "LocationSite", {"name": "x"}, many=True))
         assert "cardinality one; many" in faults(many)[0]
 
     @pytest.mark.rules("A32")
-    def test_an_emptied_set_is_a_value_where_the_relationship_is_optional(self) -> None:
+    def test_only_optional_relationship_may_be_emptied(self) -> None:
         assert faults(device({}, ref("tags", "BuiltinTag", many=True))) == []
         emptied = update("DcimDevice", {"name": "sw1"}, {}, ref("ends", "DcimEnd", many=True))
         assert "at least 2 peers; 0" in faults(emptied)[0]
@@ -154,17 +154,17 @@ class TestRelationships:
         assert faults(update("DcimDevice", {"name": "sw1"}, {}, typed)) == []
 
     @pytest.mark.rules("A49", "A51")
-    def test_the_peers_kind_is_a_concrete_one_that_may_stand_there(self) -> None:
+    def test_peer_kind_must_be_concrete_and_allowed(self) -> None:
         assert faults(device({}, ref("parent", "LocationSite", {"name": "x"}))) == []
         assert (
-            "'LocationHosting', which is not one"
+            "a concrete peer kind; 'LocationHosting'"
             in faults(device({}, ref("parent", "LocationHosting", {"name": "x"})))[0]
         )
-        assert "'Nope', which is not one" in faults(device({}, ref("parent", "Nope", {"name": "x"})))[0]
+        assert "a concrete peer kind; 'Nope'" in faults(device({}, ref("parent", "Nope", {"name": "x"})))[0]
         wrong = ref("tags", "LocationSite", {"name": "x"}, many=True)
         assert "peers of kind BuiltinTag; 'LocationSite'" in faults(device({}, wrong))[0]
 
-    def test_any_known_kind_may_stand_where_the_schema_does_not_have_the_declared_peer(self) -> None:
+    def test_any_peer_kind_is_accepted_if_generic_is_unknown(self) -> None:
         groups = Relationship(name="groups", peer="CoreGroup", cardinality="many")
         member = kind("Member", attributes=[Attribute(name="name", kind="Text")], relationships=[groups])
         planned = update("Member", {"name": "m"}, {}, ref("groups", "BuiltinTag", {"name": "x"}, many=True))
@@ -174,17 +174,17 @@ class TestRelationships:
 class TestSecrets:
     @pytest.mark.rules("G12")
     @pytest.mark.parametrize("action", ["create", "update"])
-    def test_g12_a_password_is_refused_and_never_in_the_text(self, action: Any) -> None:
+    def test_g12_password_is_rejected_and_masked(self, action: Any) -> None:
         planned = operation(
             action, "DcimDevice", {"name": "sw1"}, {"serial": "s", "password": "hunter2"}, [AT_DC1, ENDS]
         )
-        found = check_operation_values(planned, DEVICE, schema=SCHEMA)
-        assert [type(fault) for fault in found] == [SecretValueRefusedError]
-        assert "DcimDevice.password" in found[0].found
-        assert "hunter2" not in str(found[0])
+        errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+        assert [type(fault) for fault in errors] == [SecretValueRefusedError]
+        assert "DcimDevice.password" in errors[0].found
+        assert "hunter2" not in str(errors[0])
 
     @pytest.mark.rules("G12")
-    def test_g12_a_password_is_not_even_looked_at(self) -> None:
+    def test_g12_password_value_is_not_validated(self) -> None:
         strict = Attribute(name="code", kind="Password", regex="[0-9]+", min_length=30, optional=False)
         locked = kind("Account", attributes=[strict])
         (fault,) = check_operation_values(update("Account", {"code": "hunter2"}), locked)
@@ -201,10 +201,10 @@ class TestSecrets:
             update("DcimDevice", {"name": "sw1"}, {}, in_peer),
             operation("delete", "DcimDevice", nested),
         ):
-            found = check_operation_values(planned, DEVICE, schema=SCHEMA)
-            assert [type(fault) for fault in found] == [SecretValueRefusedError]
-            assert "hunter2" not in str(found[0])
-            assert "1234" not in str(found[0]).replace(planned.operation_id, "")
+            errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
+            assert [type(fault) for fault in errors] == [SecretValueRefusedError]
+            assert "hunter2" not in str(errors[0])
+            assert "1234" not in str(errors[0]).replace(planned.operation_id, "")
 
 
 class TestKnownKind:
@@ -218,12 +218,12 @@ class TestKnownKind:
 
 class TestNumbers:
     @pytest.mark.parametrize("value", [0, -5, 389, 2**63 - 1, -(2**63)])
-    def test_whole_numbers_within_64_bits_are_taken(self, value: int) -> None:
+    def test_64_bit_integers_are_accepted(self, value: int) -> None:
         assert value_fault("Number", value) == ""
 
     @pytest.mark.parametrize("value", [True, False, 1.0, 0.5, "5", "", [], {}])
-    def test_nothing_else_is_a_number_not_even_what_the_server_would_coerce(self, value: Any) -> None:
-        assert "a whole number, not as text" in value_fault("Number", value)
+    def test_non_integers_are_rejected(self, value: Any) -> None:
+        assert "a whole number" in value_fault("Number", value)
 
     @pytest.mark.parametrize("value", [2**63, -(2**63) - 1])
     def test_numbers_beyond_64_bits_are_refused(self, value: int) -> None:
@@ -267,21 +267,21 @@ class TestText:
         assert value_fault("List", ["a", "b"], regex="[a-z]") == ""
         assert '"B"' in value_fault("List", ["a", "B"], regex="[a-z]")
 
-    def test_a_pattern_that_cannot_be_read_is_a_fault_and_no_crash(self) -> None:
-        assert "a pattern in the schema" in value_fault("Text", "x", regex="(")
+    def test_invalid_pattern_is_reported(self) -> None:
+        assert "a valid pattern in the schema" in value_fault("Text", "x", regex="(")
 
-    def test_the_text_that_the_server_reads_back_as_null_is_refused(self) -> None:
+    def test_null_text_is_rejected(self) -> None:
         assert "reads back as null" in value_fault("Text", "NULL")
         assert value_fault("Text", "null") == ""
 
     @pytest.mark.parametrize("value", ["", "  ", "\u200b", "a\r\nb", "NFD é", "🙂"])
-    def test_everything_that_the_server_keeps_as_sent_is_taken(self, value: str) -> None:
+    def test_unusual_text_is_accepted(self, value: str) -> None:
         assert value_fault("Text", value) == ""
 
-    def test_a_long_value_is_cut_in_the_message_with_its_length(self) -> None:
-        found = value_fault("Text", "x" * 3000, max_length=10)
-        assert "3,002 characters" in found
-        assert len(found) < 400
+    def test_long_value_is_truncated(self) -> None:
+        errors = value_fault("Text", "x" * 3000, max_length=10)
+        assert "3,002 characters" in errors
+        assert len(errors) < 400
 
 
 class TestOtherKinds:

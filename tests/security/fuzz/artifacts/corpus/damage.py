@@ -1,4 +1,4 @@
-"""How the cases of the corpus spoil a run directory in which a valid plan stands: by hand, and sealed again."""
+"""Functions that damage a valid run directory."""
 
 from __future__ import annotations
 
@@ -7,88 +7,88 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tests.security.fuzz.artifacts.files import Artifact, encode, lines_of, records_of, sealed
+from tests.security.fuzz.artifacts.files import Artifact, decode_lines, encode, encode_lines, seal
 from tests.security.fuzz.artifacts.plans import operations, record
-from tests.security.fuzz.artifacts.repairs import rewritten
+from tests.security.fuzz.artifacts.repairs import rewrite
 
-Spoil = Callable[[Path], None]
+Damage = Callable[[Path], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Hostile:
-    """One case. ``finding`` is the name of a finding that must be among those of the refusal."""
+class DamageCase:
+    """One kind of damage, with the finding and error that it must cause."""
 
     name: str
-    spoil: Spoil
+    damage: Damage
     finding: str
     refusal: str = "RunRefusedError"
 
 
-def on_bytes(file: str, change: Callable[[bytes], bytes]) -> Spoil:
+def on_bytes(file: str, change: Callable[[bytes], bytes]) -> Damage:
     """Change the bytes of one file and nothing else."""
 
-    def spoil(run_dir: Path) -> None:
+    def damage(run_dir: Path) -> None:
         (run_dir / file).write_bytes(change((run_dir / file).read_bytes()))
 
-    return spoil
+    return damage
 
 
-def on_artifact(change: Callable[[Artifact], Artifact]) -> Spoil:
+def on_artifact(change: Callable[[Artifact], Artifact]) -> Damage:
     """Change the artifact as a whole."""
 
-    def spoil(run_dir: Path) -> None:
-        change(Artifact.of(run_dir)).write(run_dir)
+    def damage(run_dir: Path) -> None:
+        change(Artifact.load(run_dir)).write(run_dir)
 
-    return spoil
-
-
-def with_operations(data: bytes, **changes: Any) -> Spoil:
-    """Other operations, in a plan that fits them and has no coverage."""
-    return on_artifact(lambda start: sealed(replace(start, operations=data, coverage=None), coverage=..., **changes))
+    return damage
 
 
-def with_records(*records: Any, **changes: Any) -> Spoil:
-    """These operations, canonical; nothing else is repaired."""
-    return with_operations(lines_of(list(records)), **changes)
+def with_operations(data: bytes, **changes: Any) -> Damage:
+    """Replace the operations, drop the coverage and fix the manifest."""
+    return on_artifact(lambda start: seal(replace(start, operations=data, coverage=None), coverage=..., **changes))
 
 
-def with_line(text: bytes) -> Spoil:
-    """One line in the place of all operations."""
+def with_records(*records: Any, **changes: Any) -> Damage:
+    """Replace the operations with these records."""
+    return with_operations(encode_lines(list(records)), **changes)
+
+
+def with_line(text: bytes) -> Damage:
+    """Replace the operations with one raw line."""
     return with_operations(text + b"\n")
 
 
-def with_value(value: bytes) -> Spoil:
-    """A plan of one create whose description is this JSON text."""
+def with_value(value: bytes) -> Damage:
+    """Replace the operations with one create whose description is this raw JSON."""
     return with_line(TAG_LINE.replace(b'"@"', value))
 
 
-def with_manifest(**changes: Any) -> Spoil:
-    """Other manifest keys under a right checksum; ``...`` leaves a key out."""
-    return on_artifact(lambda start: sealed(start, **changes))
+def with_manifest(**changes: Any) -> Damage:
+    """Change manifest keys and fix the checksum. A value of ``...`` removes a key."""
+    return on_artifact(lambda start: seal(start, **changes))
 
 
-def with_coverage(change: Callable[[list[Any]], list[Any]]) -> Spoil:
-    """Other coverage lines under a right digest, counts and checksum."""
-    return on_artifact(lambda start: sealed(replace(start, coverage=lines_of(change(records_of(start.coverage))))))
+def with_coverage(change: Callable[[list[Any]], list[Any]]) -> Damage:
+    """Change the coverage records and fix the manifest."""
+    return on_artifact(lambda start: seal(replace(start, coverage=encode_lines(change(decode_lines(start.coverage))))))
 
 
-def with_coverage_bytes(change: Callable[[bytes], bytes]) -> Spoil:
-    """Other coverage bytes under a right digest, counts and checksum."""
-    return on_artifact(lambda start: sealed(replace(start, coverage=change(start.coverage or b""))))
+def with_coverage_bytes(change: Callable[[bytes], bytes]) -> Damage:
+    """Change the coverage bytes and fix the manifest."""
+    return on_artifact(lambda start: seal(replace(start, coverage=change(start.coverage or b""))))
 
 
-def changed(index: int, **changes: Any) -> Spoil:
-    """One operation with other keys, under its right identifier and place."""
+def with_changes(index: int, **changes: Any) -> Damage:
+    """Change keys of one operation and fix its id and position."""
 
     def change(start: Artifact) -> Artifact:
         records = operations()
-        found = {**records[index], **changes}
-        records[index] = {name: value for name, value in found.items() if value is not ...}
-        return rewritten(replace(start, operations=lines_of(records), coverage=None), chance=_NO_CHANCE)
+        merged = {**records[index], **changes}
+        records[index] = {name: value for name, value in merged.items() if value is not ...}
+        return rewrite(replace(start, operations=encode_lines(records), coverage=None), rng=_NO_RNG)
 
-    return on_artifact(lambda start: sealed(replace(change(start), coverage=None), coverage=...))
+    return on_artifact(lambda start: seal(replace(change(start), coverage=None), coverage=...))
 
 
-_NO_CHANCE: Any = None
+_NO_RNG: Any = None
 TAG_LINE = encode(record("create", "BuiltinTag", {"name": "a"}, payload={"description": "@"}))
-"""A create whose description is there to be replaced."""
+"""A create with a placeholder description."""

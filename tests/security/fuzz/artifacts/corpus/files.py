@@ -1,4 +1,4 @@
-"""Files, paths and sizes that are refused: what stands in the place of a file, and how much of it."""
+"""Corpus cases for special files, symbolic links and oversized input."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.security.fuzz.artifacts.corpus.damage import (
-    Hostile,
-    Spoil,
+    Damage,
+    DamageCase,
     on_bytes,
     with_coverage_bytes,
     with_line,
@@ -26,10 +26,10 @@ _OUTSIDE = "PathOutsideRunError"
 _ABSENT = "PlanArtifactAbsentError"
 
 
-def in_place_of(name: str, make: Spoil) -> Spoil:
-    """Remove a file or a directory of the run, and make something else there."""
+def replace_with(name: str, make: Damage) -> Damage:
+    """Replace a file or directory with whatever ``make`` creates."""
 
-    def spoil(run_dir: Path) -> None:
+    def damage(run_dir: Path) -> None:
         path = run_dir / name
         if path.is_dir():
             shutil.rmtree(path)
@@ -37,16 +37,16 @@ def in_place_of(name: str, make: Spoil) -> Spoil:
             path.unlink()
         make(path)
 
-    return spoil
+    return damage
 
 
 def pipe(path: Path) -> None:
-    """A FIFO: opening it for reading waits for a writer."""
+    """Create a FIFO, which blocks a naive reader."""
     os.mkfifo(path)
 
 
 def listening_socket(path: Path) -> None:
-    """A socket. Its address is short, whatever the path is."""
+    """Create a socket, through a directory descriptor to keep its address short."""
     here = os.open(path.parent, os.O_RDONLY)
     try:
         with socket.socket(socket.AF_UNIX) as listening:
@@ -56,39 +56,39 @@ def listening_socket(path: Path) -> None:
 
 
 def loop(path: Path) -> None:
-    """A link to itself."""
+    """Create a symbolic link to itself."""
     path.symlink_to(path.name)
 
 
-def to_nothing(path: Path) -> None:
-    """A link to nothing."""
+def dangling_link(path: Path) -> None:
+    """Create a dangling symbolic link."""
     path.symlink_to("gone")
 
 
-def outward(target: str) -> Spoil:
-    """A link that leads out of the run."""
+def link_to(target: str) -> Damage:
+    """Return a function that creates a symbolic link to ``target``."""
     return lambda path: path.symlink_to(target)
 
 
 def sparse(path: Path) -> None:
-    """A file of one TiB that takes no room."""
+    """Create a sparse file of 1 TiB."""
     with path.open("wb") as file:
         file.truncate(2**40)
 
 
-def _cases(file: str) -> tuple[Hostile, ...]:
-    kinds: tuple[tuple[str, Spoil, str], ...] = (
+def _cases(file: str) -> tuple[DamageCase, ...]:
+    kinds: tuple[tuple[str, Damage, str], ...] = (
         ("a directory", Path.mkdir, _UNREADABLE),
         ("a pipe", pipe, _UNREADABLE),
         ("a socket", listening_socket, _UNREADABLE),
         ("a loop of links", loop, _UNREADABLE),
-        ("a link to nothing", to_nothing, _UNREADABLE),
-        ("a device", outward("/dev/zero"), _OUTSIDE),
-        ("a link to another file", outward("/etc/passwd"), _OUTSIDE),
+        ("a link to nothing", dangling_link, _UNREADABLE),
+        ("a device", link_to("/dev/zero"), _OUTSIDE),
+        ("a link to another file", link_to("/etc/passwd"), _OUTSIDE),
         ("a file of one TiB", sparse, _UNREADABLE),
     )
     return tuple(
-        Hostile(f"{what} in the place of {file}", in_place_of(file, make), refusal, refusal)
+        DamageCase(f"{what} in the place of {file}", replace_with(file, make), refusal, refusal)
         for what, make, refusal in kinds
     )
 
@@ -97,16 +97,16 @@ FILES = (
     *_cases(MANIFEST),
     *_cases(OPERATIONS),
     *_cases(COVERAGE),
-    Hostile(
+    DamageCase(
         "no plan at all", lambda run: shutil.rmtree(run / "plan"), "PlanArtifactAbsentError", "PlanArtifactAbsentError"
     ),
-    Hostile("a file in the place of plan", in_place_of("plan", Path.touch), _UNREADABLE, _UNREADABLE),
-    Hostile("a plan that is a loop", in_place_of("plan", loop), _UNREADABLE, _UNREADABLE),
-    Hostile("a plan that is a link to nothing", in_place_of("plan", to_nothing), _UNREADABLE, _UNREADABLE),
-    Hostile("a plan that is elsewhere", in_place_of("plan", outward("/etc")), _OUTSIDE, _OUTSIDE),
-    Hostile("no operations", lambda run: (run / OPERATIONS).unlink(), "operations"),
-    Hostile("operations without a byte", on_bytes(OPERATIONS, lambda data: b""), "operations"),
-    Hostile("a run that is elsewhere", lambda run: _move_out(run), "ArtifactLocationError", "ArtifactLocationError"),
+    DamageCase("a file in the place of plan", replace_with("plan", Path.touch), _UNREADABLE, _UNREADABLE),
+    DamageCase("a plan that is a loop", replace_with("plan", loop), _UNREADABLE, _UNREADABLE),
+    DamageCase("a plan that is a link to nothing", replace_with("plan", dangling_link), _UNREADABLE, _UNREADABLE),
+    DamageCase("a plan that is elsewhere", replace_with("plan", link_to("/etc")), _OUTSIDE, _OUTSIDE),
+    DamageCase("no operations", lambda run: (run / OPERATIONS).unlink(), "operations"),
+    DamageCase("operations without a byte", on_bytes(OPERATIONS, lambda data: b""), "operations"),
+    DamageCase("a run that is elsewhere", lambda run: _move_out(run), "ArtifactLocationError", "ArtifactLocationError"),
 )
 
 
@@ -116,46 +116,46 @@ def _move_out(run_dir: Path) -> None:
     run_dir.symlink_to(elsewhere)
 
 
-def later(make: Callable[[], Spoil]) -> Spoil:
-    """What is large is made when it is needed."""
+def lazy(make: Callable[[], Damage]) -> Damage:
+    """Defer building large input until the case runs."""
     return lambda run_dir: make()(run_dir)
 
 
-def _line(start: bytes, middle: bytes, times: int, end: bytes) -> Spoil:
-    return later(lambda: with_line(start + middle * times + end))
+def _line(start: bytes, middle: bytes, times: int, end: bytes) -> Damage:
+    return lazy(lambda: with_line(start + middle * times + end))
 
 
-def _operations(line: bytes, **changes: Any) -> Spoil:
-    return later(lambda: with_operations(line * 2_000_000, **changes))
+def _operations(line: bytes, **changes: Any) -> Damage:
+    return lazy(lambda: with_operations(line * 2_000_000, **changes))
 
 
-def _account(start: bytes, middle: bytes, times: int, end: bytes) -> Spoil:
+def _coverage(start: bytes, middle: bytes, times: int, end: bytes) -> Damage:
     return with_coverage_bytes(lambda data: start + middle * times + end)
 
 
 _PEERS = b'{"relationships":[{"peers":['
-_MANY_SNAPSHOTS = later(lambda: with_manifest(source_snapshot=[{"path": f"A/{n}"} for n in range(100_000)]))
-_MANY_COUNTS = later(lambda: with_manifest(coverage={"counts": {str(n): "x" for n in range(100_000)}}))
+_MANY_SNAPSHOTS = lazy(lambda: with_manifest(source_snapshot=[{"path": f"A/{n}"} for n in range(100_000)]))
+_MANY_COUNTS = lazy(lambda: with_manifest(coverage={"counts": {str(n): "x" for n in range(100_000)}}))
 _LISTS_IN_MANIFEST = on_bytes(MANIFEST, lambda data: b'{"a":[' + b"[]," * (5 * MIB) + b"[]]}")
 _LONG_MANIFEST = on_bytes(MANIFEST, lambda data: data + b" " * (40 * MIB))
 _NONE = b'{"action":"none"'
 
 SIZES = (
-    Hostile("an operation of 64 MiB", _line(b'{"action":"', b"x", 64 * MIB, b'"}'), "LineTooLongError"),
-    Hostile("an operation of 17 MiB", _line(b'{"action":"', b"x", 17 * MIB, b'"}'), "LineTooLongError"),
-    Hostile("five million empty lists", _line(b'{"action":[', b"[],", 5 * MIB, b"[]]}"), "TooManyValuesError"),
-    Hostile("a million peers", _line(_PEERS, b"1,", MIB, b"1]}]}"), "TooManyValuesError"),
-    Hostile("as many peers as may be", _line(_PEERS, b"1,", 400_000, b"1]}]}"), "PlanOperationInvalidError"),
-    Hostile("two million blank lines", _operations(b"\n"), "BlankLineError"),
-    Hostile("two million empty records", _operations(b"{}\n"), "PlanOperationInvalidError"),
-    Hostile("two million lines, and seven counted", _operations(b"{}\n", operations_count=7), "operations"),
-    Hostile("two million coverage lines", _account(b"", _NONE + b"}\n", 2_000_000, b""), "CoverageInvalidError"),
-    Hostile("a coverage line of 64 MiB", _account(_NONE, b" ", 64 * MIB, b"}\n"), "coverage"),
-    Hostile(
+    DamageCase("an operation of 64 MiB", _line(b'{"action":"', b"x", 64 * MIB, b'"}'), "line-too-long"),
+    DamageCase("an operation of 17 MiB", _line(b'{"action":"', b"x", 17 * MIB, b'"}'), "line-too-long"),
+    DamageCase("five million empty lists", _line(b'{"action":[', b"[],", 5 * MIB, b"[]]}"), "too-many-values"),
+    DamageCase("a million peers", _line(_PEERS, b"1,", MIB, b"1]}]}"), "too-many-values"),
+    DamageCase("as many peers as may be", _line(_PEERS, b"1,", 400_000, b"1]}]}"), "PlanOperationInvalidError"),
+    DamageCase("two million blank lines", _operations(b"\n"), "blank-line"),
+    DamageCase("two million empty records", _operations(b"{}\n"), "PlanOperationInvalidError"),
+    DamageCase("two million lines, and seven counted", _operations(b"{}\n", operations_count=7), "operations"),
+    DamageCase("two million coverage lines", _coverage(b"", _NONE + b"}\n", 2_000_000, b""), "CoverageInvalidError"),
+    DamageCase("a coverage line of 64 MiB", _coverage(_NONE, b" ", 64 * MIB, b"}\n"), "coverage"),
+    DamageCase(
         "a manifest of 40 MiB", on_bytes(MANIFEST, lambda data: data + b" " * (40 * MIB)), _UNREADABLE, _UNREADABLE
     ),
-    Hostile("a manifest of empty lists", _LISTS_IN_MANIFEST, "format_version"),
-    Hostile("a hundred thousand snapshots", _MANY_SNAPSHOTS, "source_snapshot"),
-    Hostile("a hundred thousand counts", _MANY_COUNTS, "manifest"),
+    DamageCase("a manifest of empty lists", _LISTS_IN_MANIFEST, "format_version"),
+    DamageCase("a hundred thousand snapshots", _MANY_SNAPSHOTS, "source_snapshot"),
+    DamageCase("a hundred thousand counts", _MANY_COUNTS, "manifest"),
 )
-"""Cases that must cost little memory and little time, whatever they claim."""
+"""Large cases, which must be refused in bounded memory."""
