@@ -27,8 +27,8 @@ import httpx
 from benchmarks.frame import Case, Figure, Series, Setting, Target
 from benchmarks.recorded import SOURCE, record_runs
 from benchmarks.server import connection_to, ledger_server
-from ledger.api.http.permissions import RIGHTS
-from ledger.dashboard.rendering.permissions import PAGE_RIGHTS
+from ledger.api.http.permissions import PERMISSIONS
+from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS
 from ledger.store.embedded.server import Dsns
 from ledger.store.projections import ProjectionStore
 
@@ -127,7 +127,7 @@ def _slowest_twentieth(times: Sequence[float]) -> float:
 
 def _addresses() -> Iterator[str]:
     """Each address that is read, and each of its filters."""
-    for method, path in [*RIGHTS, *PAGE_RIGHTS]:
+    for method, path in [*PERMISSIONS, *PAGE_PERMISSIONS]:
         if method == "GET" and not _NO_PAGE.search(path):
             yield f"{path}?{_NEEDED[path]}" if path in _NEEDED else path
             yield from (f"{path}?{chosen}" for chosen in _FILTERS.get(path, ()))
@@ -211,8 +211,8 @@ def _address(process: subprocess.Popen[str]) -> str:
     said = []
     for line in process.stderr or ():
         said.append(line)
-        if line.startswith("the ledger at "):
-            return line.removeprefix("the ledger at ").strip().removesuffix("/api/v1")
+        if line.startswith("API: "):
+            return line.removeprefix("API: ").strip().removesuffix("/api/v1")
     raise RuntimeError("".join(said))
 
 

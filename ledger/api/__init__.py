@@ -1,1 +1,1 @@
-"""The ledger over HTTP: what is recorded, orders for the writers, and events as they come."""
+"""The HTTP API: queries, commands and event streams."""

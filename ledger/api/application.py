@@ -1,4 +1,4 @@
-"""Puts the application together: routes, errors, the gate in front, and the OpenAPI document."""
+"""Assembles the routes, error handlers, middleware and OpenAPI document."""
 
 from __future__ import annotations
 
@@ -15,98 +15,100 @@ from fastapi.telemetry import TelemetryConfig
 from starlette.middleware.cors import CORSMiddleware
 from starlette.responses import Response
 
-from ledger.api.http.auth import Callers
-from ledger.api.http.dependencies import ApiService, answer_bytes, authorise
+from ledger.api.http.auth import Authenticator
+from ledger.api.http.dependencies import ApiService, authorize, respond_with_bytes
 from ledger.api.http.limits import RateLimiter
-from ledger.api.http.middleware import Gate, Pages
-from ledger.api.http.permissions import BASE, NOBODY_ASKED, RIGHTS, Address
-from ledger.api.http.problems import MEDIA_TYPE, Problem, answer_errors
+from ledger.api.http.middleware import Pages, SecurityMiddleware
+from ledger.api.http.permissions import BASE, PERMISSIONS, PUBLIC_PATHS, Endpoint
+from ledger.api.http.problems import MEDIA_TYPE, Problem, install_error_handlers, render_problem
+from ledger.api.http.request_bodies import reject_duplicates
 from ledger.api.http.sessions import Sessions
 from ledger.api.routes import audit as audit_routes
-from ledger.api.routes import commands as order_routes
+from ledger.api.routes import commands as command_routes
 from ledger.api.routes import events as event_routes
 from ledger.api.routes import objects as object_routes
-from ledger.api.routes import runs as reading_routes
+from ledger.api.routes import runs as run_routes
 from ledger.api.routes import status as status_routes
-from ledger.store.queries.tokens import TokenQueries
+from ledger.app.tokens import TokenVerifier
 
 _PROBLEMS = {
-    400: "a cursor of another list; an identity, a place, a note or a key that is none",
-    401: "no token, or none that works",
-    403: "the role does not have this right",
-    404: "not there",
-    405: "another method",
-    409: "a conflict, named",
-    413: "too large",
-    415: "no JSON",
-    422: "a parameter or a body that is not as documented",
-    429: "too fast, or too much at once; see Retry-After",
-    500: "a defect, or trouble of this installation",
-    503: "the ledger cannot be reached; see Retry-After. An audit took too long",
+    400: "Invalid cursor, identity, position, checkpoint or key",
+    401: "Missing or invalid token",
+    403: "Permission denied",
+    404: "Not found",
+    405: "Method not allowed",
+    409: "Conflict with the state of the ledger; see `code`",
+    413: "Request body too large",
+    415: "Request body is not JSON",
+    422: "Invalid parameter or body",
+    429: "Rate or concurrency limit exceeded; see Retry-After",
+    500: "Internal error",
+    503: "The ledger is unavailable (see Retry-After), or an audit timed out",
 }
 
 
 NO_TELEMETRY: TelemetryConfig = {"tracing": False, "metrics": False, "logs": False, "auto_configure": False}
-"""For every application here: FastAPI's own spans and logs would say what callers sent and what exceptions say, to
-whatever a variable of OpenTelemetry names."""
+"""FastAPI's own telemetry is disabled because it would export request data and exception texts (G12)."""
 
-PagesMaker = Callable[[ApiService, Callers], Pages]
-"""Makes what answers people, over the same service and the same callers."""
+PagesFactory = Callable[[ApiService, Authenticator], Pages]
+"""Creates the dashboard, which shares the API's service and authenticator."""
 
 
-def create_app(service: ApiService, tokens: TokenQueries | None, pages: PagesMaker | None = None) -> Gate:
-    """The application over one ledger, behind its gate. What goes wrong in it leaves through the gate as well.
+def create_app(
+    service: ApiService, tokens: TokenVerifier | None, pages: PagesFactory | None = None
+) -> SecurityMiddleware:
+    """Create the ASGI application.
 
     Args:
-        service: what the routes work with.
-        tokens: where tokens are looked up; None for local mode, in which nobody is asked for one.
-        pages: makes the pages for people; None for an API without them.
+        service: The dependencies of the routes.
+        tokens: Verifies tokens. None selects local mode, which has no authentication.
+        pages: Creates the dashboard. None serves only the API.
     """
     limits = service.limits
-    callers = Callers(
+    authenticator = Authenticator(
         tokens=tokens,
         rates=RateLimiter(limits.requests_per_second, limits.burst),
         failures=RateLimiter(limits.failed_logins_per_minute / 60, max(10.0, limits.failed_logins_per_minute / 3)),
         metrics=service.metrics,
         sessions=Sessions(limits.session_hours * 3600),
-        tls_in_front=limits.secure_cookies,
+        behind_tls_proxy=limits.secure_cookies,
     )
-    return Gate(
-        _routed(service),
-        pages=None if pages is None else pages(service, callers),
-        callers=callers,
+    return SecurityMiddleware(
+        _create_api(service),
+        pages=None if pages is None else pages(service, authenticator),
+        authenticator=authenticator,
         limits=limits,
         metrics=service.metrics,
     )
 
 
-def _routed(service: ApiService) -> FastAPI:
+def _create_api(service: ApiService) -> FastAPI:
     app = FastAPI(
         title="apply-ledger",
         version=version("apply-ledger"),
-        summary="What was applied to which destination, from which plan, by whom; and orders for its writers.",
+        summary="Read the ledger of applied changes, and commit, resume or stop runs.",
         openapi_url=None,
         docs_url=None,
         redoc_url=None,
-        dependencies=[Depends(authorise), Depends(_refuse_unknown_parameters)],
+        dependencies=[Depends(authorize), Depends(_validate_query)],
         redirect_slashes=False,
         telemetry=NO_TELEMETRY,
     )
     app.state.service = service
-    answer_errors(app)
+    install_error_handlers(app, lambda request, error: render_problem(error, request.url.path))
     routers = (
-        reading_routes.router,
+        run_routes.router,
         object_routes.router,
         event_routes.router,
         audit_routes.router,
-        order_routes.router,
+        command_routes.router,
         status_routes.router,
-        _about(app),
+        _create_openapi_router(app),
     )
     for router in routers:
         app.include_router(router)
     app.state.routers = routers
-    app.openapi = lambda: _document(app)  # type: ignore[method-assign] # how FastAPI wants it replaced
+    app.openapi = lambda: _get_openapi_document(app)  # type: ignore[method-assign] # FastAPI's documented extension point
     limits = service.limits
     if limits.cors_origins:
         app.add_middleware(
@@ -119,41 +121,39 @@ def _routed(service: ApiService) -> FastAPI:
     return app
 
 
-def _about(app: FastAPI) -> APIRouter:
+def _create_openapi_router(app: FastAPI) -> APIRouter:
     router = APIRouter(prefix=BASE, tags=["status"])
 
-    @router.get("/openapi.json", response_model=dict[str, Any], summary="This document")
+    @router.get("/openapi.json", response_model=dict[str, Any], summary="Get the OpenAPI document")
     async def openapi(request: Request) -> Response:
-        """Every address with its parameters, answers and roles."""
-        return answer_bytes(request, json.dumps(app.openapi()).encode())
+        """Describe every endpoint with its parameters, responses and roles."""
+        return respond_with_bytes(request, json.dumps(app.openapi()).encode())
 
     return router
 
 
-def _refuse_unknown_parameters(request: Request) -> None:
-    """A parameter that an address does not know is refused: whoever sends it believes that it does something.
-
-    Raises:
-        RequestValidationError: naming each.
-    """
+def _validate_query(request: Request) -> None:
+    """Reject unknown and repeated query parameters, which would otherwise be silently ignored."""
     path = request.scope["route"].path
     if not request.query_params or not path.startswith(BASE):
         return
-    parameters = _document(request.app)["paths"][path][request.method.lower()].get("parameters", ())
-    known = {parameter["name"] for parameter in parameters if parameter["in"] == "query"}
-    unknown = [name for name in request.query_params if name not in known]
+    parameters = _get_openapi_document(request.app)["paths"][path][request.method.lower()].get("parameters", ())
+    types = {item["name"]: item["schema"].get("type") for item in parameters if item["in"] == "query"}
+    unknown = [name for name in request.query_params if name not in types]
     if unknown:
         raise RequestValidationError([{"loc": ("query", name), "msg": "no such parameter"} for name in unknown])
+    single_valued = [item for item in request.query_params.multi_items() if types[item[0]] != "array"]
+    reject_duplicates(single_valued, "query parameter")
 
 
-def addresses(app: FastAPI) -> list[Address]:
-    """Method and path of every route."""
+def list_endpoints(app: FastAPI) -> list[Endpoint]:
+    """Return the method and path of every route."""
     routes = [route for router in app.state.routers for route in router.routes]
     return [(method, route.path) for route in routes if isinstance(route, APIRoute) for method in route.methods or ()]
 
 
-def _document(app: FastAPI) -> dict[str, Any]:
-    """What FastAPI makes of the routes, with problem documents for every error and the roles of each address."""
+def _get_openapi_document(app: FastAPI) -> dict[str, Any]:
+    """Return FastAPI's OpenAPI document, extended with error responses and roles."""
     if app.openapi_schema is None:
         document = get_openapi(
             title=app.title, version=app.version, summary=app.summary, routes=app.routes, tags=app.openapi_tags
@@ -165,25 +165,25 @@ def _document(app: FastAPI) -> dict[str, Any]:
         for unused in ("HTTPValidationError", "ValidationError"):
             schemas.pop(unused, None)
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
-        for method, path in addresses(app):
-            _describe(document["paths"][path][method.lower()], (method, path))
+        for method, path in list_endpoints(app):
+            _describe_operation(document["paths"][path][method.lower()], (method, path))
         app.openapi_schema = document
     return app.openapi_schema
 
 
-def _describe(operation: dict[str, Any], address: Address) -> None:
+def _describe_operation(operation: dict[str, Any], endpoint: Endpoint) -> None:
     for parameter in operation.get("parameters", ()):
-        # What may be left out is no null: on the wire that would be the text "null".
+        # An optional parameter is not nullable: a client would send the text "null".
         kinds = parameter["schema"].pop("anyOf", [])
         parameter["schema"] |= next((kind for kind in kinds if kind.get("type") != "null"), {})
     problem = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
-    for status, words in _PROBLEMS.items():
+    for status, description in _PROBLEMS.items():
         if str(status) not in operation["responses"] or status == 422:
-            operation["responses"][str(status)] = {"description": words, "content": problem}
-    if address[0] == "GET" and address[1] not in NOBODY_ASKED:
-        operation["responses"]["304"] = {"description": "as the sender has it (If-None-Match)"}
-    roles = sorted(RIGHTS.get(address, ()))
-    if address[1] in NOBODY_ASKED:
+            operation["responses"][str(status)] = {"description": description, "content": problem}
+    if endpoint[0] == "GET" and endpoint[1] not in PUBLIC_PATHS:
+        operation["responses"]["304"] = {"description": "Not modified (If-None-Match)"}
+    roles = sorted(PERMISSIONS.get(endpoint, ()))
+    if endpoint[1] in PUBLIC_PATHS:
         operation["security"] = []
     else:
         operation["security"] = [{"token": []}]

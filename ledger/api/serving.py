@@ -1,4 +1,4 @@
-"""Opens what an API needs, and serves it over HTTP until it is told to stop."""
+"""Opens the API's resources and serves it over HTTP."""
 
 from __future__ import annotations
 
@@ -7,18 +7,16 @@ import ipaddress
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 
-from ledger.api.application import PagesMaker, create_app
+from ledger.api.application import PagesFactory, create_app
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.jobs import Audits
 from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
-from ledger.api.http.middleware import Gate
+from ledger.api.http.middleware import SecurityMiddleware
 from ledger.api.http.streaming import HeadWatch
-from ledger.app.queries.follower import ProjectionFollower
-from ledger.app.queries.reader import LedgerReader
+from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.core.errors import ConfigurationError
@@ -27,38 +25,8 @@ from ledger.plan.storage.private_folder import remove_abandoned
 from ledger.runtime.http_server import Certificate, open_listener
 from ledger.runtime.http_server import serve_until as serve_application
 from ledger.settings.api import ApiLimits
-from ledger.store.ledger import ApiLedger, Ledger
-from ledger.store.projections import ProjectionStore
 
-CONNECTIONS = 8
-AUDIT_CONNECTIONS = 2
-"""Of one audit: it reads a page while it looks at the one before."""
-
-AUDITS = "apply-ledger serve audit"
-"""What the server shows the connections of audits as."""
-
-ASK_AGAIN_FOR = 3.0
-"""Seconds. Somebody waits: a database that is away is told soon, with when to come again."""
-
-_END_WITHIN = 5
-
-
-class UnguardedAddressError(ConfigurationError):
-    """Local mode has no authentication, so it is refused on any address except loopback."""
-
-
-class ApiAddressError(ConfigurationError):
-    """The address or port cannot be listened on."""
-
-
-@dataclass(frozen=True, slots=True)
-class Connections:
-    """DSNs of three roles: to read with, to look tokens up and note their use with, to follow projections with."""
-
-    reader: str
-    writer: str
-    projector: str
-    allow_unsafe_fsync: bool = False
+_SHUTDOWN_TIMEOUT = 5
 
 
 @asynccontextmanager
@@ -66,52 +34,33 @@ async def open_api(
     dsns: Connections,
     *,
     limits: ApiLimits,
-    orders: Submitter | None,
+    submitter: Submitter | None,
     local: bool,
     keys: KeyFolder,
-    pages: PagesMaker | None = None,
-) -> AsyncIterator[tuple[Gate, ApiService]]:
-    """The application, with what it needs open.
+    pages: PagesFactory | None = None,
+) -> AsyncIterator[tuple[SecurityMiddleware, ApiService]]:
+    """Connect to the ledger and yield the application and its service.
 
     Args:
-        dsns: how to reach the ledger.
-        limits: of the settings.
-        orders: what takes orders; None to only read.
-        local: nobody is asked for a token. For loopback alone; :func:`listen` sees to it.
-        keys: whose public keys checkpoints are checked with.
-        pages: makes the pages for people; None for an API without them.
+        dsns: The connection string of each database role.
+        limits: The API settings.
+        submitter: Accepts commit, resume and stop commands. None makes the server read-only.
+        local: Disable authentication. ``listen`` allows this only on a loopback address.
+        keys: The public keys that verify checkpoints.
+        pages: Creates the dashboard. None serves only the API.
 
     Raises:
-        StoreError: the ledger cannot be reached.
+        StoreError: The ledger is unreachable.
     """
-    unsafe = dsns.allow_unsafe_fsync
-    await asyncio.to_thread(remove_abandoned, get_temp_folder())  # what a killed server left of exports
-    async with (
-        await ApiLedger.open(
-            dsns.reader,
-            application_name="apply-ledger serve",
-            connections=CONNECTIONS,
-            retry_for=ASK_AGAIN_FOR,
-            allow_unsafe_fsync=unsafe,
-        ) as ledger,
-        await ApiLedger.open(
-            dsns.writer,
-            application_name="apply-ledger serve tokens",
-            connections=2,
-            retry_for=ASK_AGAIN_FOR,
-            allow_unsafe_fsync=unsafe,
-        ) as tokens,
-        await ProjectionStore.open(dsns.reader, allow_unsafe_fsync=unsafe) as projections,
-        ProjectionFollower(lambda: ProjectionStore.open(dsns.projector, allow_unsafe_fsync=unsafe)) as follower,
-    ):
-        watch = HeadWatch(ledger, limits.stream_poll_seconds)
+    await asyncio.to_thread(remove_abandoned, get_temp_folder())  # Exports left by a killed server.
+    async with open_reader(dsns) as reader, open_token_verifier(dsns) as tokens:
+        watch = HeadWatch(reader, limits.stream_poll_seconds)
         metrics = ApiMetrics()
-        audits = Audits(partial(_open_for_audit, dsns), limits, metrics)
+        audits = Audits(partial(open_audit_ledger, dsns), limits, metrics)
         service = ApiService(
-            reader=LedgerReader(ledger, projections, follower),
-            follower=follower,
+            reader=reader,
             watch=watch,
-            orders=orders,
+            submitter=submitter,
             limits=limits,
             slots=StreamSlots(limits.max_streams, limits.max_streams_each),
             metrics=metrics,
@@ -125,43 +74,34 @@ async def open_api(
             await watch.close()
 
 
-async def _open_for_audit(dsns: Connections) -> Ledger:
-    return await Ledger.open(
-        dsns.reader,
-        application_name=AUDITS,
-        connections=AUDIT_CONNECTIONS,
-        retry_for=ASK_AGAIN_FOR,
-        allow_unsafe_fsync=dsns.allow_unsafe_fsync,
-    )
-
-
 def listen(host: str, port: int, *, local: bool) -> socket.socket:
-    """A socket that listens; port 0 takes a free one.
+    """Open a listening socket. Port 0 selects a free port.
 
     Raises:
-        UnguardedAddressError: local mode on an address that others can reach.
-        ApiAddressError: it cannot be listened on.
+        ConfigurationError: The address is unavailable, or local mode is requested on a non-loopback address.
     """
     if local and not is_loopback(host):
-        raise UnguardedAddressError(
+        raise ConfigurationError(
+            f"--local disables authentication and cannot be used with the host '{host}'.",
             checked="--local and --host",
             expected="a loopback address: 127.0.0.1, ::1 or localhost",
             found=host,
-            next_action="leave --local out and make tokens (`apply-ledger token create`), or listen on loopback",
+            next_action="listen on a loopback address, or omit --local and run `apply-ledger token create`",
         )
     try:
         return open_listener(host, port)
     except OSError as exc:
-        raise ApiAddressError(
+        raise ConfigurationError(
+            f"Cannot listen on {host} port {port}: {exc.strerror or exc}.",
             checked="--host and --port",
-            expected="an address that can be listened on",
+            expected="an available address",
             found=f"{host} port {port}: {exc.strerror or exc}",
             next_action="choose another port, or 0 for a free one",
         ) from exc
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host is loopback by itself; any other name may lead elsewhere tomorrow."""
+    """Return whether ``host`` is ``localhost`` or a loopback address. Names are not resolved, as DNS can change."""
     if host == "localhost":
         return True
     try:
@@ -172,24 +112,24 @@ def is_loopback(host: str) -> bool:
 
 async def serve_until(
     stop: asyncio.Event,
-    app: Gate,
+    app: SecurityMiddleware,
     service: ApiService,
     listener: socket.socket,
     *,
     certificate: Certificate | None = None,
 ) -> None:
-    """Serve until ``stop`` is set; streams end first, behind a whole event, so that their readers come back at once."""
+    """Serve until ``stop`` is set. Streams are closed first, between events, so that clients reconnect promptly."""
     await serve_application(
         stop,
         app,
         listener,
         name="api",
-        shutdown_timeout=_END_WITHIN,
+        shutdown_timeout=_SHUTDOWN_TIMEOUT,
         certificate=certificate,
-        before_shutdown=partial(_end_what_goes_on, service),
+        before_shutdown=partial(_close_streams_and_audits, service),
     )
 
 
-async def _end_what_goes_on(service: ApiService) -> None:
+async def _close_streams_and_audits(service: ApiService) -> None:
     await service.watch.close()
     await service.audits.close()

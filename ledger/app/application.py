@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from ledger.app.runs import Runs
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
+    from ledger.app.tokens import Tokens
 
 
 class Application:
@@ -73,6 +74,13 @@ class Application:
         from ledger.app.simulation import Simulation
 
         return Simulation(self.context)
+
+    @cached_property
+    def tokens(self) -> Tokens:
+        """Manage the tokens of the HTTP API."""
+        from ledger.app.tokens import Tokens
+
+        return Tokens(self.context)
 
     @cached_property
     def doctor(self) -> Doctor:

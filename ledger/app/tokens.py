@@ -1,7 +1,7 @@
-"""Tokens: ``alt_<id>_<secret>``, shown once, kept as a digest.
+"""API tokens of the form ``alt_<id>_<secret>``.
 
-The secret is 256 random bits, so a plain sha256 keeps it: there is nothing to guess that a slow hash would guard. The
-id may be shown; it is how a token is listed, revoked, looked up and told apart in logs.
+Only a digest is stored. The secret has 256 random bits, so plain SHA-256 is sufficient. The ID is public and identifies
+the token in lists and logs.
 """
 
 from __future__ import annotations
@@ -10,20 +10,27 @@ import hashlib
 import hmac
 import re
 import secrets
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
+
+from ledger.app.queries.errors import NotFoundError
+from ledger.core.errors import UsageError
+from ledger.store.db.errors import LedgerPermissionError
 
 if TYPE_CHECKING:
-    from ledger.store.queries.tokens import StoredToken  # its driver would cost every command a tenth of a second
+    from ledger.app.context import Context
+    from ledger.store.queries.tokens import StoredToken, TokenQueries
 
 PREFIX = "alt_"
-SHAPE = re.compile(r"alt_([0-9a-f]{16})_([A-Za-z0-9_-]{43})", re.ASCII)
-"""A fixed beginning, so that scanners of repositories and logs can find one that got there."""
+TOKEN_PATTERN = re.compile(r"alt_([0-9a-f]{16})_([A-Za-z0-9_-]{43})", re.ASCII)
+"""The fixed prefix lets secret scanners recognize a leaked token."""
 
 
 class Role(StrEnum):
-    """What the bearer of a token may ask for; each may what the one before it may."""
+    """The role of a token. Each role includes the permissions of the previous one."""
 
     READER = "reader"
     AUDITOR = "auditor"
@@ -32,16 +39,17 @@ class Role(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class NewToken:
-    """A token as it is made; ``text`` is never stored."""
+    """A newly generated token. ``text`` is the full token, which is never stored."""
 
     token_id: str
-    text: str
+    text: str = field(repr=False)
     digest: bytes
+    expires_at: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks. ``token_id`` is None in local mode."""
+    """An authenticated client. ``token_id`` is None in local mode."""
 
     name: str
     role: Role
@@ -54,34 +62,138 @@ class Caller:
 
     @property
     def actor(self) -> str:
-        """The name under which orders are recorded."""
+        """The name that is recorded with the caller's commands."""
         return self.name if self.token_id is None else f"{self.name} (token {self.token_id})"
 
 
-def without_tokens(text: str) -> str:
-    """A text with every token cut down to the part that may be shown."""
-    return SHAPE.sub(rf"{PREFIX}\1_…", text)
+def redact_tokens(text: str) -> str:
+    """Remove the secret part of every token in ``text``."""
+    return TOKEN_PATTERN.sub(rf"{PREFIX}\1_…", text)
 
 
-def new_token() -> NewToken:
-    """A token that nobody has yet."""
+def generate_token() -> NewToken:
+    """Generate a random token."""
     token_id = secrets.token_hex(8)
     text = f"{PREFIX}{token_id}_{secrets.token_urlsafe(32)}"
-    return NewToken(token_id, text, digest(text))
+    return NewToken(token_id, text, hash_token(text))
 
 
-def digest(text: str) -> bytes:
-    """What is stored of a token."""
+def hash_token(text: str) -> bytes:
+    """Return the digest that is stored in place of a token."""
     return hashlib.sha256(text.encode()).digest()
 
 
-def token_id_of(text: str) -> str | None:
-    """The id in something that has the shape of a token."""
-    found = SHAPE.fullmatch(text)
-    return found[1] if found else None
+def parse_token_id(text: str) -> str | None:
+    """Return the ID part of a token, or None if ``text`` is not a token."""
+    match = TOKEN_PATTERN.fullmatch(text)
+    return match[1] if match else None
 
 
-def belongs(text: str, stored: StoredToken | None) -> bool:
-    """Whether a token is the stored one and works; compared in a time that says nothing about where they differ."""
-    known = bytes(32) if stored is None else stored.digest
-    return hmac.compare_digest(digest(text), known) and stored is not None and stored.active
+def is_valid_token(text: str, stored: StoredToken | None) -> bool:
+    """Return whether ``text`` matches an active stored token. The comparison takes constant time."""
+    expected = bytes(32) if stored is None else stored.digest
+    return hmac.compare_digest(hash_token(text), expected) and stored is not None and stored.active
+
+
+class TokenVerifier:
+    """Resolves tokens to callers. Nothing is cached, so revoking a token takes effect immediately."""
+
+    def __init__(self, store: TokenQueries) -> None:
+        self._store = store
+
+    async def verify(self, token: str) -> Caller | None:
+        """Return the owner of a token, or None if it is invalid, expired or revoked."""
+        token_id = parse_token_id(token)
+        stored = None if token_id is None else await self._store.get_token(token_id)
+        return _build_caller(stored) if stored is not None and is_valid_token(token, stored) else None
+
+    async def get_caller(self, token_id: str | None) -> Caller | None:
+        """Return the owner of a previously verified token, or None if it is no longer active."""
+        stored = None if token_id is None else await self._store.get_token(token_id)
+        return _build_caller(stored) if stored is not None and stored.active else None
+
+    async def record_use(self, token_id: str) -> None:
+        """Update a token's last-used time, unless the database login is read-only."""
+        with suppress(LedgerPermissionError):
+            await self._store.record_token_use(token_id)
+
+
+@dataclass(frozen=True, slots=True)
+class TokenInfo:
+    """The public details of a stored token."""
+
+    token_id: str
+    name: str
+    role: str
+    state: Literal["active", "revoked", "expired"]
+    created_by: str
+    created_at: datetime
+    expires_at: datetime | None
+    last_used_at: datetime | None
+
+
+class Tokens:
+    """Creates, lists and revokes API tokens."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    async def create(self, name: str, role: Role, *, days: float | None = None) -> NewToken:
+        """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
+
+        Raises:
+            UsageError: The name is invalid.
+            TokenNameTakenError: An active token has this name.
+        """
+        if not name.strip() or not name.isprintable() or len(name.encode()) > 128:
+            raise UsageError(
+                "A token name must be 1 to 128 bytes of printable text.",
+                checked="the token name",
+                expected="1 to 128 bytes of printable text",
+                found="a blank, unprintable or longer name",
+                next_action="choose a different name",
+            )
+        token, seconds = generate_token(), None if days is None else days * 86400
+        ledger = await self._context.get_ledger()
+        expires_at = await ledger.create_token(
+            token.token_id, name=name, role=role.value, digest=token.digest, seconds=seconds
+        )
+        return replace(token, expires_at=expires_at)
+
+    async def revoke(self, id_or_name: str) -> TokenInfo:
+        """Revoke a token, or raise ``NotFoundError``. If a name was reused, it refers to the active token."""
+        matches = [token for token in await self.list() if id_or_name in (token.token_id, token.name)]
+        if not matches:
+            # The argument is not quoted, because it may be the token itself.
+            raise NotFoundError(
+                "No token has this ID or name.",
+                checked="the token",
+                expected="the ID or name of an existing token",
+                found="no match",
+                next_action="list the tokens with `apply-ledger token list`",
+            )
+        token = next((token for token in matches if token.state == "active"), matches[-1])
+        ledger = await self._context.get_ledger()
+        await ledger.revoke_token(token.token_id)
+        return replace(token, state="revoked")
+
+    async def list(self) -> list[TokenInfo]:
+        """Return all tokens, including revoked and expired ones, oldest first."""
+        ledger = await self._context.get_existing_ledger()
+        return [
+            TokenInfo(
+                token_id=token.token_id,
+                name=token.name,
+                role=token.role,
+                state="active" if token.active else "revoked" if token.revoked_at else "expired",
+                created_by=token.created_by,
+                created_at=token.created_at,
+                expires_at=token.expires_at,
+                last_used_at=token.last_used_at,
+            )
+            for token in await ledger.list_tokens()
+        ]
+
+
+def _build_caller(token: StoredToken) -> Caller:
+    return Caller(token.name, Role(token.role), token.token_id)

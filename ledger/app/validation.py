@@ -15,7 +15,7 @@ from pydantic import SecretStr
 
 from consumers.infrahub.client.redaction import Redactor
 from ledger.app.context import get_embedded_server
-from ledger.app.tokens import SHAPE
+from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.settings.installation import Settings
 from producers.config.loader import load_configuration
@@ -80,7 +80,7 @@ def validate_command(
 
 def _contains_secret(text: str, secrets: set[str]) -> bool:
     long_secrets = {secret for secret in secrets if len(secret) >= _MIN_SUBSTRING_LENGTH}
-    if SHAPE.search(text) or Redactor(long_secrets).contains_secret(text):
+    if TOKEN_PATTERN.search(text) or Redactor(long_secrets).contains_secret(text):
         return True
     words = (secret for secret in secrets - long_secrets if len(secret) >= _MIN_WORD_LENGTH)
     return any(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", text) for word in words)

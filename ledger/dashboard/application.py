@@ -1,17 +1,21 @@
-"""Puts the pages together: routers, rights, errors, templates."""
+"""Assembles the dashboard's routes, permissions and error pages."""
 
 from __future__ import annotations
+
+from functools import partial
 
 from fastapi import APIRouter, Depends, FastAPI, Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from ledger.api.application import NO_TELEMETRY
-from ledger.api.http.auth import Callers
+from ledger.api.http.auth import Authenticator
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.permissions import Address, require_right
+from ledger.api.http.permissions import Endpoint, require_permission
+from ledger.api.http.problems import install_error_handlers
+from ledger.api.http.request_bodies import reject_duplicates
 from ledger.core.errors import ApplyLedgerError
-from ledger.dashboard.pages import commands as order_pages
+from ledger.dashboard.pages import commands as command_pages
 from ledger.dashboard.pages import events as event_pages
 from ledger.dashboard.pages import inbox as inbox_pages
 from ledger.dashboard.pages import objects as object_pages
@@ -21,17 +25,17 @@ from ledger.dashboard.pages import sessions as session_pages
 from ledger.dashboard.pages import verification as verification_pages
 from ledger.dashboard.pages import workers as worker_pages
 from ledger.dashboard.rendering import assets
-from ledger.dashboard.rendering.error_pages import answer_errors, refusal_page
-from ledger.dashboard.rendering.pages import PageMaker, address_in_table
-from ledger.dashboard.rendering.permissions import OPEN, PAGE_RIGHTS
-from ledger.dashboard.rendering.templating import new_environment
+from ledger.dashboard.rendering.error_pages import render_error_page
+from ledger.dashboard.rendering.pages import PageRenderer
+from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS, PUBLIC_PAGES
+from ledger.dashboard.rendering.templating import create_environment
 
 ROUTERS: tuple[APIRouter, ...] = (
     assets.router,
     session_pages.router,
     overview_pages.router,
     run_pages.router,
-    order_pages.router,
+    command_pages.router,
     object_pages.router,
     inbox_pages.router,
     verification_pages.router,
@@ -41,41 +45,41 @@ ROUTERS: tuple[APIRouter, ...] = (
 
 
 class Dashboard:
-    """All pages over one ledger. Satisfies :class:`ledger.api.http.middleware.Pages`."""
+    """The dashboard's ASGI application. Implements ``ledger.api.http.middleware.Pages``."""
 
-    def __init__(self, service: ApiService, callers: Callers) -> None:
+    def __init__(self, service: ApiService, authenticator: Authenticator) -> None:
         files = assets.Assets()
-        self._maker = PageMaker(service, callers, new_environment(files))
+        self._renderer = PageRenderer(service, authenticator, create_environment(files))
         self._app = FastAPI(
             openapi_url=None,
             docs_url=None,
             redoc_url=None,
-            dependencies=[Depends(_authorise)],
+            dependencies=[Depends(_authorize), Depends(_reject_repeated_fields)],
             redirect_slashes=False,
             telemetry=NO_TELEMETRY,
         )
         self._app.state.service = service
-        self._app.state.maker = self._maker
+        self._app.state.renderer = self._renderer
         self._app.state.assets = files
-        answer_errors(self._app)
+        install_error_handlers(self._app, partial(render_error_page, self._renderer))
         for router in ROUTERS:
             self._app.include_router(router)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request that came through the gate."""
+        """Handle a request that has passed the middleware."""
         await self._app(scope, receive, send)
 
-    def is_open(self, path: str) -> bool:
-        """Whether a path is answered to who did not log in."""
+    def is_public(self, path: str) -> bool:
+        """Return whether the path is available without logging in."""
         return path == "/login" or path.startswith(assets.PREFIX)
 
-    def refused(self, error: ApplyLedgerError, scope: Scope) -> Response:
-        """The page of a request that the gate refuses."""
-        return refusal_page(self._maker, Request(scope), error)
+    def render_error(self, error: ApplyLedgerError, scope: Scope) -> Response:
+        """Render an error that the middleware raised."""
+        return render_error_page(self._renderer, Request(scope), error)
 
 
-def page_addresses() -> list[Address]:
-    """Method and path of every page and form."""
+def list_page_endpoints() -> list[Endpoint]:
+    """Return the method and path of every page and form."""
     return [
         (method, str(getattr(route, "path", "")))
         for router in ROUTERS
@@ -84,12 +88,14 @@ def page_addresses() -> list[Address]:
     ]
 
 
-def _authorise(request: Request) -> None:
-    """Refuse what the caller's role may not see; is in front of every route.
+def _authorize(request: Request) -> None:
+    """Raise ``ForbiddenError`` unless the caller's role may use the requested page."""
+    endpoint = (request.method, request.scope["route"].path)
+    if endpoint[1] not in PUBLIC_PAGES:
+        require_permission(request.scope["caller"], endpoint, PAGE_PERMISSIONS)
 
-    Raises:
-        ForbiddenError: it may not.
-    """
-    address = address_in_table(request)
-    if address[1] not in OPEN:
-        require_right(request.scope["caller"], address, PAGE_RIGHTS)
+
+async def _reject_repeated_fields(request: Request) -> None:
+    reject_duplicates(request.query_params.multi_items(), "query parameter")
+    if request.method == "POST":
+        reject_duplicates((await request.form()).multi_items(), "form field")

@@ -23,9 +23,8 @@ def document() -> dict[str, Any]:
     nothing = cast("Any", None)
     service = ApiService(
         reader=nothing,
-        follower=nothing,
         watch=nothing,
-        orders=None,
+        submitter=None,
         limits=ApiLimits(),
         slots=StreamSlots(1, 1),
         metrics=ApiMetrics(),

@@ -1,8 +1,7 @@
-"""Who asks: by a token, or by the session of somebody who logged in with one."""
+"""Authentication by bearer token or session cookie."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from starlette.datastructures import Headers
@@ -11,146 +10,113 @@ from starlette.types import Scope
 from ledger.api.http.errors import UnauthenticatedError
 from ledger.api.http.limits import RateLimiter
 from ledger.api.http.metrics import ApiMetrics
-from ledger.api.http.sessions import Session, Sessions, cookie_in, local_session
-from ledger.app.tokens import Caller, Role, belongs, token_id_of
-from ledger.store.db.errors import LedgerPermissionError
-from ledger.store.queries.tokens import StoredToken, TokenQueries
+from ledger.api.http.sessions import Session, Sessions, create_local_session, parse_session_cookie
+from ledger.app.tokens import Caller, Role, TokenVerifier
 
 LOCAL = Caller("local", Role.OPERATOR, None)
-_OWN_SITE = frozenset({"same-origin", "none"})
+_SAME_ORIGIN = frozenset({"same-origin", "none"})
 
 
 @dataclass(frozen=True, slots=True)
-class Callers:
-    """Finds out who asks.
+class Authenticator:
+    """Identifies the caller of a request.
+
+    The ``authenticate_*`` methods raise ``UnauthenticatedError`` for missing or invalid credentials, and
+    ``TooManyRequestsError`` if a rate limit is exceeded.
 
     Attributes:
-        tokens: where tokens are looked up, or None in local mode: then everybody on this machine is an operator.
-        rates: of callers that are known.
-        failures: of addresses whose tokens do not work.
-        metrics: what is counted.
-        sessions: of people who logged in.
-        tls_in_front: something else speaks TLS to browsers, and plain HTTP to this process.
-        local: the session of local mode.
+        tokens: Verifies tokens. None selects local mode, in which every client is an operator.
+        rates: Limits requests per token.
+        failures: Limits failed attempts per client address.
+        metrics: Counts failed attempts.
+        sessions: The dashboard sessions.
+        behind_tls_proxy: Whether a proxy terminates TLS.
+        local: The single session of local mode.
     """
 
-    tokens: TokenQueries | None
+    tokens: TokenVerifier | None
     rates: RateLimiter
     failures: RateLimiter
     metrics: ApiMetrics
     sessions: Sessions
-    tls_in_front: bool = False
-    local: Session = field(default_factory=local_session)
+    behind_tls_proxy: bool = False
+    local: Session = field(default_factory=create_local_session)
 
-    async def of_program(self, scope: Scope, headers: Headers) -> Caller:
-        """Who asks the API: by the token in the header, or, only to read, by the cookie of a page of this server.
-
-        Raises:
-            UnauthenticatedError: no token, or none that works.
-            TooManyRequestsError: of one token, or of an address whose tokens do not work.
-        """
+    async def authenticate_api(self, scope: Scope, headers: Headers) -> Caller:
+        """Authenticate an API request by its bearer token or, for same-origin reads, its session cookie."""
         if self.tokens is None:
             self.rates.take("local")
             return LOCAL
-        if "authorization" not in headers and scope["method"] in ("GET", "HEAD") and _own_site(headers):
-            session = self._session(scope, headers)
-            caller = None if session is None else await self._by_id(session.token_id)
+        if "authorization" not in headers and scope["method"] in ("GET", "HEAD") and _is_same_origin(headers):
+            session = self._find_session(scope, headers)
+            caller = None if session is None else await self.tokens.get_caller(session.token_id)
             if caller is not None:
-                return caller
-        scheme, _, text = headers.get("authorization", "").partition(" ")
-        given = text.strip() if scheme.lower() == "bearer" else ""
-        return await self.by_token(given, address_of(scope), given="authorization" in headers)
+                return await self._admit(caller)
+        scheme, _, credentials = headers.get("authorization", "").partition(" ")
+        token = credentials.strip() if scheme.lower() == "bearer" else ""
+        return await self.authenticate_token(token, get_client_address(scope), provided="authorization" in headers)
 
-    async def of_person(self, scope: Scope, headers: Headers) -> tuple[Caller, Session]:
-        """Who asks for a page, and in which session.
-
-        Raises:
-            UnauthenticatedError: no session, or none that lasts.
-            TooManyRequestsError: of one token.
-        """
+    async def authenticate_page(self, scope: Scope, headers: Headers) -> tuple[Caller, Session]:
+        """Authenticate a dashboard request by its session cookie."""
         if self.tokens is None:
             self.rates.take("local")
             return LOCAL, self.local
-        session = self._session(scope, headers)
-        caller = None if session is None else await self._by_id(session.token_id)
+        session = self._find_session(scope, headers)
+        caller = None if session is None else await self.tokens.get_caller(session.token_id)
         if session is None or caller is None:
-            raise unauthenticated(given=session is not None)
-        return caller, session
+            raise _build_authentication_error(provided=session is not None)
+        return await self._admit(caller), session
 
-    async def by_token(self, text: str, address: str, *, given: bool = True) -> Caller:
-        """The bearer of a token; found out before anything else is, also whether an address exists.
+    async def authenticate_token(self, token: str, address: str, *, provided: bool = True) -> Caller:
+        """Authenticate a token. ``provided`` is False if the client sent no credentials at all.
 
-        Failures of an address refuse nobody whose token works: many may come through one proxy.
-
-        Args:
-            text: the token.
-            address: where it came from.
-            given: whether anything was said at all.
-
-        Raises:
-            UnauthenticatedError: it is none that works.
-            TooManyRequestsError: of one token, or of an address whose tokens do not work.
+        Failed attempts from ``address`` never block a valid token, because many clients may share a proxy.
         """
-        token_id = token_id_of(text)
-        stored = None if token_id is None or self.tokens is None else await self.tokens.get_token(token_id)
-        if stored is None or not belongs(text, stored):
+        caller = None if self.tokens is None else await self.tokens.verify(token)
+        if caller is None:
             self.failures.take(address)
             self.metrics.refused_tokens.inc()
-            raise unauthenticated(given=given)
-        return await self._taken(stored)
+            raise _build_authentication_error(provided=provided)
+        return await self._admit(caller)
 
-    async def still_works(self, caller: Caller, scope: Scope, headers: Headers) -> bool:
-        """Whether who was let in would be let in now, by the same words; counts as no request.
-
-        For an answer that goes on for hours: what ends a token or a session has to end that too.
-
-        Raises:
-            StoreError: the token cannot be looked up.
-        """
+    async def is_still_valid(self, caller: Caller, scope: Scope, headers: Headers) -> bool:
+        """Check the credentials of a long-running response again, without counting a request."""
         if self.tokens is None or caller.token_id is None:
             return True
-        if "authorization" not in headers and self._session(scope, headers) is None:
+        if "authorization" not in headers and self._find_session(scope, headers) is None:
             return False
-        stored = await self.tokens.get_token(caller.token_id)
-        return stored is not None and stored.active
+        return await self.tokens.get_caller(caller.token_id) is not None
 
-    async def _by_id(self, token_id: str | None) -> Caller | None:
-        """The bearer of the token that a session began with, as long as that works."""
-        stored = None if token_id is None or self.tokens is None else await self.tokens.get_token(token_id)
-        return await self._taken(stored) if stored is not None and stored.active else None
+    async def _admit(self, caller: Caller) -> Caller:
+        if self.tokens is not None and caller.token_id is not None:
+            self.rates.take(caller.token_id)
+            await self.tokens.record_use(caller.token_id)
+        return caller
 
-    async def _taken(self, stored: StoredToken) -> Caller:
-        self.rates.take(stored.token_id)
-        if self.tokens is not None:
-            with suppress(LedgerPermissionError):  # a login role that only reads, for a server that only reads
-                await self.tokens.record_token_use(stored.token_id)
-        return Caller(stored.name, Role(stored.role), stored.token_id)
-
-    def _session(self, scope: Scope, headers: Headers) -> Session | None:
-        cookie = cookie_in(headers.get("cookie", ""), secure=self.speaks_tls(scope))
+    def _find_session(self, scope: Scope, headers: Headers) -> Session | None:
+        cookie = parse_session_cookie(headers.get("cookie", ""), secure=self.is_secure(scope))
         return None if cookie is None else self.sessions.find(cookie)
 
-    def speaks_tls(self, scope: Scope) -> bool:
-        """Whether the browser at the other end speaks TLS, so that a cookie may be kept to that."""
-        return self.tls_in_front or scope["scheme"] == "https"
+    def is_secure(self, scope: Scope) -> bool:
+        """Return whether the client is connected over TLS."""
+        return self.behind_tls_proxy or scope["scheme"] == "https"
 
 
-def address_of(scope: Scope) -> str:
-    """Where a request came from."""
+def get_client_address(scope: Scope) -> str:
+    """Return the IP address of the client."""
     client = scope.get("client")
     return str(client[0]) if client else "unknown"
 
 
-def _own_site(headers: Headers) -> bool:
-    """Whether a page of another site asks: it gets nothing for a cookie, whatever its browser sends along."""
-    return headers.get("sec-fetch-site", "none") in _OWN_SITE
+def _is_same_origin(headers: Headers) -> bool:
+    return headers.get("sec-fetch-site", "none") in _SAME_ORIGIN
 
 
-def unauthenticated(*, given: bool) -> UnauthenticatedError:
-    """The refusal of who says nothing, or nothing that works."""
+def _build_authentication_error(*, provided: bool) -> UnauthenticatedError:
     return UnauthenticatedError(
-        checked="the header Authorization",
-        expected="Bearer, and a token that works",
-        found="one that does not work" if given else "none",
-        next_action="`apply-ledger token create NAME --role reader` makes one",
+        "The token is invalid, expired or revoked." if provided else "The request has no token.",
+        checked="the Authorization header",
+        expected="a valid bearer token",
+        found="an invalid token" if provided else "none",
+        next_action="create a token with `apply-ledger token create NAME --role reader`",
     )

@@ -1,4 +1,4 @@
-"""Refusals of the HTTP API. Which status the other refusals of the project have there: :mod:`ledger.api.http.problems`."""
+"""Errors that are specific to HTTP. ``ledger.api.http.problems`` assigns a status to all others."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from ledger.core.errors import ApplyLedgerError
 
 
 class ApiError(ApplyLedgerError):
-    """Base of what only a request can do wrong. ``status`` is its HTTP status."""
+    """Base class of errors that have their own HTTP status."""
 
     status: ClassVar[int] = 400
     headers: Mapping[str, str] = {}
 
 
 class InvalidIdentityError(ApiError):
-    """The text is not an identity of an object."""
+    """The object identity is malformed."""
 
 
 class InvalidRequestError(ApiError):
-    """A parameter or the body is not as documented; every fault is named, no value is repeated."""
+    """A parameter or the request body is invalid."""
 
     status: ClassVar[int] = 422
 
@@ -33,19 +33,19 @@ class UnauthenticatedError(ApiError):
 
 
 class ForbiddenError(ApiError):
-    """The token's role does not have this right."""
+    """The token's role does not permit this request."""
 
     status: ClassVar[int] = 403
 
 
 class ForeignOriginError(ApiError):
-    """The request comes from another site's page, or uses a host name that this server does not have."""
+    """The request comes from another site or session, or uses an unknown host name."""
 
     status: ClassVar[int] = 403
 
 
 class MethodNotAllowedError(ApiError):
-    """This address does not take this method."""
+    """The endpoint does not support this method."""
 
     status: ClassVar[int] = 405
 
@@ -69,56 +69,52 @@ class MediaTypeError(ApiError):
 
 
 class TooManyRequestsError(ApiError):
-    """One token or address sends more requests than are allowed."""
+    """A rate limit or concurrency limit is exceeded."""
 
     status: ClassVar[int] = 429
 
-    def __init__(self, *, checked: str, expected: str, found: str, next_action: str, seconds: int) -> None:
-        super().__init__(checked=checked, expected=expected, found=found, next_action=next_action)
+    def __init__(
+        self, message: str, *, checked: str, expected: str, found: str, next_action: str, seconds: int
+    ) -> None:
+        super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
         self.headers = {"Retry-After": str(seconds)}
 
 
-class TooManyStreamsError(TooManyRequestsError):
-    """The maximum number of event streams is open."""
-
-
-class TooManyAuditsError(TooManyRequestsError):
-    """As many audits run as this server runs at once."""
-
-
 class AuditTooLongError(ApiError):
-    """An audit took longer than this server lets one take."""
+    """The audit exceeded the server's time limit."""
 
     status: ClassVar[int] = 503
 
 
 class AuditEndedError(ApiError):
-    """An audit was ended before it was done: nobody waited for it any more, or the server stops."""
+    """The audit was cancelled because the client disconnected or the server is stopping."""
 
     status: ClassVar[int] = 503
 
 
 class ExportTooLargeError(ApiError):
-    """An export would take more room than this server gives one."""
+    """The export exceeds the server's size limit."""
 
     status: ClassVar[int] = 500
 
 
 class InvalidPlaceError(ApiError):
-    """A text that is neither a position nor a time."""
+    """The value is neither a position nor a timestamp."""
 
 
 class InvalidEvidenceError(ApiError):
-    """A text that is no signed note of a checkpoint, or no public key."""
+    """The checkpoint or public key is malformed."""
 
 
-class OrdersNotTakenError(ApiError):
+class ReadOnlyServerError(ApiError):
     """This server was started with --read-only."""
 
+    code = "OrdersNotTakenError"
     status: ClassVar[int] = 403
 
 
-class DefectError(ApiError):
-    """A defect of this program; the server's log has the details."""
+class InternalError(ApiError):
+    """An unexpected error occurred; the server log has the details."""
 
+    code = "DefectError"
     status: ClassVar[int] = 500

@@ -184,7 +184,7 @@ class Audits:
         audit = Audit(self._opened, work)
         audit.done = loop.run_in_executor(self._threads, audit.run)
         held = ExitStack()
-        held.enter_context(self.slots.taken(caller))
+        held.enter_context(self.slots.hold(caller))
         held.callback(loop.call_later(self._seconds, audit.end, _too_long(self._seconds)).cancel)
         self._running.add(audit)
         audit.done.add_done_callback(partial(self._ended, audit, held))

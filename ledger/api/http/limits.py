@@ -1,4 +1,4 @@
-"""How much one caller may ask for, and how fast."""
+"""Rate limits and concurrency limits."""
 
 from __future__ import annotations
 
@@ -6,17 +6,18 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import ClassVar
 
-from ledger.api.http.errors import TooManyAuditsError, TooManyRequestsError, TooManyStreamsError
+from ledger.api.http.errors import TooManyRequestsError
 
 MAX_PAGE = 500
 MAX_NESTING = 32
-_KNOWN = 10_000
-"""Callers that are tracked; the least recently seen one is dropped first and starts again with a full bucket."""
+_MAX_TRACKED_CALLERS = 10_000
+"""The least recently seen caller is evicted first, and starts again with a full bucket."""
 
 
 class RateLimiter:
-    """A bucket of requests for each caller, filled again at a steady rate."""
+    """A token bucket for each caller."""
 
     def __init__(self, per_second: float, burst: float, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._per_second = per_second
@@ -25,56 +26,60 @@ class RateLimiter:
         self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def take(self, caller: str) -> None:
-        """Take one request out of a caller's bucket.
-
-        Raises:
-            TooManyRequestsError: it is empty; its header says when to come again.
-        """
+        """Count one request, or raise ``TooManyRequestsError`` if the caller's bucket is empty."""
         now = self._clock()
-        left, then = self._buckets.pop(caller, (self._burst, now))
-        left = min(self._burst, left + (now - then) * self._per_second)
-        refused = left < 1.0
-        self._buckets[caller] = (left if refused else left - 1.0, now)
-        if len(self._buckets) > _KNOWN:
+        tokens, updated_at = self._buckets.pop(caller, (self._burst, now))
+        tokens = min(self._burst, tokens + (now - updated_at) * self._per_second)
+        exceeded = tokens < 1.0
+        self._buckets[caller] = (tokens if exceeded else tokens - 1.0, now)
+        if len(self._buckets) > _MAX_TRACKED_CALLERS:
             self._buckets.popitem(last=False)
-        if refused:
+        if exceeded:
             raise TooManyRequestsError(
-                checked="how fast requests come",
-                expected=f"{self._per_second:g} a second of one caller, {self._burst:g} at once",
-                found="more",
-                next_action="wait as long as the header Retry-After says",
-                seconds=max(1, round((1.0 - left) / self._per_second)),
+                f"Too many requests: the limit is {self._per_second:g} per second.",
+                checked="the request rate",
+                expected=f"at most {self._per_second:g} per second, in bursts of {self._burst:g}",
+                found="a higher rate",
+                next_action="retry after the delay in the Retry-After header",
+                seconds=max(1, round((1.0 - tokens) / self._per_second)),
             )
 
 
 class Slots:
-    """Counts what is open at once, and by whom."""
+    """Limits concurrent use of a resource, in total and per caller."""
 
-    def __init__(self, most: int, most_each: int) -> None:
-        self._most = most
-        self._most_each = most_each
+    resource: ClassVar[str]
+    """The resource as named in the settings ``max_<resource>`` and ``max_<resource>_each``."""
+
+    def __init__(self, max_total: int, max_per_caller: int) -> None:
+        self._max_total = max_total
+        self._max_per_caller = max_per_caller
         self._open: dict[str, int] = {}
 
     @property
     def open(self) -> int:
-        """How many are open."""
+        """The number of slots in use."""
         return sum(self._open.values())
 
     def require_free(self, caller: str) -> None:
-        """Refuse one more.
-
-        Raises:
-            TooManyRequestsError: as many are open as may be; of the class of these slots.
-        """
-        if self.open >= self._most or self._open.get(caller, 0) >= self._most_each:
-            raise self._refused(f"at most {self._most} in all, {self._most_each} of one token")
-
-    def _refused(self, expected: str) -> TooManyRequestsError:
-        raise NotImplementedError
+        """Raise ``TooManyRequestsError`` if no slot is available to the caller."""
+        for holder, used, limit, setting in (
+            ("this token", self._open.get(caller, 0), self._max_per_caller, f"max_{self.resource}_each"),
+            ("the server", self.open, self._max_total, f"max_{self.resource}"),
+        ):
+            if used >= limit:
+                raise TooManyRequestsError(
+                    f"Too many concurrent {self.resource}: {holder} has {used} of {limit}.",
+                    checked=f"the number of concurrent {self.resource}",
+                    expected=f"fewer than {limit}",
+                    found=str(used),
+                    next_action=f"retry in 10 s, or raise `api.{setting}`",
+                    seconds=10,
+                )
 
     @contextmanager
-    def taken(self, caller: str) -> Iterator[None]:
-        """One is open."""
+    def hold(self, caller: str) -> Iterator[None]:
+        """Occupy a slot for the duration of the block."""
         self._open[caller] = self._open.get(caller, 0) + 1
         try:
             yield
@@ -85,26 +90,12 @@ class Slots:
 
 
 class StreamSlots(Slots):
-    """Event streams."""
+    """Limits open event streams."""
 
-    def _refused(self, expected: str) -> TooManyStreamsError:
-        return TooManyStreamsError(
-            checked="the open event streams",
-            expected=expected,
-            found="as many",
-            next_action="close one, or raise max_streams in the settings",
-            seconds=10,
-        )
+    resource = "streams"
 
 
 class AuditSlots(Slots):
-    """Audits."""
+    """Limits running audits."""
 
-    def _refused(self, expected: str) -> TooManyAuditsError:
-        return TooManyAuditsError(
-            checked="the audits that run",
-            expected=expected,
-            found="as many",
-            next_action="wait until one has ended, use the command line, or raise max_audits in the settings",
-            seconds=10,
-        )
+    resource = "audits"

@@ -1,4 +1,4 @@
-"""What the API counts, for Prometheus. No label names a run, an operation or an object."""
+"""Prometheus metrics of the API. Labels never contain a run, operation or object."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ledger.metrics.ledger_state import LedgerStateMetrics
 
 
 class ApiMetrics:
-    """The metrics of one process, in a registry of their own."""
+    """The metrics of one server process, in a separate registry."""
 
     def __init__(self) -> None:
         meters = Meters(get_metrics(Process.SERVE))

@@ -1,4 +1,4 @@
-"""In front of every route: headers of safety, limits, and who is asking. Pure ASGI, so that streams pass untouched."""
+"""Security headers, limits and authentication. Written as plain ASGI so that streams are not buffered."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from starlette.datastructures import Headers, MutableHeaders
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from ledger.api.http.auth import Callers
+from ledger.api.http.auth import Authenticator
 from ledger.api.http.errors import ForeignOriginError, TooManyRequestsError
 from ledger.api.http.metrics import ApiMetrics
-from ledger.api.http.permissions import NOBODY_ASKED
-from ledger.api.http.problems import problem_response
-from ledger.api.http.request_bodies import FORM, JSON, read_body
-from ledger.app.tokens import Caller, without_tokens
+from ledger.api.http.permissions import PUBLIC_PATHS
+from ledger.api.http.problems import render_problem
+from ledger.api.http.request_bodies import FORM, JSON, read_body, reject_duplicates
+from ledger.app.tokens import Caller, redact_tokens
 from ledger.core.errors import ApplyLedgerError
 from ledger.settings.api import ApiLimits
 
@@ -34,98 +34,91 @@ HEADERS = {
     "Content-Security-Policy": POLICY,
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
-    # Nothing to another site. "no-referrer" would do that as well, and make browsers send our own forms with
-    # "Origin: null", which is what another site's page looks like.
+    # With "no-referrer", browsers would submit our own forms with "Origin: null", which looks cross-site.
     "Referrer-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cross-Origin-Opener-Policy": "same-origin",
 }
 STREAMED = ("text/event-stream", "application/x-ndjson", "application/x-tar")
-"""What goes on for as long as somebody reads: how long that took says nothing about this server."""
+"""Media types that are left out of the latency metric, because the client determines their duration."""
 
 LOOPBACK_NAMES = frozenset({"localhost", "127.0.0.1", "::1"})
-_UNSAFE = frozenset({"POST", "PUT", "PATCH", "DELETE"})
-_PROGRAMS = ("/api/", "/healthz", "/readyz", "/metrics")
+_UNSAFE_METHODS = frozenset({"POST", "PUT", "PATCH", "DELETE"})
+_API_PREFIXES = ("/api/", "/healthz", "/readyz", "/metrics")
+_SINGLE_HEADERS = frozenset({"authorization", "content-type", "idempotency-key", "last-event-id"})
 
 
 class Pages(Protocol):
-    """What answers people: everything that is no address of the API."""
+    """The dashboard, which handles every path outside the API."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
+        """Handle a request."""
 
-    def is_open(self, path: str) -> bool:
-        """Whether a path is answered to everybody: where one logs in, and what that page looks like."""
+    def is_public(self, path: str) -> bool:
+        """Return whether the path is available without logging in."""
 
-    def refused(self, error: ApplyLedgerError, scope: Scope) -> Response:
-        """The answer to a request that is refused here already."""
+    def render_error(self, error: ApplyLedgerError, scope: Scope) -> Response:
+        """Render an error that the middleware raised."""
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
-    """Wraps an application.
-
-    Attributes:
-        app: what answers programs who may ask: the routes with their own errors.
-        pages: what answers people, or None: then every address is the API's.
-        callers: who finds out who asks.
-        limits: of the settings.
-        metrics: what is counted.
-    """
+class SecurityMiddleware:
+    """Checks each request and passes it to the API or, if there is one, the dashboard."""
 
     app: FastAPI
     pages: Pages | None
-    callers: Callers
+    authenticator: Authenticator
     limits: ApiLimits
     metrics: ApiMetrics
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request; anything that is no HTTP passes (the start and end of the application)."""
+        """Handle a request. Lifespan events are passed through."""
         if scope["type"] != "http":
             await self.app(scope, receive, send)
             return
-        answer = _Answer(send, self._hsts(scope))
-        began = time.monotonic()
-        pages = None if scope["path"].startswith(_PROGRAMS) else self.pages
+        sender = _ResponseSender(send, self._get_hsts(scope))
+        started = time.monotonic()
+        pages = None if scope["path"].startswith(_API_PREFIXES) else self.pages
         try:
             try:
-                receive = await self._admitted(scope, receive, pages)
+                receive = await self._admit(scope, receive, pages)
             except ApplyLedgerError as exc:
                 if isinstance(exc, TooManyRequestsError):
                     self.metrics.rate_limited.inc()
-                response = problem_response(exc, scope["path"]) if pages is None else pages.refused(exc, scope)
-                await response(scope, receive, answer)
+                response = render_problem(exc, scope["path"]) if pages is None else pages.render_error(exc, scope)
+                await response(scope, receive, sender)
                 return
-            await (pages or self.app)(scope, receive, answer)
+            await (pages or self.app)(scope, receive, sender)
         finally:
-            self._count(scope, answer, time.monotonic() - began)
+            self._record(scope, sender, time.monotonic() - started)
 
-    async def _admitted(self, scope: Scope, receive: Receive, pages: Pages | None) -> Receive:
-        """Name the caller, and hand on what the application is to receive from."""
+    async def _admit(self, scope: Scope, receive: Receive, pages: Pages | None) -> Receive:
+        """Authenticate the request and read its body. Return the ``receive`` callable for the application."""
         headers = Headers(scope=scope)
-        self._require_known_name(headers)
+        self._require_allowed_host(headers)
+        reject_duplicates([item for item in headers.items() if item[0] in _SINGLE_HEADERS], "header")
         if pages is not None:
-            if not pages.is_open(scope["path"]):
-                scope["caller"], scope["session"] = await self.callers.of_person(scope, headers)
+            if not pages.is_public(scope["path"]):
+                scope["caller"], scope["session"] = await self.authenticator.authenticate_page(scope, headers)
         else:
             if self.limits.cors_origins and scope["method"] == "OPTIONS" and "access-control-request-method" in headers:
-                return receive  # a browser asks, without a token, whether it may ask; no route sees it
-            if scope["path"] not in NOBODY_ASKED:
-                caller = scope["caller"] = await self.callers.of_program(scope, headers)
-                scope["still_works"] = partial(self.callers.still_works, caller, scope, headers)
-        if scope["method"] in _UNSAFE:
-            _require_own_page(headers)
+                return receive  # A CORS preflight has no token and reaches no route.
+            if scope["path"] not in PUBLIC_PATHS:
+                caller = scope["caller"] = await self.authenticator.authenticate_api(scope, headers)
+                scope["is_still_valid"] = partial(self.authenticator.is_still_valid, caller, scope, headers)
+        if scope["method"] in _UNSAFE_METHODS:
+            _require_same_origin(headers)
             return await read_body(headers, receive, self.limits, JSON if pages is None else FORM)
         return receive
 
-    def _hsts(self, scope: Scope) -> str | None:
-        """Only over TLS, as RFC 6797 7.2 has it; and only where wanted, for it binds every service of the host."""
-        wanted = self.limits.hsts_seconds if self.callers.speaks_tls(scope) else 0
-        return f"max-age={wanted}" if wanted else None
+    def _get_hsts(self, scope: Scope) -> str | None:
+        """Return the HSTS header value if it is enabled and the connection uses TLS (RFC 6797, section 7.2)."""
+        max_age = self.limits.hsts_seconds if self.authenticator.is_secure(scope) else 0
+        return f"max-age={max_age}" if max_age else None
 
-    def _require_known_name(self, headers: Headers) -> None:
-        """A name of somebody else's that leads here is how a foreign page gets to a server on this machine."""
-        local = self.callers.tokens is None
+    def _require_allowed_host(self, headers: Headers) -> None:
+        """Reject unknown host names, to prevent DNS rebinding attacks."""
+        local = self.authenticator.tokens is None
         names = frozenset(self.limits.host_names) or (LOOPBACK_NAMES if local else frozenset())
         try:
             host = urlsplit(f"//{headers.get('host', '')}").hostname or ""
@@ -133,38 +126,39 @@ class Gate:
             host = ""
         if names and host not in names:
             raise ForeignOriginError(
-                checked="the header Host",
+                f"The host name '{host}' is not allowed.",
+                checked="the Host header",
                 expected=", ".join(sorted(names)),
-                found="another name",
-                next_action="ask under such a name, or add this one to host_names in the settings",
+                found=host or "none",
+                next_action="use an allowed host name, or add this one to `api.host_names`",
             )
 
-    def _count(self, scope: Scope, answer: _Answer, seconds: float) -> None:
+    def _record(self, scope: Scope, sender: _ResponseSender, seconds: float) -> None:
         route = scope.get("route")
-        address = getattr(route, "path", "none")
-        method = scope["method"] if scope["method"] in (*_UNSAFE, "GET", "HEAD", "OPTIONS") else "other"
-        self.metrics.requests.labels(method, address, str(answer.status)).inc()
-        if not answer.streams:
-            self.metrics.seconds.labels(method, address).observe(seconds)
+        route_path = getattr(route, "path", "none")
+        method = scope["method"] if scope["method"] in (*_UNSAFE_METHODS, "GET", "HEAD", "OPTIONS") else "other"
+        self.metrics.requests.labels(method, route_path, str(sender.status)).inc()
+        if not sender.is_stream:
+            self.metrics.seconds.labels(method, route_path).observe(seconds)
         caller = scope.get("caller")
         _log.info(
-            "answered",
+            "request completed",
             method=method,
-            path=without_tokens(scope["path"]),
-            status=answer.status,
+            path=redact_tokens(scope["path"]),
+            status=sender.status,
             seconds=round(seconds, 4),
             token=caller.token_id if isinstance(caller, Caller) else None,
         )
 
 
-class _Answer:
-    """Sends, with the headers of safety on every answer."""
+class _ResponseSender:
+    """Adds the security headers to a response and records its status."""
 
     def __init__(self, send: Send, hsts: str | None) -> None:
         self._send = send
-        self._hsts = hsts
+        self._get_hsts = hsts
         self.status = 500
-        self.streams = False
+        self.is_stream = False
 
     async def __call__(self, message: Message) -> None:
         if message["type"] == "http.response.start":
@@ -172,26 +166,26 @@ class _Answer:
             headers = MutableHeaders(scope=message)
             for name, value in HEADERS.items():
                 headers[name] = value
-            if self._hsts:
-                headers["Strict-Transport-Security"] = self._hsts
+            if self._get_hsts:
+                headers["Strict-Transport-Security"] = self._get_hsts
             headers.setdefault("Cache-Control", "no-store")
-            self.streams = headers.get("content-type", "").startswith(STREAMED)
+            self.is_stream = headers.get("content-type", "").startswith(STREAMED)
         await self._send(message)
 
 
-def _require_own_page(headers: Headers) -> None:
-    """A page of another site must not give orders in the name of who looks at it."""
+def _require_same_origin(headers: Headers) -> None:
+    """Reject cross-site requests (CSRF)."""
     origin, host = headers.get("origin"), headers.get("host", "")
-    foreign = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
+    cross_site = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
     try:
-        foreign = foreign or (origin is not None and urlsplit(origin).netloc != host)
+        cross_site = cross_site or (origin is not None and urlsplit(origin).netloc != host)
     except ValueError:
-        foreign = True
-    if foreign:
+        cross_site = True
+    if cross_site:
         raise ForeignOriginError(
-            checked="the headers Origin and Sec-Fetch-Site",
-            expected="those of a page of this server, or none",
-            found="those of another site",
-            next_action="give orders from this server's own page, or from a program; "
-            "a proxy in front of this server has to pass the header Host on unchanged",
+            "Cross-site requests may not submit data to this server.",
+            checked="the Origin and Sec-Fetch-Site headers",
+            expected="the same origin, or no such headers",
+            found="a different origin",
+            next_action="use the dashboard or an API client; behind a proxy, forward the Host header unchanged",
         )

@@ -1,4 +1,4 @@
-"""Who may ask for what: one row for each address. An address without a row is refused to everybody."""
+"""The roles that may use each endpoint. An endpoint without an entry is denied to all roles."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from ledger.api.http.errors import ForbiddenError
 from ledger.app.tokens import Caller, Role
 
 BASE = "/api/v1"
-NOBODY_ASKED = frozenset({"/healthz", "/readyz"})
-"""What is answered without a token: whether the process lives, and whether it can answer."""
+PUBLIC_PATHS = frozenset({"/healthz", "/readyz"})
+"""Paths that need no token."""
 
 _ALL = frozenset(Role)
 _AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR})
 _OPERATOR = frozenset({Role.OPERATOR})
 
-Address = tuple[str, str]
-"""Method and path, as the routes have it."""
+Endpoint = tuple[str, str]
+"""An HTTP method and a route's path template."""
 
-Rights = Mapping[Address, frozenset[Role]]
+Permissions = Mapping[Endpoint, frozenset[Role]]
 
-RIGHTS: Rights = {
+PERMISSIONS: Permissions = {
     ("GET", "/metrics"): _ALL,
     ("GET", f"{BASE}/openapi.json"): _ALL,
     ("GET", f"{BASE}/bindings"): _ALL,
@@ -34,7 +34,7 @@ RIGHTS: Rights = {
     ("GET", f"{BASE}/bindings/{{binding_id}}/inbox"): _ALL,
     ("GET", f"{BASE}/workers"): _ALL,
     ("GET", f"{BASE}/objects"): _ALL,
-    # The record itself, with every reason and name in it.
+    # Raw events, including the destination's error messages.
     ("GET", f"{BASE}/bindings/{{binding_id}}/events"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/events/stream"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/events/{{position}}"): _AUDITOR,
@@ -44,7 +44,7 @@ RIGHTS: Rights = {
     ("GET", f"{BASE}/refused-messages"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/history"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/blame"): _AUDITOR,
-    # What proves it, and what is made of all of it.
+    # Checkpoints, proofs and exports.
     ("GET", f"{BASE}/checkpoint-keys"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/checkpoints"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/checkpoints/{{checkpoint}}"): _AUDITOR,
@@ -59,18 +59,15 @@ RIGHTS: Rights = {
 }
 
 
-def require_right(caller: Caller, address: Address, rights: Rights = RIGHTS) -> None:
-    """Refuse what this caller's role may not ask for, by a table of addresses.
-
-    Raises:
-        ForbiddenError: it may not, or nobody may.
-    """
-    roles = rights.get(address, frozenset())
+def require_permission(caller: Caller, endpoint: Endpoint, permissions: Permissions = PERMISSIONS) -> None:
+    """Raise ``ForbiddenError`` unless the caller's role may use the endpoint."""
+    roles = permissions.get(endpoint, frozenset())
     if caller.role not in roles:
-        wanted = " or ".join(role for role in Role if role in roles) or "no role: nobody has this right"
+        required = " or ".join(role for role in Role if role in roles) or "an endpoint with permissions"
         raise ForbiddenError(
+            f"The {caller.role.value} role does not permit this request.",
             checked=f"the role of {caller.name}",
-            expected=wanted,
+            expected=required,
             found=caller.role.value,
-            next_action="ask with a token of such a role: `apply-ledger token create NAME --role ROLE`",
+            next_action="create a token with the required role: `apply-ledger token create NAME --role ROLE`",
         )

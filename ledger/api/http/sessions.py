@@ -1,8 +1,8 @@
-"""Sessions of people who look at pages: a token is shown once, and a cookie stands for it from then on.
+"""Dashboard sessions.
 
-A cookie is an opaque random id; what it stands for is kept in this process and nowhere else, so neither a stolen backup
-nor a reader of the database can make one. A restart ends all sessions: people log in again. The token is looked up with
-each request all the same, so that a revoked one ends its sessions at once.
+The cookie is a random ID. Sessions are kept only in memory, so access to the database or a backup is not enough to
+forge one, and a restart ends them all. The token is checked on every request, so revoking it ends its sessions
+immediately.
 """
 
 from __future__ import annotations
@@ -17,80 +17,80 @@ from dataclasses import dataclass
 
 from starlette.requests import cookie_parser
 
-MOST = 10_000
-MOST_EACH = 20
-"""Sessions of one token; the next one ends the oldest."""
+MAX_SESSIONS = 10_000
+MAX_SESSIONS_PER_TOKEN = 20
+"""A further login ends the token's oldest session."""
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """What a cookie stands for. ``form_key`` has to come with every form; ``ends`` by this process's clock."""
+    """A login. ``form_key`` is its CSRF token, and ``expires_at`` uses the monotonic clock."""
 
     token_id: str | None
     form_key: str
-    ends: float
+    expires_at: float
 
-    def has_key(self, given: str) -> bool:
-        """Whether a form came from a page of this session."""
-        return hmac.compare_digest(self.form_key.encode(), given.encode("utf-8", "replace"))
+    def has_key(self, key: str) -> bool:
+        """Return whether ``key`` is this session's CSRF token."""
+        return hmac.compare_digest(self.form_key.encode(), key.encode("utf-8", "replace"))
 
 
 class Sessions:
-    """The sessions of one process."""
+    """An in-memory session store. A session expires ``seconds`` after login, regardless of activity."""
 
     def __init__(self, seconds: float, *, clock: Callable[[], float] = time.monotonic) -> None:
-        """``seconds``: how long a session lasts, from its login on, however busy it is."""
         self.seconds = seconds
         self._clock = clock
-        self._open: OrderedDict[bytes, Session] = OrderedDict()
+        self._sessions: OrderedDict[bytes, Session] = OrderedDict()
 
     def begin(self, token_id: str) -> tuple[str, Session]:
-        """A new session of a token: what goes into the cookie, and what it stands for."""
+        """Start a session. Return the cookie value and the session."""
         cookie = secrets.token_urlsafe(32)
         session = Session(token_id, secrets.token_urlsafe(32), self._clock() + self.seconds)
-        self._make_room(token_id)
-        self._open[_key(cookie)] = session
+        self._evict(token_id)
+        self._sessions[_hash_cookie(cookie)] = session
         return cookie, session
 
     def find(self, cookie: str) -> Session | None:
-        """What a cookie stands for; None where it stands for nothing, or for nothing any more."""
-        session = self._open.get(_key(cookie))
-        if session is not None and session.ends <= self._clock():
+        """Return the session of a cookie, or None if it is unknown or expired."""
+        session = self._sessions.get(_hash_cookie(cookie))
+        if session is not None and session.expires_at <= self._clock():
             self.end(cookie)
             return None
         return session
 
     def end(self, cookie: str) -> None:
-        """Log out; again is harmless."""
-        self._open.pop(_key(cookie), None)
+        """End a session if it exists."""
+        self._sessions.pop(_hash_cookie(cookie), None)
 
-    def _make_room(self, token_id: str) -> None:
-        """The oldest stand first, and all last equally long: what has run out is at the front."""
+    def _evict(self, token_id: str) -> None:
+        """Make room for a new session. All sessions have the same lifetime, so the expired ones come first."""
         now = self._clock()
-        while self._open and (next(iter(self._open.values())).ends <= now or len(self._open) >= MOST):
-            self._open.popitem(last=False)
-        own = [key for key, session in self._open.items() if session.token_id == token_id]
-        for key in own[: max(0, len(own) - MOST_EACH + 1)]:
-            del self._open[key]
+        while self._sessions and (
+            next(iter(self._sessions.values())).expires_at <= now or len(self._sessions) >= MAX_SESSIONS
+        ):
+            self._sessions.popitem(last=False)
+        token_keys = [key for key, session in self._sessions.items() if session.token_id == token_id]
+        for key in token_keys[: max(0, len(token_keys) - MAX_SESSIONS_PER_TOKEN + 1)]:
+            del self._sessions[key]
 
 
-def local_session() -> Session:
-    """The one session of local mode, in which nobody logs in: its key still tells our forms from others'."""
+def create_local_session() -> Session:
+    """Create the session of local mode, which has no login but still needs a CSRF token."""
     return Session(None, secrets.token_urlsafe(32), float("inf"))
 
 
-def cookie_name(*, secure: bool) -> str:
-    """The name of the cookie; browsers take ``__Host-`` only over TLS, for one host, and from no subdomain."""
+def get_cookie_name(*, secure: bool) -> str:
+    """Return the cookie name. The ``__Host-`` prefix binds the cookie to one host and requires TLS."""
     return "__Host-apply-ledger" if secure else "apply-ledger"
 
 
-def cookie_in(header: str, *, secure: bool) -> str | None:
-    """The session's cookie in a header ``Cookie``."""
-    # The header also brings what other applications of this host have set, however odd; the parser of the standard
-    # library stops there, and what is after it is lost.
-    return cookie_parser(header).get(cookie_name(secure=secure))
+def parse_session_cookie(header: str, *, secure: bool) -> str | None:
+    """Return the session cookie from a ``Cookie`` header."""
+    # The standard library's parser stops at the first malformed cookie, which another application may have set.
+    return cookie_parser(header).get(get_cookie_name(secure=secure))
 
 
-def _key(cookie: str) -> bytes:
-    """Sessions are found by a digest: how long a look-up takes says nothing about an id."""
+def _hash_cookie(cookie: str) -> bytes:
+    """Hash a cookie, so that lookup times reveal nothing about valid values."""
     return hashlib.sha256(cookie.encode("utf-8", "replace")).digest()

@@ -1,8 +1,7 @@
-"""The ledger as server-sent events: each event of a log once and in order, over reconnects and restarts.
+"""Streams the ledger as server-sent events, exactly once and in order.
 
-The id of an event is its position, and positions have no gaps; so a reader that comes back with the last id that it saw
-goes on exactly behind it, whichever process answers. A stream reads a page, hands it to the connection, and reads the
-next one only when that one is taken: what a slow reader costs is one page, and one that takes nothing is let go.
+The event ID is the position, which has no gaps, so a client can reconnect to any server with its last ID. The next page
+is read only after the previous one is sent, so a slow client holds at most one page in memory.
 """
 
 from __future__ import annotations
@@ -19,30 +18,28 @@ from ledger.api.http.errors import ApiError
 from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.app.queries import views
+from ledger.app.queries.reader import LedgerReader
 from ledger.core.errors import ApplyLedgerError
 from ledger.events.catalog import StoredEvent
-from ledger.store.ledger import ApiLedger
 
 PAGE = 100
 KEEP_ALIVE = 15.0
-"""Seconds without an event after which a comment is sent, so that nobody in between takes the connection for dead; and
-how often a reader's token and session are looked up again, so that a stream does not outlive them."""
+"""Seconds between keep-alive comments, and between checks of the client's credentials."""
 
-RETRY = 1000
-"""Milliseconds after which a browser comes back."""
+RETRY_MILLISECONDS = 1000
+"""The delay before a browser reconnects."""
 
 
-StillWorks = Callable[[], Awaitable[bool]]
-"""Whether what a reader came in by still works; may raise ``StoreError``."""
+CredentialCheck = Callable[[], Awaitable[bool]]
+"""Returns whether the client's token and session are still valid. May raise ``StoreError``."""
 
 
 class HeadWatch:
-    """Asks for the heads of all watched bindings at once, however many streams wait for them."""
+    """Polls the head positions for all waiting streams with a single query."""
 
-    def __init__(self, ledger: ApiLedger, every: float) -> None:
-        """``every`` in seconds."""
-        self._ledger = ledger
-        self._every = every
+    def __init__(self, reader: LedgerReader, interval: float) -> None:
+        self._reader = reader
+        self._interval = interval
         self._heads: dict[int, int] = {}
         self._watchers: dict[int, int] = {}
         self._moved = asyncio.Condition()
@@ -51,11 +48,11 @@ class HeadWatch:
 
     @property
     def closing(self) -> bool:
-        """Whether the streams are to end."""
+        """Whether the server is shutting down."""
         return self._closing.is_set()
 
     async def close(self) -> None:
-        """Let every stream end after the page in hand."""
+        """End every stream after its current page."""
         self._closing.set()
         async with self._moved:
             self._moved.notify_all()
@@ -64,14 +61,14 @@ class HeadWatch:
             with suppress(asyncio.CancelledError):
                 await self._task
 
-    async def beyond(self, binding_id: int, position: int, *, within: float) -> int:
-        """Wait until a log goes beyond a position, for at most ``within`` seconds; returns its head as last seen."""
+    async def wait_for_events(self, binding_id: int, position: int, *, max_wait: float) -> int:
+        """Wait up to ``max_wait`` seconds for the log to pass ``position``. Return the last known head."""
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._watch(), name="heads")
         self._watchers[binding_id] = self._watchers.get(binding_id, 0) + 1
         try:
             with suppress(TimeoutError):
-                async with asyncio.timeout(within), self._moved:
+                async with asyncio.timeout(max_wait), self._moved:
                     await self._moved.wait_for(lambda: self._heads.get(binding_id, 0) > position or self.closing)
         finally:
             self._watchers[binding_id] -= 1
@@ -80,83 +77,78 @@ class HeadWatch:
         return self._heads.get(binding_id, 0)
 
     async def _watch(self) -> None:
-        """Ends when nobody has waited for a while; the next one who waits begins anew."""
+        """Poll until no stream has waited for 20 intervals. The next waiter restarts the task."""
         idle = 0
         while not self.closing and idle < 20:
             idle = 0 if self._watchers else idle + 1
             if self._watchers:
-                with suppress(ApplyLedgerError):  # the streams go on waiting; what is wrong shows in /readyz
-                    self._heads.update(await self._ledger.get_head_positions(list(self._watchers)))
+                with suppress(ApplyLedgerError):  # Streams keep waiting, and /readyz reports the problem.
+                    self._heads.update(await self._reader.get_head_positions(list(self._watchers)))
                 async with self._moved:
                     self._moved.notify_all()
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._every):
+                async with asyncio.timeout(self._interval):
                     await self._closing.wait()
 
 
 class EventStream:
-    """The events of one binding, or of one run of it, from behind a position on."""
+    """The events of a binding or run after a given position."""
 
     def __init__(
         self,
-        ledger: ApiLedger,
+        reader: LedgerReader,
         watch: HeadWatch,
         metrics: ApiMetrics,
         *,
         binding_id: int,
         after: int,
         run: str | None,
-        still_works: StillWorks,
+        is_still_valid: CredentialCheck,
     ) -> None:
-        """``still_works``: whether the reader's token, and its session where it has one, is still one."""
-        self._ledger = ledger
+        self._reader = reader
         self._watch = watch
         self._metrics = metrics
         self._binding_id = binding_id
         self._seen = after
         self._sent = after
         self._run = run
-        self._still_works = still_works
-        self._told = self._asked = time.monotonic()
+        self._is_still_valid = is_still_valid
+        self._last_sent_at = self._last_checked_at = time.monotonic()
 
-    async def chunks(self) -> AsyncIterator[bytes]:
-        """What goes over the connection.
-
-        Ends when the server does, when what the reader came in by does, or the ledger cannot be read.
-        """
-        yield b"retry: %d\n\n" % RETRY
+    async def iter_chunks(self) -> AsyncIterator[bytes]:
+        """Yield the response body until the server stops, the credentials expire or the ledger is unavailable."""
+        yield b"retry: %d\n\n" % RETRY_MILLISECONDS
         while not self._watch.closing:
             try:
-                if not await self._may_go_on():
+                if not await self._check_credentials():
                     return
-                events = await self._page()
+                events = await self._read_page()
             except ApplyLedgerError:
-                return  # the reader comes back by itself, with the last id that it saw
+                return  # The client reconnects with its last event ID.
             if events:
-                yield b"".join(map(encoded, events))
+                yield b"".join(map(encode_event, events))
                 self._metrics.streamed.inc(len(events))
-                self._told = time.monotonic()
+                self._last_sent_at = time.monotonic()
                 continue
-            due = min(self._told, self._asked) + KEEP_ALIVE
-            await self._watch.beyond(self._binding_id, self._seen, within=max(0.0, due - time.monotonic()))
-            if time.monotonic() - self._told >= KEEP_ALIVE:
-                yield b": still here\n\n"
-                self._told = time.monotonic()
+            due = min(self._last_sent_at, self._last_checked_at) + KEEP_ALIVE
+            await self._watch.wait_for_events(self._binding_id, self._seen, max_wait=max(0.0, due - time.monotonic()))
+            if time.monotonic() - self._last_sent_at >= KEEP_ALIVE:
+                yield b": keep-alive\n\n"
+                self._last_sent_at = time.monotonic()
 
-    async def _may_go_on(self) -> bool:
-        """Looks the reader up anew every ``KEEP_ALIVE`` seconds, whether or not events come."""
-        if time.monotonic() - self._asked < KEEP_ALIVE:
+    async def _check_credentials(self) -> bool:
+        """Return whether the credentials are valid, checking at most once per ``KEEP_ALIVE`` interval."""
+        if time.monotonic() - self._last_checked_at < KEEP_ALIVE:
             return True
-        self._asked = time.monotonic()
-        return await self._still_works()
+        self._last_checked_at = time.monotonic()
+        return await self._is_still_valid()
 
-    async def _page(self) -> Sequence[StoredEvent]:
-        """The next events. ``_seen`` moves to the head that was read before a page that is not full: what a run's page
-        leaves out up to there is of other runs."""
-        head = (await self._ledger.get_head_positions([self._binding_id])).get(self._binding_id, 0)
+    async def _read_page(self) -> Sequence[StoredEvent]:
+        """Return the next events. After a short page, the remaining events up to the head belong to other runs."""
+        head = (await self._reader.get_head_positions([self._binding_id])).get(self._binding_id, 0)
         if head <= self._seen:
             return ()
-        events = await self._ledger.list_events(
+        events = await self._reader.list_event_range(
             self._binding_id, after=self._sent, until=head, limit=PAGE, run_id=self._run
         )
         if events:
@@ -165,13 +157,13 @@ class EventStream:
         return events
 
 
-def encoded(event: StoredEvent) -> bytes:
-    """One event on the wire. Its JSON has no line ends, so one line of data holds it."""
-    return f"id: {event.position}\nevent: {event.kind}\ndata: {views.event_json(event)}\n\n".encode()
+def encode_event(event: StoredEvent) -> bytes:
+    """Encode a server-sent event. The JSON has no line breaks, so it fits in one ``data`` line."""
+    return f"id: {event.position}\nevent: {event.kind}\ndata: {views.serialize_event(event)}\n\n".encode()
 
 
 class StreamResponse(StreamingResponse):
-    """Sends chunks for as long as somebody takes them."""
+    """An event stream that occupies a slot while it is open."""
 
     media_type = "text/event-stream"
 
@@ -191,36 +183,34 @@ class StreamResponse(StreamingResponse):
         self._send_seconds = send_seconds
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Stream until the chunks end, the reader goes, or takes nothing for too long."""
-        with self._slots.taken(self._caller):
+        """Send until the stream ends, or the client disconnects or stops reading."""
+        with self._slots.hold(self._caller):
             self._metrics.streams.set(self._slots.open)
             try:
-                await super().__call__(scope, receive, bounded(send, self._send_seconds))
+                await super().__call__(scope, receive, add_send_timeout(send, self._send_seconds))
             except SlowReaderError:
                 self._metrics.slow_readers.inc()
         self._metrics.streams.set(self._slots.open)
 
 
-def bounded(send: Send, seconds: float) -> Send:
-    """Sends as ``send`` does, and gives a reader up that takes nothing for so long.
+def add_send_timeout(send: Send, seconds: float) -> Send:
+    """Wrap ``send`` so that it raises ``SlowReaderError`` after blocking for ``seconds``."""
 
-    What is made of it raises :class:`SlowReaderError`.
-    """
-
-    async def sent(message: Message) -> None:
+    async def send_with_timeout(message: Message) -> None:
         try:
             async with asyncio.timeout(seconds):
                 await send(message)
         except TimeoutError:
             raise SlowReaderError(
-                checked="whoever reads this answer",
-                expected=f"that something is taken within {seconds:g} s",
-                found="nothing taken",
-                next_action="connect again; a stream of events goes on behind the last id",
+                f"The client read no data for {seconds:g} s.",
+                checked="the client connection",
+                expected=f"a read within {seconds:g} s",
+                found="a timeout",
+                next_action="reconnect; an event stream continues after the last event ID",
             ) from None
 
-    return sent
+    return send_with_timeout
 
 
 class SlowReaderError(ApiError):
-    """A reader takes nothing; its connection is given up, and it may come back."""
+    """The client stopped reading the response."""

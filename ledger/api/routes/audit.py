@@ -10,16 +10,16 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response
 
 from ledger.api.http.dependencies import (
-    Asking,
     BindingId,
+    CurrentCaller,
+    CurrentCredentialCheck,
+    ETag,
     Page,
     RunIdPath,
     Service,
-    StillAsking,
-    Tagged,
-    answer,
-    answer_bytes,
-    as_file,
+    build_download_headers,
+    respond,
+    respond_with_bytes,
 )
 from ledger.api.http.permissions import BASE
 from ledger.api.routes import audit_work
@@ -45,8 +45,8 @@ CheckpointPath = Annotated[int, Path(ge=1, le=2**63 - 2, description="`event` of
 OperationPath = Annotated[str, Path(pattern=r"^op_[0-9a-f]{16}$", examples=["op_0123456789abcdef"])]
 
 
-def _asker(request: Request, service: Service, caller: Asking, still_works: StillAsking) -> Asker:
-    return Asker(request, service, caller, still_works)
+def _asker(request: Request, service: Service, caller: CurrentCaller, is_still_valid: CurrentCredentialCheck) -> Asker:
+    return Asker(request, service, caller, is_still_valid)
 
 
 def _reader(service: Service) -> AuditReader:
@@ -116,8 +116,8 @@ async def state(
     """The lines of `replay --state --at PLACE`: what was written through this ledger, object by object."""
     row = await reader.binding_row(binding_id)
     until = await reader.last_position(row, query.at, "at")
-    tagged = Tagged.of(*await reader.decided_by(row, audit_work.STATE, until), repr(query.kind).encode())
-    if (unchanged := tagged.unchanged(asker.request)) is not None:
+    tagged = ETag.compute(*await reader.decided_by(row, audit_work.STATE, until), repr(query.kind).encode())
+    if (unchanged := tagged.check(asker.request)) is not None:
         return unchanged
     work = audit_work.states(row, until, query.kind)
     return await asker.stream(work, media_type=LINES, headers=tagged.headers, stream=audit_work.STATE)
@@ -142,8 +142,8 @@ async def diff(
     first = await reader.last_position(row, query.first, "from")
     second = await reader.last_position(row, query.second, "to")
     parts = [*await reader.decided_by(row, audit_work.DIFF, first), *await reader.decided_by(row, "", second)]
-    tagged = Tagged.of(*parts, repr(query.kind).encode())
-    if (unchanged := tagged.unchanged(asker.request)) is not None:
+    tagged = ETag.compute(*parts, repr(query.kind).encode())
+    if (unchanged := tagged.check(asker.request)) is not None:
         return unchanged
     work = audit_work.changes(row, first, second, query.kind)
     return await asker.stream(work, media_type=LINES, headers=tagged.headers, stream=audit_work.DIFF)
@@ -169,7 +169,7 @@ async def verify(
 )
 async def checkpoints(request: Request, reader: Reader, binding_id: BindingId, query: Page) -> Response:
     """The checkpoints that the ledger knows of; `verify` says whether it still agrees with them."""
-    return answer(request, await reader.checkpoints(binding_id, cursor=query.cursor, limit=query.limit))
+    return respond(request, await reader.checkpoints(binding_id, cursor=query.cursor, limit=query.limit))
 
 
 @router.get(
@@ -182,13 +182,13 @@ async def checkpoint(request: Request, reader: Reader, binding_id: BindingId, ch
     """The bytes of the file that `checkpoint publish` writes (C2SP signed note). Only where whoever owns the database
     cannot rewrite it does it prove anything."""
     position, note = await reader.note(binding_id, checkpoint)
-    return answer_bytes(request, note, media_type="text/plain; charset=utf-8", name=f"{position:012}.note")
+    return respond_with_bytes(request, note, media_type="text/plain; charset=utf-8", name=f"{position:012}.note")
 
 
 @router.get("/checkpoint-keys", response_model=list[models.KeyView], summary="Public keys of checkpoints")
 async def keys(request: Request, reader: Reader) -> Response:
     """Those that this installation knows. Compare them with what its owner gave you on another way."""
-    return answer(request, reader.keys())
+    return respond(request, reader.keys())
 
 
 @router.get(
@@ -211,7 +211,7 @@ async def export(
     row = await reader.binding_row(binding_id)
     most = asker.service.limits.max_export_bytes
     work = audit_work.export(row, group=query.row_group, lines=query.ndjson, most_bytes=most)
-    headers = {"Cache-Control": "no-store", **as_file(f"{format_archive_name(row)}.tar")}
+    headers = {"Cache-Control": "no-store", **build_download_headers(f"{format_archive_name(row)}.tar")}
     return await asker.stream(work, media_type=ARCHIVE, headers=headers)
 
 
@@ -228,4 +228,4 @@ async def proof(
     plan. `verify --proof` checks it anywhere."""
     row = await reader.binding_row(binding_id)
     data = await asker.result(audit_work.proof(row, run_id, operation_id))
-    return answer_bytes(asker.request, data, name=f"{run_id}-{operation_id}.json")
+    return respond_with_bytes(asker.request, data, name=f"{run_id}-{operation_id}.json")

@@ -9,7 +9,7 @@ from importlib.metadata import version
 from ledger.api.http.errors import InvalidEvidenceError, InvalidPlaceError
 from ledger.api.routes.audit_work import Evidence
 from ledger.app.queries import audit_models as models
-from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.models import Page
 from ledger.app.queries.reader import LedgerReader
@@ -37,7 +37,7 @@ class AuditReader:
 
     async def binding_row(self, binding_id: int) -> BindingRow:
         """A binding with its head as it is now; raises :class:`NotFoundError`."""
-        return await self.reader.binding_row(binding_id)
+        return await self.reader.get_binding_row(binding_id)
 
     async def last_position(self, row: BindingRow, place: str | None, parameter: str) -> int:
         """The position of the last event that had happened at a place.
@@ -102,12 +102,12 @@ class AuditReader:
         """
         row = await self.binding_row(binding_id)
         scope = ["checkpoints", binding_id]
-        before = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
+        before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
         found = await list_checkpoints(self.reader.ledger, row, before=before, limit=limit + 1)
         shown = found[:limit]
         return Page(
             items=[_view(item) for item in shown],
-            next=new_cursor(scope, (shown[-1].event_position,)) if len(found) > limit else None,
+            next=encode_cursor(scope, (shown[-1].event_position,)) if len(found) > limit else None,
         )
 
     async def note(self, binding_id: int, event: int) -> tuple[int, bytes]:

@@ -21,10 +21,10 @@ from starlette.types import Receive, Scope, Send
 
 from ledger.api.http.dependencies import ApiService
 from ledger.api.http.jobs import Audit, Work
-from ledger.api.http.problems import problem_of
-from ledger.api.http.streaming import KEEP_ALIVE, SlowReaderError, StillWorks, bounded
+from ledger.api.http.problems import build_problem
+from ledger.api.http.streaming import KEEP_ALIVE, CredentialCheck, SlowReaderError, add_send_timeout
 from ledger.api.routes.audit_work import broken_line
-from ledger.app.tokens import Caller, without_tokens
+from ledger.app.tokens import Caller, redact_tokens
 from ledger.core.errors import ApplyLedgerError
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class Asker:
     request: Request
     service: ApiService
     caller: Caller
-    still_works: StillWorks
+    is_still_valid: CredentialCheck
 
     def begin(self, work: Work[T]) -> Audit[T]:
         """Begin an audit; raises :class:`TooManyAuditsError`."""
@@ -124,7 +124,9 @@ class _AuditResponse(StreamingResponse):
     async def __call__(self, _scope: Scope, receive: Receive, send: Send) -> None:
         """Send until it is done, whoever asked goes away, takes nothing for too long, or may have it no more."""
         gone = asyncio.create_task(_gone(receive))
-        sending = asyncio.create_task(self._send(bounded(send, self._asker.service.limits.stream_send_seconds)))
+        sending = asyncio.create_task(
+            self._send(add_send_timeout(send, self._asker.service.limits.stream_send_seconds))
+        )
         try:
             await asyncio.wait({gone, sending}, return_when=asyncio.FIRST_COMPLETED)
             if sending.done():
@@ -153,9 +155,9 @@ class _AuditResponse(StreamingResponse):
             raise
         except ApplyLedgerError as exc:
             path = self._asker.request.url.path
-            _log.warning("an answer broke off", path=without_tokens(path), error=str(exc))
+            _log.warning("an answer broke off", path=redact_tokens(path), error=str(exc))
             if self._stream is not None:
-                last = broken_line(self._stream, problem_of(exc, path).model_dump(mode="json"))
+                last = broken_line(self._stream, build_problem(exc, path).model_dump(mode="json"))
                 await send({"type": "http.response.body", "body": last, "more_body": True})
             return
         await send({"type": "http.response.body", "body": b"", "more_body": False})
@@ -165,4 +167,4 @@ class _AuditResponse(StreamingResponse):
         if time.monotonic() - self._asked < KEEP_ALIVE:
             return True
         self._asked = time.monotonic()
-        return await self._asker.still_works()
+        return await self._asker.is_still_valid()

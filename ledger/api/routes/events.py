@@ -1,8 +1,9 @@
-"""Routes for the record itself: events as stored, as they come, and messages that were refused."""
+"""Routes for stored events, event streams and refused messages."""
 
 from __future__ import annotations
 
-from typing import Annotated
+import json
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Header, Query, Request
 from pydantic import BaseModel, ConfigDict, Field
@@ -10,51 +11,51 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import (
     ApiService,
-    Asking,
     BindingId,
+    CurrentCaller,
+    CurrentCredentialCheck,
     Page,
     Paging,
     PositionPath,
     RunIdPath,
     Service,
-    StillAsking,
-    answer,
-    answer_bytes,
+    respond,
+    respond_with_bytes,
 )
 from ledger.api.http.errors import PositionAheadError
 from ledger.api.http.permissions import BASE
-from ledger.api.http.streaming import EventStream, StillWorks, StreamResponse
+from ledger.api.http.streaming import CredentialCheck, EventStream, StreamResponse
 from ledger.app.queries import models, views
 from ledger.app.tokens import Caller
 
-router = APIRouter(prefix=BASE, tags=["record"])
+router = APIRouter(prefix=BASE, tags=["events"])
 
-After = Annotated[int, Field(ge=0, le=2**63 - 1, description="Begin behind this position.")]
-_STREAM_DOCS = {
+After = Annotated[int, Field(ge=0, le=2**63 - 1, description="Start after this position.")]
+_STREAM_DOCS: dict[int | str, dict[str, Any]] = {
     200: {
-        "description": "Server-sent events: `id` the position, `event` the kind, `data` the event as EventView has it.",
+        "description": "Server-sent events. `id` is the position, `event` the kind and `data` an EventView.",
         "content": {"text/event-stream": {"schema": {"type": "string"}}},
     }
 }
-_LAST_ID = "The last `id` that was seen; the stream goes on behind it."
+_LAST_ID = "The last `id` received. The stream continues after it."
 
 
 class EventsQuery(Paging):
-    """Filters of the events of a binding."""
+    """Query parameters for the events of a binding."""
 
     after: After = 0
 
 
 class RunEventsQuery(EventsQuery):
-    """Filters of the events of a run."""
+    """Query parameters for the events of a run."""
 
     operation: Annotated[str, Field(pattern=r"^op_[0-9a-f]{16}$")] | None = Field(
-        default=None, description="Of this operation alone: its outcomes."
+        default=None, description="Return only the outcomes of this operation."
     )
 
 
 class StreamQuery(BaseModel):
-    """Where a stream begins."""
+    """The start position of a stream."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -64,109 +65,112 @@ class StreamQuery(BaseModel):
 LastEventId = Annotated[str | None, Header(alias="Last-Event-ID", pattern=r"^[0-9]{1,19}$", description=_LAST_ID)]
 
 
-@router.get(
-    "/bindings/{binding_id}/events", response_model=models.Page[models.EventView], summary="Events, by position"
-)
-async def events(
+@router.get("/bindings/{binding_id}/events", response_model=models.Page[models.EventView], summary="List events")
+async def list_events(
     request: Request, service: Service, binding_id: BindingId, query: Annotated[EventsQuery, Query()]
 ) -> Response:
-    """Events as they are stored; each body is the recorded text itself."""
-    return await _page(request, service, binding_id, query)
+    """Return events in position order. Each body is reproduced exactly as stored."""
+    return await _respond_with_events(request, service, binding_id, query)
 
 
 @router.get(
     "/bindings/{binding_id}/runs/{run_id}/events",
     response_model=models.Page[models.EventView],
-    summary="Events of a run, or of one operation of it",
+    summary="List the events of a run",
 )
-async def events_of_run(
+async def list_run_events(
     request: Request,
     service: Service,
     binding_id: BindingId,
     run_id: RunIdPath,
     query: Annotated[RunEventsQuery, Query()],
 ) -> Response:
-    """In stored order."""
-    return await _page(request, service, binding_id, query, run_id, *([query.operation] if query.operation else []))
+    """Return the events of a run, or of one of its operations, in position order."""
+    return await _respond_with_events(request, service, binding_id, query, run_id, query.operation)
 
 
-async def _page(request: Request, service: ApiService, binding_id: int, query: EventsQuery, *of: str) -> Response:
-    found, cursor = await service.reader.events(
-        binding_id, cursor=query.cursor, after=query.after, limit=query.limit, of=of
+async def _respond_with_events(
+    request: Request,
+    service: ApiService,
+    binding_id: int,
+    query: EventsQuery,
+    run_id: str | None = None,
+    operation_id: str | None = None,
+) -> Response:
+    page, cursor = await service.reader.list_events(
+        binding_id, cursor=query.cursor, after=query.after, limit=query.limit, run_id=run_id, operation_id=operation_id
     )
-    items = ",".join(map(views.event_json, found))
-    return answer_bytes(request, f'{{"items":[{items}],"next":{_quoted(cursor)}}}'.encode())
-
-
-def _quoted(cursor: str | None) -> str:
-    return "null" if cursor is None else f'"{cursor}"'
+    items = ",".join(map(views.serialize_event, page))
+    return respond_with_bytes(request, f'{{"items":[{items}],"next":{json.dumps(cursor)}}}'.encode())
 
 
 @router.get(
-    "/bindings/{binding_id}/events/stream",
-    response_class=Response,
-    responses=_STREAM_DOCS,  # type: ignore[arg-type] # FastAPI wants a dict of unions, which is invariant
-    summary="Events as they come",
+    "/bindings/{binding_id}/events/stream", response_class=Response, responses=_STREAM_DOCS, summary="Stream events"
 )
-async def stream(
+async def stream_events(
     service: Service,
-    caller: Asking,
-    still_works: StillAsking,
+    caller: CurrentCaller,
+    is_still_valid: CurrentCredentialCheck,
     binding_id: BindingId,
     query: Annotated[StreamQuery, Query()],
     last_event_id: LastEventId = None,
 ) -> Response:
-    """Every event of a log once and in order, from a position on, also over reconnects and restarts of this server."""
-    return await _stream(service, caller, still_works, binding_id, _start(query.after, last_event_id), None)
+    """Deliver every event once and in order, even across reconnects and server restarts."""
+    return await _open_stream(
+        service, caller, is_still_valid, binding_id, _get_start_position(query.after, last_event_id), None
+    )
 
 
 @router.get(
     "/bindings/{binding_id}/runs/{run_id}/events/stream",
     response_class=Response,
-    responses=_STREAM_DOCS,  # type: ignore[arg-type] # as above
-    summary="Events of a run as they come",
+    responses=_STREAM_DOCS,
+    summary="Stream the events of a run",
 )
-async def stream_of_run(
+async def stream_run_events(
     service: Service,
-    caller: Asking,
-    still_works: StillAsking,
+    caller: CurrentCaller,
+    is_still_valid: CurrentCredentialCheck,
     binding_id: BindingId,
     run_id: RunIdPath,
     query: Annotated[StreamQuery, Query()],
     last_event_id: LastEventId = None,
 ) -> Response:
-    """The same for the events of one run; it stays open behind the run's end, because a run may be resumed."""
-    return await _stream(service, caller, still_works, binding_id, _start(query.after, last_event_id), run_id)
+    """Deliver the events of one run. The stream stays open after the run ends, because it may be resumed."""
+    return await _open_stream(
+        service, caller, is_still_valid, binding_id, _get_start_position(query.after, last_event_id), run_id
+    )
 
 
-def _start(after: int, last_event_id: str | None) -> int:
+def _get_start_position(after: int, last_event_id: str | None) -> int:
     return after if last_event_id is None else int(last_event_id)
 
 
-async def _stream(
-    service: ApiService, caller: Caller, still_works: StillWorks, binding_id: int, after: int, run: str | None
+async def _open_stream(
+    service: ApiService, caller: Caller, is_still_valid: CredentialCheck, binding_id: int, after: int, run: str | None
 ) -> Response:
-    row = await service.reader.binding_row(binding_id)
-    if after > row.head_position:
+    binding = await service.reader.get_head(binding_id)
+    if after > binding.head_position:
         raise PositionAheadError(
-            checked=f"the position {after} of binding {binding_id}",
-            expected=f"at most {row.head_position}, the head of its log",
-            found="a greater one",
-            next_action="find out which log it was of, or whether a backup was restored; then begin again at 0",
+            f"Position {after} is beyond the end of the log, which is at {binding.head_position}.",
+            checked=f"the start position on binding {binding_id}",
+            expected=f"at most {binding.head_position}",
+            found=str(after),
+            next_action="check the binding ID and whether a backup was restored, then start again at 0",
         )
     name = caller.token_id or "local"
     service.slots.require_free(name)
-    events_to_come = EventStream(
-        service.reader.ledger,
+    event_stream = EventStream(
+        service.reader,
         service.watch,
         service.metrics,
         binding_id=binding_id,
         after=after,
         run=run,
-        still_works=still_works,
+        is_still_valid=is_still_valid,
     )
     return StreamResponse(
-        events_to_come.chunks(),
+        event_stream.iter_chunks(),
         slots=service.slots,
         caller=name,
         metrics=service.metrics,
@@ -174,29 +178,25 @@ async def _stream(
     )
 
 
-@router.get("/bindings/{binding_id}/events/{position}", response_model=models.EventView, summary="One event")
-async def event(request: Request, service: Service, binding_id: BindingId, position: PositionPath) -> Response:
-    """One event as it is stored."""
-    found = await service.reader.event(binding_id, position)
-    return answer_bytes(request, views.event_json(found).encode())
+@router.get("/bindings/{binding_id}/events/{position}", response_model=models.EventView, summary="Get an event")
+async def get_event(request: Request, service: Service, binding_id: BindingId, position: PositionPath) -> Response:
+    """Return one event as stored."""
+    stored = await service.reader.get_event(binding_id, position)
+    return respond_with_bytes(request, views.serialize_event(stored).encode())
 
 
 @router.get(
     "/bindings/{binding_id}/events/{position}/body",
     response_class=Response,
     responses={200: {"content": {"application/json": {"schema": {"type": "object"}}}}},
-    summary="The recorded bytes of one event's body",
+    summary="Get the raw body of an event",
 )
-async def event_body(request: Request, service: Service, binding_id: BindingId, position: PositionPath) -> Response:
-    """Exactly the bytes that the event's hash covers."""
-    return answer_bytes(request, (await service.reader.event(binding_id, position)).body)
+async def get_event_body(request: Request, service: Service, binding_id: BindingId, position: PositionPath) -> Response:
+    """Return the exact bytes that the event's hash covers."""
+    return respond_with_bytes(request, (await service.reader.get_event(binding_id, position)).body)
 
 
-@router.get(
-    "/refused-messages",
-    response_model=models.Page[models.RefusedMessageView],
-    summary="Messages that could not become an order, newest first",
-)
-async def refused_messages(request: Request, service: Service, query: Page) -> Response:
-    """Where each came from, a digest of its bytes, and why."""
-    return answer(request, await service.reader.refused_messages(cursor=query.cursor, limit=query.limit))
+@router.get("/refused-messages", response_model=models.Page[models.RefusedMessageView], summary="List refused messages")
+async def list_refused_messages(request: Request, service: Service, query: Page) -> Response:
+    """Return the location, digest and reason of each refused Kafka message, newest first."""
+    return respond(request, await service.reader.list_refused_messages(cursor=query.cursor, limit=query.limit))

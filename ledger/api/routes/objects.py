@@ -1,4 +1,4 @@
-"""Routes for single objects: which are known, what was ever asserted of one, and who is behind its values."""
+"""Routes for object search, history and blame."""
 
 from __future__ import annotations
 
@@ -9,86 +9,88 @@ from fastapi import APIRouter, Path, Query, Request
 from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response
 
-from ledger.api.http.dependencies import BindingId, Page, Service, answer, answer_bytes
+from ledger.api.http.dependencies import BindingId, Page, Service, respond, respond_with_bytes
 from ledger.api.http.errors import InvalidIdentityError
 from ledger.api.http.permissions import BASE
+from ledger.api.http.request_bodies import reject_duplicate_keys
 from ledger.api.routes.runs import KindName
 from ledger.app.queries import object_models as models
 
 router = APIRouter(prefix=BASE, tags=["objects"])
 
 MAX_IDENTITY = 16_384
-"""Characters of an identity in an address; an object whose identity is longer is found by its key."""
+"""Maximum length of an identity in a URL. An object with a longer identity can be addressed by its key."""
 
 ObjectKey = Annotated[
     str,
     Path(
         pattern=r"^[0-9a-f]{64}$",
-        description="`object_key` of the object: sha256 of the canonical JSON of [kind, identity].",
+        description="The SHA-256 digest of the canonical JSON of [kind, identity].",
         examples=["c0ffee" * 10 + "c0ff"],
     ),
 ]
 
 
 class ObjectQuery(BaseModel):
-    """Which object."""
+    """Query parameters of the object search."""
 
     model_config = ConfigDict(extra="forbid")
 
     kind: KindName
     identity: str = Field(
         max_length=MAX_IDENTITY,
-        description='Its identity as plans have it, in JSON; a reference in it is {"identity": …, "peer_kind": …}.',
+        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
         examples=['{"name":"red"}'],
     )
-    binding: int | None = Field(default=None, ge=1, le=2**63 - 1, description="On this destination alone.")
+    binding: int | None = Field(default=None, ge=1, le=2**63 - 1, description="Search only this destination.")
 
 
-@router.get("/objects", response_model=list[models.ObjectView], summary="An object, wherever it is known")
-async def objects(request: Request, service: Service, query: Annotated[ObjectQuery, Query()]) -> Response:
-    """The object of this kind and identity on each destination on which anything was attempted on it; often one."""
-    return answer(request, await service.objects.find(query.kind, [_identity(query.identity)], query.binding))
+@router.get("/objects", response_model=list[models.ObjectView], summary="Find an object")
+async def find_objects(request: Request, service: Service, query: Annotated[ObjectQuery, Query()]) -> Response:
+    """Return one entry for each destination that has an outcome for this object."""
+    return respond(request, await service.objects.find(query.kind, [_parse_identity(query.identity)], query.binding))
 
 
 @router.get(
     "/bindings/{binding_id}/objects/{object_key}/history",
     response_model=models.ObjectHistoryView,
-    summary="Everything that was ever asserted of an object, newest first",
+    summary="Get the history of an object",
 )
-async def history(
+async def get_history(
     request: Request, service: Service, binding_id: BindingId, object_key: ObjectKey, query: Page
 ) -> Response:
-    """Applied, skipped, failed and unknown alike, with what the plans had seen before. The destination is not read."""
-    found = await service.objects.history(binding_id, object_key, cursor=query.cursor, limit=query.limit)
-    return _told(request, found)
+    """Return every outcome for the object, newest first. The destination is not contacted."""
+    page = await service.objects.get_history(binding_id, object_key, cursor=query.cursor, limit=query.limit)
+    return _respond_without_unset(request, page)
 
 
 @router.get(
     "/bindings/{binding_id}/objects/{object_key}/blame",
     response_model=models.BlameView,
-    summary="Who is behind each value of an object",
+    summary="Get the origin of an object's values",
 )
-async def blame(request: Request, service: Service, binding_id: BindingId, object_key: ObjectKey) -> Response:
-    """Each attribute with the event, run, plan, source, actor and reason that its value is from, the earlier ones, and
-    attempts since then that may have written another one."""
-    return _told(request, await service.objects.blame(binding_id, object_key))
+async def get_blame(request: Request, service: Service, binding_id: BindingId, object_key: ObjectKey) -> Response:
+    """Return each attribute with the event, run, source and actor that set it, and any later unconfirmed writes."""
+    return _respond_without_unset(request, await service.objects.get_blame(binding_id, object_key))
 
 
-def _told(request: Request, document: BaseModel) -> Response:
-    """What nothing is known of is left out: null is a value that an attribute can have."""
-    return answer_bytes(request, document.model_dump_json(exclude_unset=True).encode())
+def _respond_without_unset(request: Request, document: BaseModel) -> Response:
+    """Omit unknown fields instead of sending null, which is a valid attribute value."""
+    return respond_with_bytes(request, document.model_dump_json(exclude_unset=True).encode())
 
 
-def _identity(text: str) -> dict[str, Any]:
+def _parse_identity(text: str) -> dict[str, Any]:
+    reject_duplicate_keys(text)
     try:
         identity = json.loads(text)
     except (ValueError, RecursionError):
         identity = None
     if not isinstance(identity, dict) or not identity:
         raise InvalidIdentityError(
-            checked="the parameter identity",
-            expected="a JSON object with at least one field",
-            found="something else",
-            next_action='for example {"name":"red"}; the operations of a run show how plans spell it',
+            "The identity must be a JSON object with at least one field.",
+            checked="the identity parameter",
+            expected="a non-empty JSON object",
+            found="invalid JSON or a different value",
+            next_action='pass an identity such as {"name":"red"}, as shown in the operations of a run',
         )
     return identity

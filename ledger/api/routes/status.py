@@ -1,4 +1,4 @@
-"""Whether the process lives, whether it can answer, and what it counts."""
+"""Liveness, readiness and metrics routes."""
 
 from __future__ import annotations
 
@@ -15,59 +15,56 @@ from ledger.core.errors import ApplyLedgerError
 router = APIRouter(tags=["status"])
 
 STUCK_AFTER = 60.0
-"""Seconds without a successful look at the log after which the projections count as stuck."""
+"""Seconds without a successful update after which the projections are reported as stuck."""
 
 
 class Health(BaseModel):
-    """That the process answers."""
+    """The result of the liveness check."""
 
     ok: bool
 
 
 class Readiness(BaseModel):
-    """Whether it can answer what it is asked."""
+    """The result of the readiness check."""
 
     ok: bool
     checks: dict[str, str] = Field(examples=[{"database": "ok", "projections": "ok", "migrations": "ok"}])
 
 
-@router.get("/healthz", response_model=Health, summary="Is the process alive")
+@router.get("/healthz", response_model=Health, summary="Check liveness")
 async def healthz() -> Health:
-    """Answers without a look at anything else."""
+    """Report that the process is running, without checking its dependencies."""
     return Health(ok=True)
 
 
-@router.get(
-    "/readyz", response_model=Readiness, responses={503: {"model": Readiness}}, summary="Can the process answer"
-)
+@router.get("/readyz", response_model=Readiness, responses={503: {"model": Readiness}}, summary="Check readiness")
 async def readyz(service: Service) -> Response:
-    """The database can be read, and the projections move. Names of checks only: nobody was asked who wants to know."""
-    checks = {"database": await _database(service), "projections": _projections(service)}
+    """Check the database and the projections. The endpoint is public, so it omits error details."""
+    checks = {"database": await _check_database(service), "projections": _check_projections(service)}
     ready = Readiness(ok=set(checks.values()) == {"ok"}, checks=checks)
     return Response(ready.model_dump_json(), status_code=200 if ready.ok else 503, media_type="application/json")
 
 
-async def _database(service: ApiService) -> str:
+async def _check_database(service: ApiService) -> str:
     try:
-        await service.reader.ledger.projections_are_behind()
+        await service.reader.check_connection()
     except ApplyLedgerError as exc:
-        return type(exc).__name__
+        return exc.code
     return "ok"
 
 
-def _projections(service: ApiService) -> str:
-    if service.follower.trouble is not None:
-        return service.follower.trouble
-    return "ok" if time.monotonic() - service.follower.last_success < STUCK_AFTER else "stuck"
+def _check_projections(service: ApiService) -> str:
+    follower = service.reader.follower
+    return follower.last_error or ("ok" if time.monotonic() - follower.last_success < STUCK_AFTER else "stuck")
 
 
 @router.get(
     "/metrics",
     response_class=Response,
     responses={200: {"content": {"text/plain": {"schema": {"type": "string"}}}}},
-    summary="What the process counts",
+    summary="Get metrics",
 )
 async def metrics(service: Service) -> Response:
-    """For Prometheus, which can send a token."""
-    await service.metrics.ledger_state.refresh(service.reader.ledger)
+    """Return metrics in the Prometheus text format. A token is required."""
+    await service.reader.refresh_metrics(service.metrics.ledger_state)
     return Response(generate_latest(service.metrics.registry), media_type=CONTENT_TYPE_LATEST)

@@ -1,7 +1,7 @@
-"""Opaque cursors: where a list goes on, for the very list and filters that they were handed out for.
+"""Opaque pagination cursors.
 
-A cursor holds nothing that its bearer may not read, so it is checked and not signed: its checksum tells a cut or edited
-one from ours, the digest of list and filters one that belongs elsewhere, and the types of its parts the rest.
+A cursor contains nothing secret, so it is validated but not signed. A checksum detects corruption, and a digest of the
+list's name and filters detects use with a different list.
 """
 
 from __future__ import annotations
@@ -19,88 +19,84 @@ from pydantic import AfterValidator, AwareDatetime
 from ledger.app.queries.errors import InvalidCursorError
 
 
-def in_utc(moment: datetime) -> datetime:
-    """The same moment in UTC.
+def to_utc(value: datetime) -> datetime:
+    """Convert a timestamp to UTC.
 
     Raises:
-        ValueError: it has no zone, or UTC has no such year: what lies a zone's offset before year 1 or behind 9999.
+        ValueError: The timestamp has no time zone, or is out of range in UTC.
     """
-    if moment.tzinfo is None:
-        raise ValueError("it has no zone")
+    if value.tzinfo is None:
+        raise ValueError("the timestamp needs a time zone")
     try:
-        return moment.astimezone(UTC)
+        return value.astimezone(UTC)
     except OverflowError:
-        raise ValueError("in UTC it is before year 1 or behind year 9999") from None
+        raise ValueError("the year must be between 1 and 9999 in UTC") from None
 
 
-UtcMoment = Annotated[AwareDatetime, AfterValidator(in_utc)]
-"""A parameter that is a time; converted where it comes in, so that nothing behind it meets one that cannot be."""
+UtcDatetime = Annotated[AwareDatetime, AfterValidator(to_utc)]
+"""A timestamp parameter, converted on input so that later conversions cannot overflow."""
 
 
 MAX_LENGTH = 1024
 _VERSION = 1
-_CHECK = 8
-_LARGEST = 2**63 - 1
+_CHECKSUM_SIZE = 8
+_MAX_INTEGER = 2**63 - 1
 
 Part = int | str | datetime
 
 
-def new_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:
-    """A cursor for one list.
+def encode_cursor(scope: Sequence[Any], parts: Sequence[Part]) -> str:
+    """Return a cursor.
 
     Args:
-        scope: the list's name and its filters.
-        parts: the key behind which the list goes on.
+        scope: The list's name and filters.
+        parts: The key after which the list continues.
     """
     values = [part.isoformat() if isinstance(part, datetime) else part for part in parts]
-    payload = json.dumps([_VERSION, _digest(scope), *values], separators=(",", ":")).encode()
-    return base64.urlsafe_b64encode(_check(payload) + payload).rstrip(b"=").decode()
+    payload = json.dumps([_VERSION, _hash_scope(scope), *values], separators=(",", ":")).encode()
+    return base64.urlsafe_b64encode(_compute_checksum(payload) + payload).rstrip(b"=").decode()
 
 
-def read_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]) -> tuple[Any, ...]:
-    """The key in a cursor.
-
-    Args:
-        cursor: as it came.
-        scope: as it was made with.
-        kinds: the types of its parts.
+def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]) -> tuple[Any, ...]:
+    """Return the key in a cursor. ``kinds`` are the types of its parts.
 
     Raises:
-        InvalidCursorError: it is none of this list with these filters.
+        InvalidCursorError: The cursor is malformed or was created for a different ``scope``.
     """
     try:
         if len(cursor) > MAX_LENGTH:
             raise ValueError(cursor)
         data = base64.b64decode(cursor.encode("ascii") + b"=" * (-len(cursor) % 4), altchars=b"-_", validate=True)
-        payload = data[_CHECK:]
-        if data[:_CHECK] != _check(payload):
+        payload = data[_CHECKSUM_SIZE:]
+        if data[:_CHECKSUM_SIZE] != _compute_checksum(payload):
             raise ValueError(cursor)
         version, digest, *values = json.loads(payload)
-        if (version, digest, len(values)) != (_VERSION, _digest(scope), len(kinds)):
+        if (version, digest, len(values)) != (_VERSION, _hash_scope(scope), len(kinds)):
             raise ValueError(cursor)
-        return tuple(_part(value, kind) for value, kind in zip(values, kinds, strict=True))
+        return tuple(_decode_part(value, kind) for value, kind in zip(values, kinds, strict=True))
     except (ValueError, TypeError, RecursionError, binascii.Error):
         raise InvalidCursorError(
-            checked="the parameter cursor",
-            expected="a value of `next` of this list, with the same filters",
-            found="another one",
-            next_action="begin again without a cursor",
+            "The cursor is malformed, or belongs to a different list or different filters.",
+            checked="the cursor parameter",
+            expected="the `next` value of the previous page",
+            found="a different value",
+            next_action="start again without a cursor",
         ) from None
 
 
-def _part(value: Any, kind: type[Part]) -> Part:
+def _decode_part(value: Any, kind: type[Part]) -> Part:
     if kind is datetime:
-        return in_utc(datetime.fromisoformat(value))
-    if type(value) is not kind or (isinstance(value, int) and not -1 <= value <= _LARGEST):
+        return to_utc(datetime.fromisoformat(value))
+    if type(value) is not kind or (isinstance(value, int) and not -1 <= value <= _MAX_INTEGER):
         raise ValueError(value)
-    if isinstance(value, str) and b"\0" in value.encode():  # half of a surrogate pair is a ValueError too
+    if isinstance(value, str) and b"\0" in value.encode():  # encode() raises ValueError for a lone surrogate.
         raise ValueError(value)
     return value
 
 
-def _digest(scope: Sequence[Any]) -> str:
+def _hash_scope(scope: Sequence[Any]) -> str:
     return hashlib.sha256(json.dumps(scope, separators=(",", ":"), default=str).encode()).hexdigest()[:16]
 
 
-def _check(payload: bytes) -> bytes:
-    return hashlib.sha256(b"apply-ledger cursor" + payload).digest()[:_CHECK]
+def _compute_checksum(payload: bytes) -> bytes:
+    return hashlib.sha256(b"apply-ledger cursor" + payload).digest()[:_CHECKSUM_SIZE]

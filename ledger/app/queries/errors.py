@@ -1,8 +1,15 @@
-"""Errors of lookups, pagination and repeated requests."""
+"""Errors of lookups, pagination and repeated requests, and the classification of errors for front ends."""
 
 from __future__ import annotations
 
-from ledger.core.errors import ApplyLedgerError
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from ledger.audit.model import errors as audit
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.store.db import errors as store
 
 
 class NotFoundError(ApplyLedgerError):
@@ -28,3 +35,55 @@ def build_not_found_error(subject: str, next_action: str) -> NotFoundError:
         found="no match",
         next_action=next_action,
     )
+
+
+class ErrorKind(Enum):
+    """The broad cause of an error."""
+
+    MALFORMED = auto()
+    NOT_FOUND = auto()
+    CONFLICT = auto()
+    TOO_LARGE = auto()
+    INVALID = auto()
+    INTERNAL = auto()
+    UNAVAILABLE = auto()
+
+
+_BY_CLASS: Mapping[type[ApplyLedgerError], ErrorKind] = {
+    audit.BindingNotFoundError: ErrorKind.NOT_FOUND,
+    audit.OperationNotProvableError: ErrorKind.NOT_FOUND,
+    audit.NoCheckpointForProofError: ErrorKind.CONFLICT,
+    audit.NoTrustedKeyError: ErrorKind.CONFLICT,
+    audit.NoteNotTrustedError: ErrorKind.CONFLICT,
+    audit.CheckpointBindingError: ErrorKind.CONFLICT,
+    store.UnknownBindingError: ErrorKind.NOT_FOUND,
+    store.UnknownRunError: ErrorKind.NOT_FOUND,
+    store.PlanNotStoredError: ErrorKind.NOT_FOUND,
+    store.BodyTooLargeError: ErrorKind.TOO_LARGE,
+    store.LedgerUnavailableError: ErrorKind.UNAVAILABLE,
+    store.LedgerBusyError: ErrorKind.UNAVAILABLE,
+    store.AlarmError: ErrorKind.INTERNAL,
+    store.BodyRefusedError: ErrorKind.INVALID,
+    UnserializablePayloadValueError: ErrorKind.MALFORMED,
+    ConfigurationError: ErrorKind.CONFLICT,
+    NotFoundError: ErrorKind.NOT_FOUND,
+    InvalidCursorError: ErrorKind.MALFORMED,
+    IdempotencyConflictError: ErrorKind.CONFLICT,
+    store.RunFinishedError: ErrorKind.CONFLICT,
+    store.RunStillOpenError: ErrorKind.CONFLICT,
+}
+_BY_EXIT_CODE: Mapping[ExitCode, ErrorKind] = {
+    ExitCode.USAGE: ErrorKind.INVALID,
+    ExitCode.REFUSED: ErrorKind.CONFLICT,
+    ExitCode.STALE: ErrorKind.CONFLICT,
+    ExitCode.APPROVAL_MISSING: ErrorKind.CONFLICT,
+    ExitCode.BUSY: ErrorKind.UNAVAILABLE,
+}
+
+
+def classify_error(error: ApplyLedgerError) -> ErrorKind:
+    """Return the kind of an error. ``INTERNAL`` means that changing the request would not help."""
+    for error_class in type(error).__mro__:
+        if error_class in _BY_CLASS:
+            return _BY_CLASS[error_class]
+    return _BY_EXIT_CODE.get(error.exit_code, ErrorKind.INTERNAL)

@@ -1,4 +1,4 @@
-"""What a list is asked for; applied to rows as the store hands them out."""
+"""Filters for lists of runs and operations."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from ledger.store.queries.pages import OperationRow, RunRow
 
 @dataclass(frozen=True, slots=True)
 class RunFilter:
-    """Which runs to list; None leaves a thing open. By when commits came: from ``since`` on, before ``until``.
+    """Selects runs. A field that is None matches everything.
 
-    ``text`` stands in the run's id, its source, who committed it, or the beginning of the reason; case does not matter.
+    ``since`` (inclusive) and ``until`` (exclusive) apply to the time at which the commit was received. ``text`` is a
+    case-insensitive search in the run ID, source, actor and the start of the reason.
     """
 
     binding_id: int | None = None
@@ -25,61 +26,67 @@ class RunFilter:
     until: datetime | None = None
     text: str | None = None
 
-    def takes(self, row: RunRow) -> bool:
-        """Whether a run is one of them."""
+    def matches(self, row: RunRow) -> bool:
+        """Return whether the run passes the filter."""
         state = row.line.state if row.line else "open"
         return (
             self.binding_id in (None, row.binding_id)
             and self.source in (None, row.source)
             and self.state in (None, state)
-            and not self.is_behind(row)
+            and not self.is_too_old(row)
             and (self.until is None or row.received_at < self.until)
-            and (self.text is None or any(self.text.casefold() in told.casefold() for told in _told(row)))
+            and (
+                self.text is None or any(self.text.casefold() in field.casefold() for field in _get_search_fields(row))
+            )
         )
 
-    def is_behind(self, row: RunRow) -> bool:
-        """Whether a run, and with it every one that is older, came too early."""
+    def is_too_old(self, row: RunRow) -> bool:
+        """Return whether the run was received before ``since``."""
         return self.since is not None and row.received_at < self.since
 
     @property
-    def by_time(self) -> bool:
-        """Whether the list is read by time, over all bindings: it begins where it is to end, however long ago."""
+    def uses_time_index(self) -> bool:
+        """Whether to read the index of all runs by time instead of the inbox of one binding."""
         return self.binding_id is None or self.until is not None
 
     @property
-    def takes_all(self) -> bool:
-        """Whether every run of the list that is read is one."""
-        of_all = self.binding_id is None or not self.by_time
-        return of_all and self.source is None and self.state is None and self.text is None
+    def matches_all(self) -> bool:
+        """Whether every row read from the index passes the filter."""
+        any_binding = self.binding_id is None or not self.uses_time_index
+        return any_binding and self.source is None and self.state is None and self.text is None
 
 
-def _told(row: RunRow) -> tuple[str, ...]:
-    """What a list says of a run in words that somebody chose."""
+def _get_search_fields(row: RunRow) -> tuple[str, ...]:
     actor = row.line.commitment.actor if row.line and row.line.commitment else ""
     return (row.run_id, row.source, actor, row.reason or "")
 
 
 @dataclass(frozen=True, slots=True)
 class OperationFilter:
-    """Which operations of a run to list.
+    """Selects operations of a run.
 
-    ``had``: those with an attempt that ended like this, whatever became of the operation at a later one. ``but``: those
-    of any other outcome.
+    ``outcome`` is the outcome over all attempts. ``attempt_outcome`` matches any single attempt, even if a later one
+    succeeded.
     """
 
     outcome: models.OutcomeName | None = None
     kind: str | None = None
-    had: Literal["failed", "unknown"] | None = None
-    but: models.OutcomeName | None = None
+    attempt_outcome: Literal["failed", "unknown"] | None = None
+    excluded_outcome: models.OutcomeName | None = None
 
-    def takes(self, row: OperationRow) -> bool:
-        """Whether an operation is one of them."""
-        outcome = views.outcome_of(row)
-        if self.outcome not in (None, outcome) or outcome == self.but:
+    def matches(self, row: OperationRow) -> bool:
+        """Return whether the operation passes the filter."""
+        outcome = views.get_outcome(row)
+        if self.outcome not in (None, outcome) or outcome == self.excluded_outcome:
             return False
         return self.kind is None or (try_parse_object(row.line) or {}).get("kind") == self.kind
 
     @property
-    def takes_all(self) -> bool:
-        """Whether every operation is one."""
-        return self.outcome is None and self.kind is None and self.had is None and self.but is None
+    def matches_all(self) -> bool:
+        """Whether the filter is empty."""
+        return (
+            self.outcome is None
+            and self.kind is None
+            and self.attempt_outcome is None
+            and self.excluded_outcome is None
+        )

@@ -1,4 +1,4 @@
-"""Keeps the projections up to date while the API serves, in a thread of its own: folding is work for a processor."""
+"""Updates the projections in a background thread, so that this CPU-bound work does not delay requests."""
 
 from __future__ import annotations
 
@@ -16,38 +16,37 @@ from ledger.core.errors import ApplyLedgerError
 
 _log = structlog.get_logger(__name__)
 
-EVERY = 0.5
-"""Seconds between two looks at the log while nobody asks."""
+POLL_INTERVAL = 0.5
+"""Seconds between updates when no request is waiting."""
 
-PATIENCE = 1.0
-"""Seconds that a request waits for the projections; then it answers with what they have, which says how far that is."""
+WAIT_TIMEOUT = 1.0
+"""Seconds that a request waits for the projections before it uses them as they are."""
 
 
-class Follows(Protocol):
-    """What follows the log: a :class:`ledger.store.projections.ProjectionStore`."""
+class Projector(Protocol):
+    """The part of ``ProjectionStore`` that the follower uses."""
 
     async def catch_up(self, *, page_size: int = ...) -> int:
-        """Take all that is new."""
+        """Process all new events."""
 
     async def close(self) -> None:
-        """Give the connections back."""
+        """Close the connections."""
 
 
 class ProjectionFollower:
-    """Follows the log from one thread for all requests. Use it as an asynchronous context manager."""
+    """An asynchronous context manager that keeps the projections up to date."""
 
-    def __init__(self, opened: Callable[[], Awaitable[Follows]], *, every: float = EVERY) -> None:
-        """``opened`` opens a projection store with the projector's rights; ``every`` in seconds."""
-        self._opened = opened
-        self._every = every
+    def __init__(self, open_store: Callable[[], Awaitable[Projector]], *, interval: float = POLL_INTERVAL) -> None:
+        self._open_store = open_store
+        self._interval = interval
         self._thread = threading.Thread(target=self._run, name="projections", daemon=True)
         self._stopping = threading.Event()
-        self._asked = threading.Event()
-        self._begun = 0
-        self._waiting: list[tuple[int, asyncio.Future[None]]] = []
+        self._wakeup = threading.Event()
+        self._round = 0
+        self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self.last_success = time.monotonic()
-        self.trouble: str | None = None
+        self.last_error: str | None = None
 
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
@@ -58,48 +57,48 @@ class ProjectionFollower:
         self, kind: type[BaseException] | None, exc: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._stopping.set()
-        self._asked.set()
+        self._wakeup.set()
         await asyncio.to_thread(self._thread.join)
 
-    async def caught_up(self, *, within: float = PATIENCE) -> bool:
-        """Wait until everything that is in the log by now is taken, for at most ``within`` seconds; whether it is."""
-        waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append((self._begun + 1, waiting))
-        self._asked.set()
+    async def wait_until_current(self, *, max_wait: float = WAIT_TIMEOUT) -> bool:
+        """Wait up to ``max_wait`` seconds for a complete update. Return whether it finished."""
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiters.append((self._round + 1, waiter))
+        self._wakeup.set()
         with suppress(TimeoutError):
-            async with asyncio.timeout(within):
-                await waiting
-        return waiting.done() and not waiting.cancelled()
+            async with asyncio.timeout(max_wait):
+                await waiter
+        return waiter.done() and not waiter.cancelled()
 
-    def _round_done(self, number: int) -> None:
-        """Wakes who waited for this round; called on the loop of the requests."""
-        for wanted, waiting in self._waiting:
-            if wanted <= number and not waiting.done():
-                waiting.set_result(None)
-        self._waiting = [(wanted, waiting) for wanted, waiting in self._waiting if not waiting.done()]
+    def _finish_round(self, number: int) -> None:
+        """Wake the requests that waited for this round. Runs on their event loop."""
+        for target, waiter in self._waiters:
+            if target <= number and not waiter.done():
+                waiter.set_result(None)
+        self._waiters = [(target, waiter) for target, waiter in self._waiters if not waiter.done()]
 
     def _run(self) -> None:
         asyncio.run(self._follow())
 
     async def _follow(self) -> None:
-        store: Follows | None = None
+        store: Projector | None = None
         while not self._stopping.is_set():
-            self._asked.clear()
-            self._begun += 1
+            self._wakeup.clear()
+            self._round += 1
             try:
-                store = store or await self._opened()
+                store = store or await self._open_store()
                 await store.catch_up()
-                self.last_success, self.trouble = time.monotonic(), None
+                self.last_success, self.last_error = time.monotonic(), None
             except ApplyLedgerError as exc:
-                self.trouble = f"{type(exc).__name__}: {exc.checked}"
-                _log.warning("the projections cannot be followed", error=str(exc))
-            except Exception as exc:  # noqa: BLE001 - a defect: a thread that ends leaves pages that never move again
-                self.trouble = f"{type(exc).__name__}: a defect of this program"
-                _log.error("the projections cannot be followed", exc_info=exc)
+                self.last_error = f"{exc.code}: {exc.checked}"
+                _log.warning("projection update failed", error=str(exc))
+            except Exception as exc:  # noqa: BLE001 - if the thread died, the projections would never advance again
+                self.last_error = f"{type(exc).__name__}: internal error"
+                _log.error("projection update failed", exc_info=exc)
             if self._loop is not None:
-                with suppress(RuntimeError):  # the loop of the requests is closed: nobody waits any more
-                    self._loop.call_soon_threadsafe(self._round_done, self._begun)
-            self._asked.wait(self._every)
+                with suppress(RuntimeError):  # The event loop is closed during shutdown.
+                    self._loop.call_soon_threadsafe(self._finish_round, self._round)
+            self._wakeup.wait(self._interval)
         if store is not None:
             with suppress(ApplyLedgerError):
                 await store.close()

@@ -1,4 +1,4 @@
-"""What the API answers with. Times are UTC by the database's clock, durations seconds, positions count from 1."""
+"""Read models. Timestamps are UTC by the database's clock, durations are seconds, and positions start at 1."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from ledger.projections.binding_status import LifecycleEvent
 from ledger.projections.runs import Attempt
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
-Position = Annotated[int, Field(ge=0, description="A place in the log of one binding.", examples=[42])]
+Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
 OutcomeName = Literal["applied", "skipped", "failed", "unknown", "not_attempted"]
 
 T = TypeVar("T")
 
 
 class View(BaseModel):
-    """Base of all answers."""
+    """Base class of all read models."""
 
     model_config = ConfigDict(frozen=True, from_attributes=True)
 
 
 class Page(View, Generic[T]):
-    """Some of a list. Only ``next: null`` is its end: where filters leave much out, a page may be short."""
+    """One page of a list. A filtered page may be short or empty; only `next: null` marks the end."""
 
     items: list[T]
     next: str | None = Field(description="Pass it as `cursor` with the same filters; null at the end.")
 
 
 class InFlightView(View):
-    """The operation whose request may be under way."""
+    """The operation whose request may have been sent."""
 
     run_id: str
     ordinal: int
@@ -40,13 +40,24 @@ class InFlightView(View):
 
 
 class WriterView(View):
-    """Who writes to a binding."""
+    """The lease of a binding."""
 
-    epoch: int = Field(description="How often the binding was claimed.")
-    host: str | None = Field(description="Where the holder of the lease runs; null where the lease is free.")
+    epoch: int = Field(description="Increases each time a writer claims the binding.")
+    host: str | None = Field(description="The host of the lease holder; null if the lease is free.")
     taken_at: datetime | None
-    lease_expires_in: float | None = Field(description="Seconds; negative once it has run out, null where it is free.")
+    lease_expires_in: float | None = Field(description="Seconds; negative if expired, null if the lease is free.")
     live: bool = Field(description="Whether a process holds the lease now.")
+
+
+class WriterProcess(View):
+    """The process that claimed a binding, according to its ``writer.opened`` event."""
+
+    binding_id: int
+    epoch: int
+    position: Position
+    opened_at: datetime
+    host: str
+    process_id: str
 
 
 class BindingHead(View):
@@ -76,7 +87,7 @@ class BindingView(BindingHead):
 
 
 class OperationView(View):
-    """One operation of a plan, and what became of it over all its attempts."""
+    """An operation and its outcome over all attempts."""
 
     ordinal: int
     operation_id: str
@@ -89,18 +100,16 @@ class OperationView(View):
 
 
 class OperationDetail(OperationView):
-    """One operation with what it sends and what stood there before, as the plan observed it."""
+    """An operation with its payload and the previous values that the plan observed."""
 
     destination_id: str | None
     payload: dict[str, Any] | None
-    observed: dict[str, Any] = Field(
-        description="The fields that differed, as they were; empty where nothing is known."
-    )
-    line: str = Field(description="The plan's own line, exactly as stored, with its newline.")
+    observed: dict[str, Any] = Field(description="The previous values of the changed fields, if known.")
+    line: str = Field(description="The plan line exactly as stored, including its newline.")
 
 
 class EventView(View):
-    """One event as stored. ``body`` is the recorded text itself, byte for byte."""
+    """A stored event. `body` is reproduced byte for byte."""
 
     position: Position
     event_id: str
@@ -117,22 +126,22 @@ class EventView(View):
     body: dict[str, Any]
 
 
-class OrderView(View):
-    """One order for the writer of a binding."""
+class CommandView(View):
+    """A command in the inbox of a binding."""
 
     inbox_id: int
     command_id: str
     kind: Literal["commit", "resume", "stop"]
     run_id: str
     state: Literal["open", "done", "refused"]
-    position: Position = Field(description="The head when it came; for a commit its own event.")
+    position: Position = Field(description="The head position on arrival, or the position of a commit's event.")
     received_at: datetime
     closed_at: datetime | None
     body: dict[str, Any]
 
 
 class RefusedMessageView(View):
-    """A message that could not become an order. Its bytes are not kept."""
+    """A Kafka message that was refused. Only a digest of its content is stored."""
 
     topic: str
     partition: int
@@ -143,25 +152,25 @@ class RefusedMessageView(View):
 
 
 class WorkerView(View):
-    """A process that serves bindings, as it said last."""
+    """A worker process, as of its last heartbeat."""
 
     worker_id: str
     host: str
     serves: list[str]
-    held: int = Field(description="How many bindings it writes to.")
-    expires_in: float = Field(description="Seconds after which it is forgotten unless it says so again.")
+    held: int = Field(description="The number of leases it holds.")
+    expires_in: float = Field(description="Seconds until its heartbeat expires.")
 
 
 class Receipt(View):
-    """An order that is durable, or on its way to be."""
+    """The acknowledgement of a command."""
 
     run_id: str
     commit_id: str | None
     plan_checksum: str | None
     binding: DestinationBinding
     binding_id: int | None
-    command_id: str | None = Field(description="null where it was published to Kafka and no intake has taken it yet.")
-    first: bool | None = Field(description="false where it had come before; nothing changed then.")
+    command_id: str | None = Field(description="null if the command was published to Kafka and is not stored yet.")
+    first: bool | None = Field(description="false if the command is a duplicate and had no effect.")
     position: int | None
-    message: str | None = Field(description="topic/partition/offset, where it was published.")
+    message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
     served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")

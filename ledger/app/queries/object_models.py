@@ -1,4 +1,4 @@
-"""What the API answers about single objects. Times are UTC by the database's clock, positions count from 1."""
+"""Read models for object search, history and blame."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from ledger.audit.history.objects import Result
 
 
 class ObjectView(View):
-    """An object that the ledger knows, and what was last attempted on it."""
+    """An object and the latest attempt to write it."""
 
     binding_id: int
-    object_key: Sha256 = Field(description="Names kind and identity in addresses.")
+    object_key: Sha256 = Field(description="Identifies the object in URLs.")
     kind: str
     identity: dict[str, Any]
     outcome: Result
@@ -24,15 +24,15 @@ class ObjectView(View):
 
 
 class ResumptionView(View):
-    """On whose word a run went on."""
+    """The command that resumed a run."""
 
     position: Position
     by: str | None
     reason: str | None
 
 
-class AssertedView(View):
-    """Which event it is, and on whose word it was sent."""
+class OutcomeView(View):
+    """An outcome event and the commit that led to it."""
 
     position: Position
     recorded_at: str
@@ -48,23 +48,21 @@ class AssertedView(View):
     source: str | None
     actor: str | None
     reason: str | None
-    committed_at: str | None = Field(description="By the committer's clock.")
-    node_id: str | None = Field(description="The object's id at the destination, as it answered.")
+    committed_at: str | None = Field(description="According to the committer's clock.")
+    node_id: str | None = Field(description="The object ID that the destination returned.")
     error: str | None
     message: str | None
 
 
-class AssertionView(AssertedView):
-    """One outcome of one operation on an object, with all it asserted."""
+class HistoryEntryView(OutcomeView):
+    """An outcome event with the values that the operation set."""
 
-    resumed: ResumptionView | None = Field(description="The order after which this attempt ran.")
-    fields: dict[str, dict[str, Any]] = Field(
-        description="Each field with `value`, and with `before` where the plan says what stood there."
-    )
+    resumed: ResumptionView | None = Field(description="The resume command that preceded this attempt.")
+    fields: dict[str, dict[str, Any]] = Field(description="The `value` of each field and, if known, `before`.")
 
 
 class ObjectHistoryView(View):
-    """Some of the assertions of one object, newest first."""
+    """One page of an object's history, newest first."""
 
     binding_id: int
     url: str
@@ -72,32 +70,32 @@ class ObjectHistoryView(View):
     object_key: Sha256
     kind: str
     identity: dict[str, Any]
-    items: list[AssertionView]
+    items: list[HistoryEntryView]
     next: str | None = Field(description="Pass it as `cursor`; null at the end.")
 
 
-class EarlierView(AssertedView):
-    """A value that an attribute was given, and by what."""
+class ValueView(OutcomeView):
+    """A value of an attribute and the operation that set it."""
 
     value: Any
 
 
-class DoubtView(EarlierView):
-    """A value that may have been written: the answer was lost."""
+class UncertainValueView(ValueView):
+    """A value that may have been written, because the response was lost."""
 
-    before: Any = Field(default=None, description="What the plan had seen there; left out where it says nothing.")
+    before: Any = Field(default=None, description="The previous value that the plan observed; omitted if unknown.")
     resumed: ResumptionView | None
 
 
 class AttributeView(View):
-    """One attribute: the last value that was certainly written and what it is from, and what is in doubt since.
+    """The last confirmed value of an attribute, its origin, and any later unconfirmed values.
 
-    Where nothing was certainly written, ``outcome`` is ``unknown`` and everything about the event is left out.
+    If no write is confirmed, `outcome` is `unknown` and the event fields are omitted.
     """
 
     name: str
     value: Any
-    before: Any = Field(default=None, description="What the plan had seen there; left out where it says nothing.")
+    before: Any = Field(default=None, description="The previous value that the plan observed; omitted if unknown.")
     outcome: Result
     position: Position | None = None
     recorded_at: str | None = None
@@ -117,14 +115,14 @@ class AttributeView(View):
     error: str | None = None
     message: str | None = None
     resumed: ResumptionView | None = None
-    earlier: list[EarlierView] = Field(description="Newest first; the history has them all.")
+    earlier: list[ValueView] = Field(description="The most recent previous values, newest first.")
     earlier_total: int
-    in_doubt: list[DoubtView] = Field(description="Attempts since then whose answer was lost, newest first.")
+    in_doubt: list[UncertainValueView] = Field(description="Later attempts with an unknown outcome, newest first.")
     in_doubt_total: int
 
 
 class BlameView(View):
-    """Who is behind each value of one object."""
+    """The origin of each value of an object."""
 
     binding_id: int
     url: str
@@ -134,5 +132,5 @@ class BlameView(View):
     identity: dict[str, Any]
     node_id: str | None
     attributes: list[AttributeView]
-    deletes_recorded: list[AssertedView] = Field(description="Deletes that were recorded and not executed.")
+    deletes_recorded: list[OutcomeView] = Field(description="Deletes that were recorded and not executed.")
     deletes_recorded_total: int

@@ -1,4 +1,4 @@
-"""What can be read of single objects: which are known, what was ever asserted of one, who is behind its values."""
+"""Object search, history and blame."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from datetime import UTC
 from typing import Any
 
 from ledger.app.queries import object_models as models
-from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.app.queries.errors import NotFoundError, build_not_found_error
 from ledger.app.queries.reader import LedgerReader
 from ledger.audit.history.lookup import find_partial_matches
@@ -18,15 +18,15 @@ from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import object_key
 from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
 
-MOST = 20
-"""Earlier assertions, doubts and recorded deletes that a blame names of each attribute."""
+MAX_ITEMS = 20
+"""Maximum number of search candidates, and of entries in each list of a blame."""
 
-RECENT = 200
-"""Events at the end of a log among which objects that were lately written are looked for."""
+RECENT_EVENTS = 200
+"""Number of events at the end of a log that are searched for recent objects."""
 
 
 class ObjectReader:
-    """Reads objects for any number of requests at once. Every method may raise ``StoreError``."""
+    """Reads objects. Safe for concurrent use; every method may raise ``StoreError``."""
 
     def __init__(self, reader: LedgerReader) -> None:
         self._reader = reader
@@ -35,87 +35,86 @@ class ObjectReader:
     async def find(
         self, kind: str, identities: Sequence[Mapping[str, Any]], binding_id: int | None = None
     ) -> list[models.ObjectView]:
-        """The object of this kind and identity on every binding that knows it; else those that may be meant.
+        """Return the object on every binding that knows it, or partial matches if there is no exact one.
 
         Args:
-            kind: its kind.
-            identities: ways to read its identity; the first one under which it is known counts.
-            binding_id: on this binding alone.
+            kind: The object's kind.
+            identities: Alternative interpretations of its identity. The first one that matches is used.
+            binding_id: Search only this binding.
 
         Raises:
-            UnserializablePayloadValueError: an identity that no plan can have.
-            NotFoundError: there is no such binding.
+            UnserializablePayloadValueError: An identity cannot be encoded.
+            NotFoundError: The binding does not exist.
         """
-        rows = await self._rows(binding_id)
+        rows = await self._select_bindings(binding_id)
         for key in [object_key(kind, identity) for identity in identities]:
-            if known := await self._known(rows, key):
-                return known
+            if match := await self._find_by_key(rows, key):
+                return match
         for identity in identities:
-            if meant := await find_partial_matches(self._ledger, rows, kind, identity):
-                keys = [object_key(kind, named) for named in meant[:MOST]]
-                return [known for key in keys for known in await self._known(rows, key)]
+            if candidates := await find_partial_matches(self._ledger, rows, kind, identity):
+                keys = [object_key(kind, candidate) for candidate in candidates[:MAX_ITEMS]]
+                return [match for key in keys for match in await self._find_by_key(rows, key)]
         return []
 
-    async def _known(self, rows: Sequence[BindingRow], key: bytes) -> list[models.ObjectView]:
-        found = [(row, await self._ledger.list_object_outcomes(row.id, key, limit=1)) for row in rows]
-        return [_object(row, outcomes[0], key) for row, outcomes in found if outcomes]
+    async def _find_by_key(self, rows: Sequence[BindingRow], key: bytes) -> list[models.ObjectView]:
+        latest = [(row, await self._ledger.list_object_outcomes(row.id, key, limit=1)) for row in rows]
+        return [_build_object_view(row, outcomes[0], key) for row, outcomes in latest if outcomes]
 
-    async def recent(self, binding_id: int, *, limit: int) -> list[models.ObjectView]:
-        """Objects on which something was attempted lately, each once, the last one first.
+    async def list_recent(self, binding_id: int, *, limit: int) -> list[models.ObjectView]:
+        """Return the most recently attempted objects of a binding, newest first."""
+        row = await self._reader.get_binding_row(binding_id)
+        objects: dict[bytes, models.ObjectView] = {}
+        for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT_EVENTS):
+            if len(objects) < limit and outcome.object_key not in objects:
+                objects[outcome.object_key] = _build_object_view(row, outcome, outcome.object_key)
+        return list(objects.values())
 
-        Raises:
-            NotFoundError: there is no such binding.
-        """
-        row = await self._reader.binding_row(binding_id)
-        found: dict[bytes, models.ObjectView] = {}
-        for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT):
-            if len(found) < limit and outcome.object_key not in found:
-                found[outcome.object_key] = _object(row, outcome, outcome.object_key)
-        return list(found.values())
-
-    async def history(self, binding_id: int, key: str, *, cursor: str | None, limit: int) -> models.ObjectHistoryView:
-        """Assertions of an object, newest first.
+    async def get_history(
+        self, binding_id: int, key: str, *, cursor: str | None, limit: int
+    ) -> models.ObjectHistoryView:
+        """Return one page of an object's history, newest first.
 
         Raises:
-            InvalidCursorError, NotFoundError: the cursor; no such binding, or nothing was ever attempted on it there.
+            InvalidCursorError: The cursor is invalid.
+            NotFoundError: The binding or the object is not in the ledger.
         """
-        row = await self._reader.binding_row(binding_id)
+        row = await self._reader.get_binding_row(binding_id)
         scope = ["history", binding_id, key]
-        before = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        found = await load_history_page(self._ledger, row, bytes.fromhex(key), before=before, limit=limit + 1)
-        if found is None and before is None:
-            raise _unknown_object(row, key)
-        told = [] if found is None else found.to_dict()["assertions"][::-1]
-        shown = told[:limit]
+        before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+        history = await load_history_page(self._ledger, row, bytes.fromhex(key), before=before, limit=limit + 1)
+        if history is None and before is None:
+            raise _build_missing_object_error(row, key)
+        entries = [] if history is None else history.to_dict()["assertions"][::-1]
+        items = entries[:limit]
         return models.ObjectHistoryView.model_validate(
             {
                 **(
-                    found.describe_object()
-                    if found
+                    history.describe_object()
+                    if history
                     else {"url": row.url, "branch": row.branch, "kind": "", "identity": {}}
                 ),
                 "binding_id": binding_id,
                 "object_key": key,
-                "items": shown,
-                "next": new_cursor(scope, (shown[-1]["position"],)) if len(told) > limit else None,
+                "items": items,
+                "next": encode_cursor(scope, (items[-1]["position"],)) if len(entries) > limit else None,
             }
         )
 
-    async def blame(self, binding_id: int, key: str) -> models.BlameView:
-        """Who is behind each value of an object; raises :class:`NotFoundError` as :meth:`history`."""
-        row = await self._reader.binding_row(binding_id)
-        document = await load_blame_summary(self._ledger, row, bytes.fromhex(key), limit=MOST)
+    async def get_blame(self, binding_id: int, key: str) -> models.BlameView:
+        """Return the origin of each value of an object, or raise ``NotFoundError``."""
+        row = await self._reader.get_binding_row(binding_id)
+        document = await load_blame_summary(self._ledger, row, bytes.fromhex(key), limit=MAX_ITEMS)
         if document is None:
-            raise _unknown_object(row, key)
+            raise _build_missing_object_error(row, key)
         return models.BlameView.model_validate({**document, "binding_id": binding_id, "object_key": key})
 
-    async def _rows(self, binding_id: int | None) -> list[BindingRow]:
+    async def _select_bindings(self, binding_id: int | None) -> list[BindingRow]:
         if binding_id is not None:
-            return [await self._reader.binding_row(binding_id)]
+            return [await self._reader.get_binding_row(binding_id)]
         return await self._ledger.list_bindings()
 
 
-def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes) -> models.ObjectView:
+def _build_object_view(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes) -> models.ObjectView:
     record = try_parse_object(outcome.line) or {}
     identity = record.get("identity")
     return models.ObjectView(
@@ -130,8 +129,8 @@ def _object(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes)
     )
 
 
-def _unknown_object(row: BindingRow, key: str) -> NotFoundError:
+def _build_missing_object_error(row: BindingRow, key: str) -> NotFoundError:
     return build_not_found_error(
-        f"the object {key[:12]}… on binding {row.id}",
+        f"object {key[:12]}… on binding {row.id}",
         "look it up by kind and identity: GET /api/v1/objects?kind=KIND&identity={...}",
     )

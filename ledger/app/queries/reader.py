@@ -1,279 +1,303 @@
-"""What can be read of the ledger, page by page; the HTTP routes answer with it, and so can pages for people.
+"""Paginated queries for the HTTP API and the dashboard.
 
-Lists go on behind a key. A filter that no index has is applied to at most :data:`SCAN` rows for one page, so a page may
-be short, and its cursor goes on where the looking ended.
+Lists use keyset pagination. A filter without an index examines at most ``SCAN`` rows per page, so a page may be short
+and its cursor continues where the scan ended.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import astuple
 from datetime import datetime
 from typing import Any, TypeVar
 
 from ledger.app.queries import models, run_models, views
-from ledger.app.queries.cursors import new_cursor, read_cursor
+from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.app.queries.errors import build_not_found_error
 from ledger.app.queries.filters import OperationFilter, RunFilter
 from ledger.app.queries.follower import ProjectionFollower
-from ledger.app.queries.runs import add_operation_ids, list_attempted_operations, load_run_detail, load_run_views
+from ledger.app.queries.runs import (
+    add_operation_ids,
+    get_status,
+    list_attempted_operations,
+    load_run_detail,
+    load_run_views,
+)
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.model.records import try_parse_object
-from ledger.events.catalog import StoredEvent
+from ledger.events.catalog import BODIES, StoredEvent
+from ledger.metrics.ledger_state import LedgerStateMetrics
 from ledger.plan.format.asserted import observed_values
-from ledger.projections.run_lines import RunLine
 from ledger.store.ledger import ApiLedger
 from ledger.store.projections import ProjectionStore
-from ledger.store.queries.pages import CommittedRun, OperationRow, PageKey
+from ledger.store.queries.pages import CommittedRun, PageKey
 from ledger.store.queries.records import BindingRow
+from ledger.store.queries.timeline import UNINDEXED_KINDS
 
 SCAN = 1000
-"""Rows that a filter looks at for one page."""
 
-_RUNS_URL = "list the runs: GET /api/v1/runs"
-_BINDINGS_URL = "list the bindings: GET /api/v1/bindings"
+SEARCHABLE_KINDS = tuple(kind for kind in BODIES if kind not in UNINDEXED_KINDS)
+"""The event kinds that have an index."""
+
 T = TypeVar("T")
 
 
 class LedgerReader:
-    """Reads for any number of requests at once. Every method may raise ``StoreError``."""
+    """Reads the ledger with the reader role. Safe for concurrent use.
+
+    Methods raise ``NotFoundError`` for an unknown binding, run, operation or event, ``InvalidCursorError`` for a bad
+    cursor, and ``StoreError`` if the database fails.
+    """
 
     def __init__(self, ledger: ApiLedger, projections: ProjectionStore, follower: ProjectionFollower) -> None:
-        """``ledger`` and ``projections`` need the reader's rights, ``follower`` brings the projections up to date."""
         self.ledger = ledger
+        self.follower = follower
         self._projections = projections
-        self._follower = follower
 
-    async def _fresh(self) -> None:
-        """Wait a moment for the projections, where they are behind; an answer says how far they are."""
-        if await self.ledger.projections_are_behind():
-            await self._follower.caught_up()
+    async def check_connection(self) -> None:
+        """Raise ``StoreError`` if the ledger cannot be read."""
+        await self.ledger.projections_are_behind()
 
-    async def bindings(self, *, after: int = 0, limit: int | None = None) -> list[models.BindingView]:
-        """Destinations, oldest first.
+    async def refresh_metrics(self, metrics: LedgerStateMetrics) -> None:
+        """Update the gauges that describe the ledger."""
+        await metrics.refresh(self.ledger)
 
-        Args:
-            after: those behind this one.
-            limit: how many at most; None is all.
-        """
-        await self._fresh()
-        rows = [row for row in await self.ledger.list_bindings() if row.id > after][:limit]
-        return await self._bindings(rows)
+    async def list_heads(self) -> list[models.BindingHead]:
+        """Return all bindings, oldest first, without reading the projections."""
+        return [views.build_binding_head(row) for row in await self.ledger.list_bindings()]
 
-    async def binding(self, binding_id: int) -> models.BindingView:
-        """One destination.
+    async def get_head(self, binding_id: int) -> models.BindingHead:
+        """Return one binding without reading the projections."""
+        return views.build_binding_head(await self.get_binding_row(binding_id))
 
-        Raises:
-            NotFoundError: there is none with this id.
-        """
-        await self._fresh()
-        [found] = await self._bindings([await self.binding_row(binding_id)])
-        return found
+    async def get_head_positions(self, binding_ids: Sequence[int]) -> dict[int, int]:
+        """Return the position of each binding's last event."""
+        return await self.ledger.get_head_positions(binding_ids)
 
-    async def binding_row(self, binding_id: int) -> BindingRow:
-        """A binding as the store has it; raises as :meth:`binding`."""
+    async def list_bindings(self, *, after: int = 0, limit: int | None = None) -> list[models.BindingView]:
+        """Return the bindings whose ID is greater than ``after``, oldest first."""
+        await self._wait_for_projections()
+        return await self._load_bindings([row for row in await self.ledger.list_bindings() if row.id > after][:limit])
+
+    async def get_binding(self, binding_id: int) -> models.BindingView:
+        """Return one binding."""
+        await self._wait_for_projections()
+        return (await self._load_bindings([await self.get_binding_row(binding_id)]))[0]
+
+    async def get_binding_row(self, binding_id: int) -> BindingRow:
+        """Return the stored row of a binding, for use within the application layer."""
         row = await self.ledger.get_binding_by_id(binding_id)
-        if row is not None:
-            return row
-        raise build_not_found_error(f"the binding {binding_id}", _BINDINGS_URL)
+        if row is None:
+            raise build_not_found_error(f"binding {binding_id}", "list the bindings with GET /api/v1/bindings")
+        return row
 
-    async def _bindings(self, rows: Sequence[BindingRow]) -> list[models.BindingView]:
-        projected, waiting = await self.ledger.get_projected_positions(), await self.ledger.get_command_backlogs()
-        statuses = await self._projections.get_binding_statuses([row.id for row in rows])
-        return [
-            views.binding_view(row, statuses.get(row.id), projected.get(row.id, 0), waiting.get(row.id)) for row in rows
-        ]
-
-    async def runs(self, wanted: RunFilter, *, cursor: str | None, limit: int) -> models.Page[run_models.RunView]:
-        """Runs of all bindings or of one, newest first.
-
-        Raises:
-            InvalidCursorError, NotFoundError: the cursor; the binding.
-        """
-        await self._fresh()
-        scope = ["runs", wanted.binding_id, wanted.source, wanted.state, wanted.since, wanted.until, wanted.text]
-        scan = limit + 1 if wanted.takes_all else max(SCAN, limit + 1)
-        if wanted.binding_id is not None:
-            await self.binding_row(wanted.binding_id)
-        if wanted.binding_id is None or wanted.by_time:
-            place: PageKey | None = None if wanted.until is None else (wanted.until, 0, 0)
+    async def list_runs(self, filters: RunFilter, *, cursor: str | None, limit: int) -> models.Page[run_models.RunView]:
+        """Return a page of runs, newest first."""
+        await self._wait_for_projections()
+        scope = ["runs", filters.binding_id, filters.source, filters.state, filters.since, filters.until, filters.text]
+        scan = limit + 1 if filters.matches_all else max(SCAN, limit + 1)
+        if filters.binding_id is not None:
+            await self.get_binding_row(filters.binding_id)
+        if filters.binding_id is None or filters.uses_time_index:
+            key: PageKey | None = None if filters.until is None else (filters.until, 0, 0)
             if cursor is not None:
-                place = read_cursor(cursor, scope, (datetime, int, int))
-            rows = await self.ledger.list_runs(before=place, limit=scan)
+                key = decode_cursor(cursor, scope, (datetime, int, int))
+            rows = await self.ledger.list_runs(before=key, limit=scan)
         else:
-            behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-            rows = await self.ledger.list_binding_runs(wanted.binding_id, before=behind, limit=scan)
-        shown = [row for row in rows if wanted.takes(row)][:limit]
-        last = _last_seen(rows, shown, limit, scan)
-        if last is not None and wanted.is_behind(rows[-1]) and not any(map(wanted.takes, _behind(rows, last))):
-            last = None  # what follows is older still
-        return models.Page(
-            items=await load_run_views(self.ledger, shown),
-            next=new_cursor(scope, last.page_key if wanted.by_time else (last.inbox_id,)) if last else None,
-        )
+            before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+            rows = await self.ledger.list_binding_runs(filters.binding_id, before=before, limit=scan)
+        matches = [row for row in rows if filters.matches(row)]
+        last = _find_cursor_row(rows, matches[:limit], limit, scan)
+        items = await load_run_views(self.ledger, matches[:limit])
+        if last is None or (filters.is_too_old(rows[-1]) and len(matches) <= limit):
+            return models.Page(items=items, next=None)
+        next_key = last.page_key if filters.uses_time_index else (last.inbox_id,)
+        return models.Page(items=items, next=encode_cursor(scope, next_key))
 
     async def get_run_detail(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.RunDetail:
         """Return a run without its operation IDs. ``messages`` includes the destination's error message."""
-        await self._fresh()
-        run = await self._committed(binding_id, run_id)
-        return await load_run_detail(self.ledger, await self.binding_row(binding_id), run, messages=messages)
+        await self._wait_for_projections()
+        run = await self._get_committed_run(binding_id, run_id)
+        return await load_run_detail(self.ledger, await self.get_binding_row(binding_id), run, messages=messages)
 
     async def get_run(self, binding_id: int, run_id: str, *, messages: bool = False) -> run_models.Run:
         """Return a complete run. ``messages`` includes the destination's error message."""
         return await add_operation_ids(self.ledger, await self.get_run_detail(binding_id, run_id, messages=messages))
 
-    async def operations(
-        self, binding_id: int, run_id: str, wanted: OperationFilter, *, cursor: str | None, limit: int
-    ) -> models.Page[models.OperationView]:
-        """The operations of a run in stored order, none before a writer has verified its plan.
+    async def get_run_statuses(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], str]:
+        """Return the status for each pair of binding ID and run ID that the projections contain."""
+        await self._wait_for_projections()
+        leased = {row.id for row in await self.ledger.list_bindings() if row.has_live_lease}
+        return {
+            key: get_status(line.state, running=line.is_running, has_writer=key[0] in leased)
+            for key, line in (await self.ledger.get_run_lines(runs)).items()
+        }
 
-        Raises:
-            InvalidCursorError, NotFoundError: the cursor; the run.
-        """
-        await self._fresh()
-        run = await self._committed(binding_id, run_id)
-        scope = ["operations", binding_id, run_id, wanted.outcome, wanted.kind, wanted.had, wanted.but]
-        behind = -1 if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        scan = limit + 1 if wanted.takes_all else max(SCAN, limit + 1)
-        if wanted.had is not None:
-            rows = await list_attempted_operations(self.ledger, run, wanted.had, after=behind, limit=scan)
-        elif wanted.outcome in ("failed", "unknown"):
-            rows = await self._unsettled(run, wanted.outcome, behind)
+    async def list_operations(
+        self, binding_id: int, run_id: str, filters: OperationFilter, *, cursor: str | None, limit: int
+    ) -> models.Page[models.OperationView]:
+        """Return a page of operations in plan order. It is empty until a writer has verified the plan."""
+        await self._wait_for_projections()
+        run = await self._get_committed_run(binding_id, run_id)
+        checksum = run.commit.plan_checksum
+        scope = ["operations", binding_id, run_id, *astuple(filters)]
+        after = -1 if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+        scan = limit + 1 if filters.matches_all else max(SCAN, limit + 1)
+        if filters.attempt_outcome is not None:
+            rows = await list_attempted_operations(self.ledger, run, filters.attempt_outcome, after=after, limit=scan)
+        elif filters.outcome in ("failed", "unknown"):
+            # The projection lists these few operations, so the plan need not be scanned.
+            unsettled = run.row.line.unsettled if run.row.line else ()
+            ordinals = [item.ordinal for item in unsettled if item.outcome == filters.outcome and item.ordinal > after]
+            rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, ordinals)
         else:
-            rows = await self.ledger.list_operations(
-                binding_id, run_id, run.commit.plan_checksum, after=behind, limit=scan
-            )
-        shown = [row for row in rows if wanted.takes(row)][:limit]
-        last = _last_seen(rows, shown, limit, scan)
+            rows = await self.ledger.list_operations(binding_id, run_id, checksum, after=after, limit=scan)
+        matches = [row for row in rows if filters.matches(row)][:limit]
+        last = _find_cursor_row(rows, matches, limit, scan)
         return models.Page(
-            items=[views.operation_view(row) for row in shown],
-            next=new_cursor(scope, (last.ordinal,)) if last else None,
+            items=[views.build_operation_view(row) for row in matches],
+            next=encode_cursor(scope, (last.ordinal,)) if last else None,
         )
 
-    async def operation(self, binding_id: int, run_id: str, ordinal: int) -> models.OperationDetail:
-        """One operation by its place in the plan.
-
-        Raises:
-            NotFoundError: the run, or no stored plan of it has this operation.
-        """
-        await self._fresh()
-        run = await self._committed(binding_id, run_id)
-        checksum = run.commit.plan_checksum
+    async def get_operation(self, binding_id: int, run_id: str, ordinal: int) -> models.OperationDetail:
+        """Return an operation by its index in the plan."""
+        await self._wait_for_projections()
+        checksum = (await self._get_committed_run(binding_id, run_id)).commit.plan_checksum
         rows = await self.ledger.get_operations_at(binding_id, run_id, checksum, [ordinal])
         if not rows:
             raise build_not_found_error(
-                f"the operation {ordinal} of run {run_id}",
-                "list its operations; there are none before a writer has verified the plan",
+                f"operation {ordinal} of run '{run_id}'", "list the operations once a writer has verified the plan"
             )
         coverage = await find_coverage(self.ledger, checksum, try_parse_object(rows[0].line) or {}, ordinal=ordinal)
-        return views.operation_detail(rows[0], observed_values(coverage))
+        return views.build_operation_detail(rows[0], observed_values(coverage))
 
-    async def events(
-        self, binding_id: int, *, cursor: str | None, after: int, limit: int, of: Sequence[str] = ()
+    async def list_events(
+        self,
+        binding_id: int,
+        *,
+        cursor: str | None,
+        after: int,
+        limit: int,
+        run_id: str | None = None,
+        operation_id: str | None = None,
     ) -> tuple[list[StoredEvent], str | None]:
-        """Events by position, and the cursor behind them; ``of``: a run id, or a run id and an operation id.
-
-        Raises:
-            InvalidCursorError, NotFoundError: the cursor; the binding, or the run.
-        """
-        await self.binding_row(binding_id)
-        if of:
-            await self._committed(binding_id, of[0])
-        scope = ["events", binding_id, *of]
-        behind = after if cursor is None else max(after, read_cursor(cursor, scope, (int,))[0])
-        run_id, operation_id = [*of, None, None][:2]
-        found = await self.ledger.list_events(
-            binding_id, after=behind, until=None, limit=limit + 1, run_id=run_id, operation_id=operation_id
+        """Return a page of events, oldest first, and the next cursor. ``operation_id`` requires ``run_id``."""
+        await self.get_binding_row(binding_id)
+        if run_id is not None:
+            await self._get_committed_run(binding_id, run_id)
+        scope = ["events", binding_id, run_id, operation_id]
+        if cursor is not None:
+            after = max(after, decode_cursor(cursor, scope, (int,))[0])
+        events = await self.ledger.list_events(
+            binding_id, after=after, until=None, limit=limit + 1, run_id=run_id, operation_id=operation_id
         )
-        shown = found[:limit]
-        return shown, new_cursor(scope, (shown[-1].position,)) if len(found) > limit else None
+        return events[:limit], encode_cursor(scope, (events[limit - 1].position,)) if len(events) > limit else None
 
-    async def event(self, binding_id: int, position: int) -> StoredEvent:
-        """One event.
+    async def list_event_range(
+        self, binding_id: int, *, after: int, until: int, limit: int, run_id: str | None = None
+    ) -> list[StoredEvent]:
+        """Return the events with ``after < position <= until``. An unknown binding or run has none."""
+        return await self.ledger.list_events(binding_id, after=after, until=until, limit=limit, run_id=run_id)
 
-        Raises:
-            NotFoundError: the binding, or its log has not come to this position.
+    async def list_latest_events(
+        self, binding_id: int, *, until: int, limit: int, kind: str | None = None
+    ) -> tuple[list[StoredEvent], int | None]:
+        """Return a page of events, newest first, and the ``until`` of the next page.
+
+        ``kind`` must be one of ``SEARCHABLE_KINDS``.
         """
-        await self.binding_row(binding_id)
-        found = await self.ledger.list_events(binding_id, after=position - 1, until=position, limit=1)
-        if not found:
+        if kind is not None:
+            events = await self.ledger.list_events_by_kind(binding_id, kind, before=until + 1, limit=limit + 1)
+            return events[:limit], events[limit].position if len(events) > limit else None
+        after = max(0, until - limit)
+        events = await self.list_event_range(binding_id, after=after, until=until, limit=limit)
+        return events[::-1], after or None
+
+    async def get_event(self, binding_id: int, position: int) -> StoredEvent:
+        """Return the event at a position."""
+        row = await self.get_binding_row(binding_id)
+        events = await self.list_event_range(binding_id, after=position - 1, until=position, limit=1)
+        if not events:
             raise build_not_found_error(
-                f"the event {position} of binding {binding_id}", "read the binding for its head"
+                f"event {position} of binding {binding_id}", f"check the position; the log ends at {row.head_position}"
             )
-        return found[0]
+        return events[0]
 
-    async def orders(self, binding_id: int, *, cursor: str | None, limit: int) -> models.Page[models.OrderView]:
-        """The inbox of a binding, newest first; raises as :meth:`events`."""
-        await self.binding_row(binding_id)
-        scope = ["orders", binding_id]
-        behind = None if cursor is None else read_cursor(cursor, scope, (int,))[0]
-        rows = await self.ledger.list_commands(binding_id, before=behind, limit=limit + 1)
-        last = _last_seen(rows, rows[:limit], limit, limit + 1)
+    async def list_commands(
+        self, binding_id: int, *, cursor: str | None, limit: int
+    ) -> models.Page[models.CommandView]:
+        """Return a page of a binding's inbox, newest first."""
+        await self.get_binding_row(binding_id)
+        scope = ["commands", binding_id]
+        before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
+        rows = await self.ledger.list_commands(binding_id, before=before, limit=limit + 1)
         return models.Page(
-            items=[views.order_view(row) for row in rows[:limit]],
-            next=new_cursor(scope, (last.command.inbox_id,)) if last else None,
+            items=[views.build_command_view(row) for row in rows[:limit]],
+            next=encode_cursor(scope, (rows[limit - 1].command.inbox_id,)) if len(rows) > limit else None,
         )
 
-    async def run_lines(self, runs: Collection[tuple[int, str]]) -> dict[tuple[int, str], RunLine]:
-        """What is known of each of these runs, by binding and run id; one that the projection has not is left out."""
-        await self._fresh()
-        return await self.ledger.get_run_lines(runs)
+    async def list_run_commands(self, binding_id: int, run_id: str, *, limit: int) -> list[models.CommandView]:
+        """Return the latest commands of a run, newest first."""
+        rows = await self.ledger.list_run_commands(binding_id, run_id, limit=limit)
+        return [views.build_command_view(row) for row in rows]
 
-    async def orders_of_run(self, binding_id: int, run_id: str, *, limit: int) -> list[models.OrderView]:
-        """The newest orders for a run: its commit, resumptions and stops."""
-        return [views.order_view(row) for row in await self.ledger.list_run_commands(binding_id, run_id, limit=limit)]
-
-    async def refused_messages(self, *, cursor: str | None, limit: int) -> models.Page[models.RefusedMessageView]:
-        """Messages that could not become an order, newest first; raises InvalidCursorError."""
+    async def list_refused_messages(self, *, cursor: str | None, limit: int) -> models.Page[models.RefusedMessageView]:
+        """Return a page of refused Kafka messages, newest first."""
         scope = ["refused-messages"]
-        place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, str, int, int))
-        rows = await self.ledger.list_refused_messages(before=place, limit=limit + 1)
-        last = _last_seen(rows, rows[:limit], limit, limit + 1)
+        key: Any = None if cursor is None else decode_cursor(cursor, scope, (datetime, str, int, int))
+        rows = await self.ledger.list_refused_messages(before=key, limit=limit + 1)
         return models.Page(
-            items=[views.refused_message_view(row) for row in rows[:limit]],
-            next=new_cursor(scope, last.page_key) if last else None,
+            items=[views.build_refused_message_view(row) for row in rows[:limit]],
+            next=encode_cursor(scope, rows[limit - 1].page_key) if len(rows) > limit else None,
         )
 
-    async def plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[run_models.PlanRefusalView]:
-        """Every refusal of a plan in the logs of all bindings, newest first; raises InvalidCursorError."""
-        await self._fresh()
+    async def list_plan_refusals(self, *, cursor: str | None, limit: int) -> models.Page[run_models.PlanRefusalView]:
+        """Return a page of the ``plan.refused`` events of all bindings, newest first."""
+        await self._wait_for_projections()
         scope = ["plan-refusals"]
-        place: Any = None if cursor is None else read_cursor(cursor, scope, (datetime, int, int))
-        marks = await self.ledger.list_refusals(before=place, limit=limit + 1)
-        last = _last_seen(marks, marks[:limit], limit, limit + 1)
-        committed = [await self.ledger.get_committed_run(mark.binding_id, mark.run_id) for mark in marks[:limit]]
+        key: Any = None if cursor is None else decode_cursor(cursor, scope, (datetime, int, int))
+        events = await self.ledger.list_refusals(before=key, limit=limit + 1)
+        page = events[:limit]
+        committed = [await self.ledger.get_committed_run(event.binding_id, event.run_id) for event in page]
         run_views = await load_run_views(self.ledger, [run.row for run in committed if run])
         runs = {(run.binding_id, run.run_id): run for run in run_views}
         return models.Page(
-            items=[views.plan_refusal_view(mark, runs.get((mark.binding_id, mark.run_id))) for mark in marks[:limit]],
-            next=new_cursor(scope, last.page_key) if last else None,
+            items=[views.build_plan_refusal_view(event, runs.get((event.binding_id, event.run_id))) for event in page],
+            next=encode_cursor(scope, page[-1].page_key) if len(events) > limit else None,
         )
 
-    async def workers(self) -> list[models.WorkerView]:
-        """Processes that said lately that they serve bindings."""
-        return [views.worker_view(row) for row in await self.ledger.list_live_workers()]
+    async def list_workers(self) -> list[models.WorkerView]:
+        """Return the workers that have sent a heartbeat recently."""
+        return [models.WorkerView.model_validate(row) for row in await self.ledger.list_live_workers()]
 
-    async def _committed(self, binding_id: int, run_id: str) -> CommittedRun:
+    async def list_writers(self, epochs: Collection[tuple[int, int]]) -> list[models.WriterProcess]:
+        """Return the process for each pair of binding ID and epoch, highest epoch first."""
+        writers = [views.build_writer_process(event) for event in await self.ledger.list_writer_openings(list(epochs))]
+        return sorted(writers, key=lambda writer: writer.epoch, reverse=True)
+
+    async def _wait_for_projections(self) -> None:
+        if await self.ledger.projections_are_behind():
+            await self.follower.wait_until_current()
+
+    async def _load_bindings(self, rows: Sequence[BindingRow]) -> list[models.BindingView]:
+        projected, backlogs = await self.ledger.get_projected_positions(), await self.ledger.get_command_backlogs()
+        statuses = await self._projections.get_binding_statuses([row.id for row in rows])
+        return [
+            views.build_binding_view(row, statuses.get(row.id), projected.get(row.id, 0), backlogs.get(row.id))
+            for row in rows
+        ]
+
+    async def _get_committed_run(self, binding_id: int, run_id: str) -> CommittedRun:
         run = await self.ledger.get_committed_run(binding_id, run_id)
         if run is None:
-            raise build_not_found_error(f"the run {run_id} of binding {binding_id}", _RUNS_URL)
+            raise build_not_found_error(
+                f"run '{run_id}' on binding {binding_id}", "list the runs with GET /api/v1/runs"
+            )
         return run
 
-    async def _unsettled(self, run: CommittedRun, outcome: str, behind: int) -> list[OperationRow]:
-        """They are few and named, so the plan is not searched for them."""
-        row = run.row
-        named = row.line.unsettled if row.line else ()
-        ordinals = [item.ordinal for item in named if item.outcome == outcome and item.ordinal > behind]
-        return await self.ledger.get_operations_at(row.binding_id, row.run_id, run.commit.plan_checksum, ordinals)
 
-
-def _behind(rows: Sequence[T], row: T) -> Sequence[T]:
-    """What of a page stands behind one of its rows."""
-    return rows[rows.index(row) + 1 :]
-
-
-def _last_seen(rows: Sequence[T], shown: Sequence[T], limit: int, scan: int) -> T | None:
-    """The row behind which a list goes on, or None at its end: the last one shown where more may follow on this page,
-    else the last one that was looked at."""
-    if len(shown) == limit and shown and shown[-1] is not rows[-1]:
-        return shown[-1]
-    return rows[-1] if len(rows) >= scan else None
+def _find_cursor_row(scanned: Sequence[T], page: Sequence[T], limit: int, scan: int) -> T | None:
+    """Return the row after which a filtered list continues, or None at its end."""
+    if len(page) == limit and page and page[-1] is not scanned[-1]:
+        return page[-1]
+    return scanned[-1] if len(scanned) >= scan else None

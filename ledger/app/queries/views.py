@@ -1,4 +1,4 @@
-"""From what the store hands out to what the API answers with; pure."""
+"""Converts store rows to read models."""
 
 from __future__ import annotations
 
@@ -15,12 +15,11 @@ from ledger.projections.binding_status import BindingStatus
 from ledger.store.queries.pages import (
     CommandBacklog,
     CommandRow,
-    LiveWorker,
     OperationRow,
     RefusedMessage,
 )
 from ledger.store.queries.records import BindingRow
-from ledger.store.queries.timeline import RefusalEvent
+from ledger.store.queries.timeline import RefusalEvent, WriterOpenedEvent
 
 
 def build_binding_head(row: BindingRow) -> models.BindingHead:
@@ -44,15 +43,15 @@ def build_binding_head(row: BindingRow) -> models.BindingHead:
     )
 
 
-def binding_view(
-    row: BindingRow, status: BindingStatus | None, projected: int, waiting: CommandBacklog | None
+def build_binding_view(
+    row: BindingRow, status: BindingStatus | None, projected: int, backlog: CommandBacklog | None
 ) -> models.BindingView:
     """Build the full view of a binding."""
     return models.BindingView(
         **dict(build_binding_head(row)),
         projected_position=projected,
-        open_commands=waiting.commands if waiting else 0,
-        oldest_open_command_at=waiting.since if waiting else None,
+        open_commands=backlog.commands if backlog else 0,
+        oldest_open_command_at=backlog.since if backlog else None,
         last_commit=status.last_commit if status else None,
         last_start=status.last_start if status else None,
         last_end=status.last_end if status else None,
@@ -60,33 +59,33 @@ def binding_view(
     )
 
 
-def plan_refusal_view(mark: RefusalEvent, run: run_models.RunView | None) -> run_models.PlanRefusalView:
-    """A refusal with its run."""
+def build_plan_refusal_view(event: RefusalEvent, run: run_models.RunView | None) -> run_models.PlanRefusalView:
+    """Combine a ``plan.refused`` event with its run."""
     return run_models.PlanRefusalView(
-        binding_id=mark.binding_id,
-        run_id=mark.run_id,
-        position=mark.position,
-        recorded_at=mark.recorded_at,
-        body=try_parse_object(mark.body) or {},
+        binding_id=event.binding_id,
+        run_id=event.run_id,
+        position=event.position,
+        recorded_at=event.recorded_at,
+        body=try_parse_object(event.body) or {},
         run=run,
     )
 
 
-def outcome_of(row: OperationRow) -> models.OutcomeName:
-    """The one thing that is true of an operation."""
+def get_outcome(row: OperationRow) -> models.OutcomeName:
+    """Return the outcome of an operation over all attempts."""
     return "not_attempted" if row.state is None else row.state.outcome
 
 
-def operation_view(row: OperationRow) -> models.OperationView:
-    """An operation in a list."""
-    return models.OperationView(**_operation_fields(row, try_parse_object(row.line) or {}))
+def build_operation_view(row: OperationRow) -> models.OperationView:
+    """Build the list entry of an operation."""
+    return models.OperationView(**_get_operation_fields(row, try_parse_object(row.line) or {}))
 
 
-def operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> models.OperationDetail:
-    """An operation, whole."""
+def build_operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> models.OperationDetail:
+    """Build the full view of an operation."""
     record = try_parse_object(row.line) or {}
     return models.OperationDetail(
-        **_operation_fields(row, record),
+        **_get_operation_fields(row, record),
         destination_id=record.get("destination_id"),
         payload=record.get("payload"),
         observed=dict(observed),
@@ -94,7 +93,7 @@ def operation_detail(row: OperationRow, observed: Mapping[str, Any]) -> models.O
     )
 
 
-def _operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[str, Any]:
+def _get_operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "ordinal": row.ordinal,
         "operation_id": row.operation_id,
@@ -102,15 +101,15 @@ def _operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[str,
         "action": record.get("action"),
         "kind": record.get("kind"),
         "identity": record.get("identity") or {},
-        "outcome": outcome_of(row),
+        "outcome": get_outcome(row),
         "attempts": list(row.state.attempts) if row.state else [],
     }
 
 
-def event_json(event: StoredEvent) -> str:
-    """An event as one line of JSON, of the shape of :class:`ledger.app.queries.models.EventView`.
+def serialize_event(event: StoredEvent) -> str:
+    """Return an event as one line of JSON in the shape of ``EventView``.
 
-    The body goes in as the very text that was recorded: parsed and written again, numbers could look otherwise.
+    The body is inserted verbatim, because parsing and serializing it could change the format of numbers.
     """
     head = {
         "position": event.position,
@@ -127,32 +126,32 @@ def event_json(event: StoredEvent) -> str:
         "hash": event.hash.hex(),
     }
     text = json.dumps(head, ensure_ascii=False, separators=(",", ":"))
-    return f'{text[:-1]},"body":{_one_line(event.body.decode())}}}'
+    return f'{text[:-1]},"body":{_remove_line_breaks(event.body.decode())}}}'
 
 
-def _one_line(body: str) -> str:
-    """A body that our program recorded has no line ends outside of its strings; one of a forger may."""
+def _remove_line_breaks(body: str) -> str:
+    """Return the body on one line. Only a body that was tampered with contains line breaks."""
     return body if "\n" not in body and "\r" not in body else json.dumps(json.loads(body), separators=(",", ":"))
 
 
-def order_view(row: CommandRow) -> models.OrderView:
-    """An order."""
-    order = row.command
-    return models.OrderView(
-        inbox_id=order.inbox_id,
-        command_id=str(order.command_id),
-        kind=order.kind,
-        run_id=order.run_id,
-        state=order.state,
-        position=order.position,
-        received_at=order.received_at,
+def build_command_view(row: CommandRow) -> models.CommandView:
+    """Build the view of an inbox row."""
+    command = row.command
+    return models.CommandView(
+        inbox_id=command.inbox_id,
+        command_id=str(command.command_id),
+        kind=command.kind,
+        run_id=command.run_id,
+        state=command.state,
+        position=command.position,
+        received_at=command.received_at,
         closed_at=row.closed_at,
-        body=cast("dict[str, Any]", order.body),
+        body=cast("dict[str, Any]", command.body),
     )
 
 
-def refused_message_view(row: RefusedMessage) -> models.RefusedMessageView:
-    """A refused message."""
+def build_refused_message_view(row: RefusedMessage) -> models.RefusedMessageView:
+    """Build the view of a refused Kafka message."""
     return models.RefusedMessageView(
         topic=row.topic,
         partition=row.partition,
@@ -163,8 +162,14 @@ def refused_message_view(row: RefusedMessage) -> models.RefusedMessageView:
     )
 
 
-def worker_view(row: LiveWorker) -> models.WorkerView:
-    """A worker."""
-    return models.WorkerView(
-        worker_id=row.worker_id, host=row.host, serves=list(row.serves), held=row.held, expires_in=row.expires_in
+def build_writer_process(event: WriterOpenedEvent) -> models.WriterProcess:
+    """Build the view of a ``writer.opened`` event, tolerating a malformed body."""
+    body = try_parse_object(event.body) or {}
+    return models.WriterProcess(
+        binding_id=event.binding_id,
+        epoch=event.epoch,
+        position=event.position,
+        opened_at=event.recorded_at,
+        host=str(body.get("host") or "?"),
+        process_id=str(body.get("process_id") or "?"),
     )

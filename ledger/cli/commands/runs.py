@@ -1,17 +1,18 @@
-"""``runs`` and ``runs show``: state and results of committed plans, from the projection."""
+"""The ``runs`` and ``runs show`` commands."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Sequence
+from typing import Annotated, Any
 
 import typer
 
-from ledger.app.context import describe_ledger, get_dsns, require_ledger
-from ledger.app.lookup import find_run_binding, get_replan_command, parse_run_id
+from ledger.app.application import Application
+from ledger.app.context import describe_ledger
+from ledger.app.lookup import get_replan_command
 from ledger.app.queries.models import BindingHead
-from ledger.app.queries.run_models import Run, RunView
-from ledger.app.runs import load_run, load_runs, update_projections
-from ledger.cli.terminal.invocation import get_settings, run_async
+from ledger.app.queries.run_models import RunView
+from ledger.cli.terminal.invocation import call_app, get_settings
 from ledger.cli.terminal.options import OutputOption, RunArgument
 from ledger.cli.terminal.output import (
     OutputFormat,
@@ -24,9 +25,6 @@ from ledger.cli.terminal.output import (
 )
 from ledger.cli.terminal.runs import format_binding, show_result
 from ledger.core.exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from ledger.settings.installation import Settings
 
 COLUMNS = (
     "run",
@@ -41,8 +39,8 @@ COLUMNS = (
     "waiting",
     "committed_at",
 )
-SPARE = ("committed_at", "skipped", "destination", "planned")
-"""The first one first: a run's id begins with the time at which it was planned, and newer runs stand first."""
+OPTIONAL_COLUMNS = ("committed_at", "skipped", "destination", "planned")
+"""Dropped in this order on a narrow terminal. The time goes first, because run IDs start with a timestamp."""
 
 runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
 
@@ -61,62 +59,43 @@ def list_runs(
     """List runs, newest first."""
     if context.invoked_subcommand is not None:
         return None
-    settings = get_settings(context)
-    require_ledger(settings)
-    rows, bindings = run_async(_overviews(settings))
-    shown = [run.model_dump(mode="json") for run in rows[:limit]]
-    left_out = set() if len(bindings) > 1 else {"destination"}
+    all_runs, bindings = call_app(context, _load_runs_and_bindings)
+    hidden = set() if len(bindings) > 1 else {"destination"}
     if output is OutputFormat.TABLE:
-        stderr.print(describe_ledger(settings), style="dim")
+        stderr.print(describe_ledger(get_settings(context)), style="dim")
         for binding in bindings:
-            stderr.print(
-                format_binding(binding, sum(len(run.open_commands) for run in rows if run.binding_id == binding.id))
-            )
-        shown = [_build_table_row(run) for run in rows[:limit]]
-        if not any(row["waiting"] for row in shown):
-            left_out.add("waiting")
-    columns = [column for column in COLUMNS if column not in left_out]
-    write_rows(shown, form=output, stream="runs", columns=columns, total=len(rows), spare=SPARE)
+            open_commands = sum(len(run.open_commands) for run in all_runs if run.binding_id == binding.id)
+            stderr.print(format_binding(binding, open_commands))
+        rows = [_build_table_row(run) for run in all_runs[:limit]]
+        if not any(row["waiting"] for row in rows):
+            hidden.add("waiting")
+    else:
+        rows = [run.model_dump(mode="json") for run in all_runs[:limit]]
+    columns = [column for column in COLUMNS if column not in hidden]
+    write_rows(rows, form=output, stream="runs", columns=columns, total=len(all_runs), spare=OPTIONAL_COLUMNS)
     if not rows:
-        stderr.print("nothing has been committed to this ledger yet")
+        stderr.print("Nothing has been committed to this ledger yet.")
         print_next("apply-ledger plan --config-file FILE")
     return ExitCode.DONE
 
 
-@runs.command("show", short_help="Show one run: counts, positions, what failed.")
+@runs.command("show", short_help="Show the result of a run.")
 def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Show one run: counts that add up to its plan, positions, what failed, what it overwrote."""
-    settings = get_settings(context)
-    require_ledger(settings)
-    result = run_async(_one(settings, parse_run_id(run)))
+    """Show a run with its outcome counts, timeline, errors and overlaps with other sources."""
+    result = call_app(context, lambda app: app.runs.get(run))
     if output is OutputFormat.JSON:
         write_document(result.model_dump(mode="json"))
     elif output is OutputFormat.NDJSON:
         write_records([result.model_dump(mode="json")], stream="run-summary")
     else:
-        show_result(result, run, table=True, fresh=get_replan_command(settings.cache_dir, run))
+        show_result(result, run, table=True, fresh=get_replan_command(get_settings(context).cache_dir, run))
     return ExitCode.DONE
+
+
+async def _load_runs_and_bindings(app: Application) -> tuple[Sequence[RunView], Sequence[BindingHead]]:
+    return await app.runs.list(), await app.runs.list_bindings()
 
 
 def _build_table_row(run: RunView) -> dict[str, Any]:
     waiting = ", ".join(f"{item.kind} by {item.by}" for item in run.queued_commands if item.kind != "commit")
     return {**dict(run), "state": run.status, "waiting": waiting, "committed_at": format_timestamp(run.committed_at)}
-
-
-async def _overviews(settings: Settings) -> tuple[list[RunView], list[BindingHead]]:
-    from ledger.app.queries.views import build_binding_head
-    from ledger.store.ledger import ApiLedger
-
-    dsns = await get_dsns(settings)
-    await update_projections(dsns)
-    async with await ApiLedger.open(dsns.reader) as ledger:
-        return await load_runs(ledger), [build_binding_head(row) for row in await ledger.list_bindings()]
-
-
-async def _one(settings: Settings, run_id: str) -> Run:
-    from ledger.store.ledger import ApiLedger
-
-    dsns = await get_dsns(settings)
-    async with await ApiLedger.open(dsns.reader) as ledger:
-        row = await find_run_binding(ledger, run_id)
-        return await load_run(dsns, ledger, row.binding, run_id)

@@ -1,4 +1,4 @@
-"""The overview of all destinations, and the page of one."""
+"""The overview and the destination page."""
 
 from __future__ import annotations
 
@@ -12,77 +12,68 @@ from starlette.responses import Response
 
 from ledger.api.http.dependencies import BindingId
 from ledger.app.queries.filters import RunFilter
-from ledger.app.queries.models import BindingView
-from ledger.audit.checkpoints.published import count_uncovered_events, decode_checkpoint
-from ledger.dashboard.rendering.pages import Maker, PageMaker, Query
-from ledger.dashboard.rendering.verdicts import activity, newest, verdict
-from ledger.store.queries.records import BindingRow
+from ledger.app.queries.integrity import get_latest_checkpoints
+from ledger.app.queries.models import BindingHead
+from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
+from ledger.dashboard.rendering.verdicts import build_activity, get_destination_status, get_latest_event
 
 router = APIRouter()
 
-CHARTED = 300
-"""The newest runs that a chart tells of."""
-
-RECENT = 10
-"""Of them, those that are listed."""
-
+CHARTED_RUNS = 300
+LISTED_RUNS = 10
 DESTINATIONS_PER_PAGE = 100
 
 
 class DestinationsQuery(Query):
-    """The destination after which a list continues."""
+    """The binding ID after which a list of destinations continues."""
 
     after: Annotated[int, Field(ge=0, le=2**63 - 1)] = 0
 
 
-def following(rows: Sequence[BindingRow], shown: Sequence[BindingView]) -> int | None:
-    """What the next page of a list of destinations goes on behind; None where these are the last ones."""
-    return shown[-1].id if shown and shown[-1].id < rows[-1].id else None
+def get_next_after(bindings: Sequence[BindingHead], page: Sequence[BindingHead]) -> int | None:
+    """Return the ``after`` parameter of the next page, or None on the last page."""
+    return page[-1].id if page and page[-1].id < bindings[-1].id else None
 
 
 @router.get("/")
-async def overview(request: Request, maker: Maker, query: Annotated[DestinationsQuery, Parameters()]) -> Response:
-    """Every destination: how its last run ended, who writes to it, what waits."""
-    reader = maker.service.reader
-    rows = await reader.ledger.list_bindings()
-    bindings = await reader.bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
-    signed = await reader.ledger.get_last_checkpoints([binding.id for binding in bindings])
-    bodies = {id_: decode_checkpoint(mark).body for id_, mark in signed.items()}
-    return maker.page(
+async def show_overview(
+    request: Request, renderer: Renderer, query: Annotated[DestinationsQuery, Parameters()]
+) -> Response:
+    """Show the status of every destination and the latest runs."""
+    reader = renderer.service.reader
+    page = await reader.list_bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
+    heads = await reader.list_heads()
+    return renderer.render(
         request,
         "overview.html",
         title="Overview",
         current="/",
-        bindings=[(binding, verdict(binding), newest(binding)) for binding in bindings],
-        unsigned={found.id: count_uncovered_events(found.head_position, signed.get(found.id)) for found in bindings},
-        signed=signed,
-        covered={id_: body and body.position for id_, body in bodies.items()},
-        places={row.id: (row.url, row.branch) for row in rows},
-        leases={row.id for row in rows if row.has_live_lease},
-        total=len(rows),
-        following=following(rows, bindings),
-        deep=query.after > 0,
-        **await _runs(maker, None),
+        bindings=[(binding, get_destination_status(binding), get_latest_event(binding)) for binding in page],
+        checkpoints=await get_latest_checkpoints(reader, page),
+        destinations={head.id: head for head in heads},
+        total=len(heads),
+        next_after=get_next_after(heads, page),
+        has_previous=query.after > 0,
+        **await _load_activity(renderer, None),
     )
 
 
 @router.get("/bindings/{binding_id}")
-async def binding(request: Request, maker: Maker, binding_id: BindingId) -> Response:
-    """One destination: the same and more, with its own runs."""
-    found = await maker.service.reader.binding(binding_id)
-    return maker.page(
+async def show_binding(request: Request, renderer: Renderer, binding_id: BindingId) -> Response:
+    """Show one destination and its latest runs."""
+    binding = await renderer.service.reader.get_binding(binding_id)
+    return renderer.render(
         request,
         "binding.html",
-        title=f"{found.branch} at {found.url}",
+        title=f"{binding.branch} at {binding.url}",
         current="/",
-        binding=found,
-        verdict=verdict(found),
-        places={found.id: (found.url, found.branch)},
-        leases={found.id} if found.writer.live else set(),
-        **await _runs(maker, binding_id),
+        binding=binding,
+        state=get_destination_status(binding),
+        **await _load_activity(renderer, binding_id),
     )
 
 
-async def _runs(maker: PageMaker, binding_id: int | None) -> dict[str, Any]:
-    page = await maker.service.reader.runs(RunFilter(binding_id), cursor=None, limit=CHARTED)
-    return {"activity": activity(page.items), "recent": page.items[:RECENT], "all_charted": page.next is None}
+async def _load_activity(renderer: PageRenderer, binding_id: int | None) -> dict[str, Any]:
+    page = await renderer.service.reader.list_runs(RunFilter(binding_id), cursor=None, limit=CHARTED_RUNS)
+    runs = page.items
+    return {"activity": build_activity(runs), "recent": runs[:LISTED_RUNS], "all_charted": page.next is None}

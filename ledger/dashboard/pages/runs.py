@@ -1,273 +1,218 @@
-"""Lists of runs, one run, its operations, and one of them."""
+"""The run list, run, operation list and operation pages."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from fastapi import APIRouter, Request
 from fastapi import Query as Parameters
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
-from ledger.api.http.dependencies import BindingId, Ordinal, RunIdPath
+from ledger.api.http.dependencies import BindingId, CurrentCaller, Ordinal, RunIdPath
 from ledger.api.routes.runs import KindName, SourceName
-from ledger.app.queries.cursors import MAX_LENGTH, in_utc
+from ledger.app.queries.cursors import MAX_LENGTH, to_utc
 from ledger.app.queries.filters import OperationFilter, RunFilter
-from ledger.app.queries.models import OperationView, OutcomeName, Page
+from ledger.app.queries.models import OutcomeName
 from ledger.app.queries.run_models import RunDetail, RunStateName
-from ledger.audit.history.timeline import build_timeline, format_policy
+from ledger.audit.history.timeline import format_policy
 from ledger.audit.model.records import try_parse_object
-from ledger.dashboard.rendering.pages import Maker, PageMaker, Query, may_read_the_record
-from ledger.dashboard.rendering.run_view import (
-    MOST_FINDINGS,
-    Failure,
-    changes,
-    failure_of,
-    is_open,
-    is_ordered,
-    pace_of,
-    parts,
-    refusal_of,
-    waits_for_a_writer,
-    without_advice,
-    writers_of,
-)
+from ledger.dashboard.rendering import run_view
+from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
 from ledger.events.catalog import StoredEvent
 from ledger.plan.format.asserted import asserted_fields
 from ledger.plan.format.canonical import object_key
-from ledger.store.queries.records import BindingRow
 
 router = APIRouter()
 
 RUNS_PER_PAGE = 50
 OPERATIONS_PER_PAGE = 100
-MOST_ORDERS = 20
-MOST_STEPS = 20
+MAX_COMMANDS = 20
+MAX_STEPS = 20
 
-RUN_STATES: tuple[RunStateName, ...] = ("open", "applied", "stopped", "failed", "interrupted", "refused")
-RESUMABLE = frozenset({"stopped", "failed", "interrupted", "refused"})
-"""A refused run too: when what its refusal names is fixed, a resumption checks the same plan again."""
-OutcomeFilter = OutcomeName | Literal["but_skipped", "had_failed", "had_unknown"]
-OUTCOME_FILTERS: tuple[OutcomeFilter, ...] = (
-    *("applied", "skipped", "failed", "unknown", "not_attempted"),
-    *("but_skipped", "had_failed", "had_unknown"),
-)
-"""What is true of an operation now; the last two are of any of its attempts, also of one that was applied later."""
-
+OutcomeFilter = Literal[OutcomeName, "but_skipped", "had_failed", "had_unknown"]
 Cursor = Annotated[str | None, Field(max_length=MAX_LENGTH)]
 
 
-def _with_zone(when: datetime) -> datetime:
-    """A time without a zone is UTC, as the page says beside its field."""
-    return in_utc(when if when.tzinfo is not None else when.replace(tzinfo=UTC))
+def _assume_utc(value: datetime) -> datetime:
+    return to_utc(value if value.tzinfo is not None else value.replace(tzinfo=UTC))
 
 
-Moment = Annotated[datetime, AfterValidator(_with_zone)] | None
+FormTimestamp = Annotated[datetime, AfterValidator(_assume_utc)] | None
 
 
-class RunsQuery(Query):
-    """Filters of the list of runs."""
+class RunQuery(Query):
+    """The kind of command that was just submitted, for the confirmation notice."""
+
+    submitted: Annotated[str | None, Field(max_length=20)] = None
+
+
+class RunsQuery(RunQuery):
+    """Filters of the run list."""
 
     binding: Annotated[int | None, Field(ge=1, le=2**63 - 1)] = None
     state: RunStateName | None = None
     source: SourceName | None = None
-    since: Moment = None
-    until: Moment = None
+    since: FormTimestamp = None
+    until: FormTimestamp = None
     text: Annotated[str | None, Field(max_length=200, pattern=r"^[^\x00]*$")] = None
     cursor: Cursor = None
-    ordered: Annotated[str | None, Field(max_length=20)] = None
-
-
-class RunQuery(Query):
-    """What was just ordered, so that the page can say so."""
-
-    ordered: Annotated[str | None, Field(max_length=20)] = None
 
 
 class OperationsQuery(Query):
-    """Filters of the operations of a run."""
+    """Filters of the operation list."""
 
     outcome: OutcomeFilter | None = None
     kind: KindName | None = None
     cursor: Cursor = None
 
+    def to_filter(self) -> OperationFilter:
+        """Return the equivalent filter of the reader."""
+        match self.outcome:
+            case "had_failed":
+                return OperationFilter(kind=self.kind, attempt_outcome="failed")
+            case "had_unknown":
+                return OperationFilter(kind=self.kind, attempt_outcome="unknown")
+            case "but_skipped":
+                return OperationFilter(kind=self.kind, excluded_outcome="skipped")
+            case outcome:
+                return OperationFilter(outcome, self.kind)
+
 
 @router.get("/runs")
-async def runs(request: Request, maker: Maker, query: Annotated[RunsQuery, Parameters()]) -> Response:
-    """Runs of all destinations or of one, newest first."""
-    reader = maker.service.reader
-    wanted = RunFilter(query.binding, query.source, query.state, query.since, query.until, query.text)
-    page = await reader.runs(wanted, cursor=query.cursor, limit=RUNS_PER_PAGE)
-    bindings = await reader.ledger.list_bindings()
-    filters = query.model_dump(exclude={"cursor", "ordered"})
-    return maker.page(
+async def list_runs(request: Request, renderer: Renderer, query: Annotated[RunsQuery, Parameters()]) -> Response:
+    """Show runs, newest first."""
+    reader = renderer.service.reader
+    run_filter = RunFilter(query.binding, query.source, query.state, query.since, query.until, query.text)
+    filters = query.model_dump(exclude={"cursor", "submitted"})
+    return renderer.render(
         request,
         "runs.html",
         title="Runs",
         current="/runs",
-        page=page,
+        page=await reader.list_runs(run_filter, cursor=query.cursor, limit=RUNS_PER_PAGE),
         query=query,
         filters=filters,
         filtered=any(value is not None for value in filters.values()),
-        places={row.id: (row.url, row.branch) for row in bindings},
-        leases={row.id for row in bindings if row.has_live_lease},
-        states=RUN_STATES,
+        destinations={binding.id: binding for binding in await reader.list_heads()},
+        states=get_args(RunStateName),
     )
 
 
 @router.get("/bindings/{binding_id}/runs/{run_id}")
-async def run(
+async def show_run(
     request: Request,
-    maker: Maker,
+    renderer: Renderer,
+    caller: CurrentCaller,
     binding_id: BindingId,
     run_id: RunIdPath,
     query: Annotated[RunQuery, Parameters()],
 ) -> Response:
-    """One run: what is wrong first, then how far it is, what was ordered, and its operations."""
-    reader = maker.service.reader
-    place = await reader.binding_row(binding_id)
-    found = await reader.get_run_detail(binding_id, run_id)
+    """Show a run with its errors, progress, timeline and operations."""
+    reader = renderer.service.reader
+    binding = await reader.get_head(binding_id)
+    run = await reader.get_run_detail(binding_id, run_id, messages=caller.can_read_events)
+    steps = run.happened[::-1][:MAX_STEPS]
+    latest_events, _ = await reader.list_latest_events(binding_id, until=run.position, limit=1)
+    failed_operation = None
+    if run.unsettled and run.plan_stored:
+        failed_operation = await reader.get_operation(binding_id, run_id, run.unsettled[-1].ordinal)
     partial = request.headers.get("hx-request") == "true"
-    return maker.page(
+    return renderer.render(
         request,
         "run.html",
         fragment="_run_progress.html",
         title=f"Run {run_id}",
         current="/runs",
-        run=found,
-        place=place,
-        failure=await _failure(maker, request, found),
-        operations=None if partial else await _operations(maker, found, OperationsQuery()),
-        query=OperationsQuery(),
-        outcomes=OUTCOME_FILTERS,
-        **await _told(maker, found, place, query.ordered),
+        run=run,
+        binding=binding,
+        failed_operation=failed_operation,
+        needs_new_plan=run_view.needs_new_plan(run),
+        refusal=run_view.parse_refusal(run.ending.body) if run.ending and run.state == "refused" else None,
+        max_findings=run_view.MAX_FINDINGS,
+        parts=run_view.build_progress_bar(run),
+        steps=steps,
+        latest_event_at=latest_events[0].recorded_at if latest_events and run.running else None,
+        writers=await reader.list_writers({(binding_id, step.writer_epoch) for step in steps if step.writer_epoch}),
+        commands=await reader.list_run_commands(binding_id, run_id, limit=MAX_COMMANDS),
+        max_commands=MAX_COMMANDS,
+        policy=format_policy(run.commit.policy.model_dump()),
+        # The parameter may come from an old link, so confirm only a command that is still queued.
+        submitted=next((command.kind for command in run.queued_commands if command.kind == query.submitted), None),
+        **({} if partial else await _load_operations(renderer, run, OperationsQuery())),
     )
 
 
-async def _told(maker: PageMaker, run: RunDetail, place: BindingRow, ordered: str | None) -> dict[str, Any]:
-    """What a page tells of a run besides its operations."""
-    reader = maker.service.reader
-    marks = await reader.ledger.list_lifecycle_events(run.binding_id, run.run_id, limit=MOST_STEPS)
-    epochs = sorted({(run.binding_id, mark.writer_epoch) for mark in marks if mark.writer_epoch is not None})
-    orders = await reader.orders_of_run(run.binding_id, run.run_id, limit=MOST_ORDERS)
-    return {
-        "leases": {place.id} if place.has_live_lease else set(),
-        "in_flight": place.in_flight if place.in_flight and place.in_flight.run_id == run.run_id else None,
-        "newest": await _newest_at(maker, place) if run.running else None,
-        # An order to go on with a run that has ended: until a writer takes it up, nothing of the run itself says so.
-        "open": is_open(run) or (run.state in RESUMABLE and is_ordered(orders)),
-        "resumable": run.state in RESUMABLE,
-        "parts": parts(run),
-        "refusal": refusal_of(run),
-        "steps": build_timeline(marks),
-        "most_steps": MOST_STEPS,
-        "pace": pace_of(run, marks, datetime.now(UTC)) if place.has_live_lease else None,
-        "writers": writers_of(await reader.ledger.list_writer_openings(epochs)),
-        "orders": orders,
-        "most_orders": MOST_ORDERS,
-        "policy": format_policy(run.commit.policy.model_dump()),
-        "most_findings": MOST_FINDINGS,
-        # A link may say anything at any time: it is told as long as it is so.
-        "ordered": ordered if ordered and waits_for_a_writer(run, orders, ordered) else None,
-    }
-
-
-async def _newest_at(maker: PageMaker, place: BindingRow) -> datetime | None:
-    """When the destination's newest event was recorded: while a run is carried out, that is one of it."""
-    found = await maker.service.reader.ledger.list_events(place.id, after=place.head_position - 1, until=None, limit=1)
-    return found[0].recorded_at if found else None
-
-
-async def _failure(maker: PageMaker, request: Request, run: RunDetail) -> Failure | None:
-    """The operation that stopped a run, with what the destination said where that may be read."""
-    if not run.unsettled:
-        return None
-    reader, last = maker.service.reader, run.unsettled[-1]
-    operation = await reader.operation(run.binding_id, run.run_id, last.ordinal) if run.plan_stored else None
-    event = await reader.event(run.binding_id, last.position) if may_read_the_record(request) else None
-    return failure_of(last, operation, event)
-
-
 @router.get("/bindings/{binding_id}/runs/{run_id}/operations")
-async def operations(
+async def list_operations(
     request: Request,
-    maker: Maker,
+    renderer: Renderer,
     binding_id: BindingId,
     run_id: RunIdPath,
     query: Annotated[OperationsQuery, Parameters()],
 ) -> Response:
-    """The operations of a run, in the order of its plan."""
-    found = await maker.service.reader.get_run_detail(binding_id, run_id)
-    return maker.page(
+    """Show the operations of a run in plan order."""
+    run = await renderer.service.reader.get_run_detail(binding_id, run_id)
+    return renderer.render(
         request,
         "operations.html",
         fragment="_operations.html",
         title=f"Operations of {run_id}",
         current="/runs",
-        run=found,
-        place=await maker.service.reader.binding_row(binding_id),
-        operations=await _operations(maker, found, query),
-        open=is_open(found),
-        query=query,
-        outcomes=OUTCOME_FILTERS,
+        run=run,
+        binding=await renderer.service.reader.get_head(binding_id),
+        **await _load_operations(renderer, run, query),
     )
 
 
-async def _operations(maker: PageMaker, run: RunDetail, query: OperationsQuery) -> Page[OperationView]:
-    return await maker.service.reader.operations(
-        run.binding_id,
-        run.run_id,
-        _filter(query),
-        cursor=query.cursor,
-        limit=OPERATIONS_PER_PAGE,
+async def _load_operations(renderer: PageRenderer, run: RunDetail, query: OperationsQuery) -> dict[str, Any]:
+    operations = await renderer.service.reader.list_operations(
+        run.binding_id, run.run_id, query.to_filter(), cursor=query.cursor, limit=OPERATIONS_PER_PAGE
     )
-
-
-def _filter(query: OperationsQuery) -> OperationFilter:
-    match query.outcome:
-        case "had_failed":
-            return OperationFilter(kind=query.kind, had="failed")
-        case "had_unknown":
-            return OperationFilter(kind=query.kind, had="unknown")
-        case "but_skipped":
-            return OperationFilter(kind=query.kind, but="skipped")
-        case outcome:
-            return OperationFilter(outcome, query.kind)
+    return {"operations": operations, "query": query, "outcomes": get_args(OutcomeFilter)}
 
 
 @router.get("/bindings/{binding_id}/runs/{run_id}/operations/{ordinal}")
-async def operation(
-    request: Request, maker: Maker, binding_id: BindingId, run_id: RunIdPath, ordinal: Ordinal
+async def show_operation(
+    request: Request,
+    renderer: Renderer,
+    caller: CurrentCaller,
+    binding_id: BindingId,
+    run_id: RunIdPath,
+    ordinal: Ordinal,
 ) -> Response:
-    """One operation: old and new values, and every attempt with what was said of it."""
-    reader = maker.service.reader
-    found = await reader.operation(binding_id, run_id, ordinal)
+    """Show an operation with its old and new values and its attempts."""
+    reader = renderer.service.reader
+    operation = await reader.get_operation(binding_id, run_id, ordinal)
     messages = {}
-    if may_read_the_record(request):
-        events, _ = await reader.events(
-            binding_id, cursor=None, after=0, limit=OPERATIONS_PER_PAGE, of=[run_id, found.operation_id]
+    if caller.can_read_events:
+        events, _ = await reader.list_events(
+            binding_id,
+            cursor=None,
+            after=0,
+            limit=OPERATIONS_PER_PAGE,
+            run_id=run_id,
+            operation_id=operation.operation_id,
         )
-        messages = {event.position: _said(event) for event in events}
-    return maker.page(
+        messages = {event.position: _parse_attempt(event) for event in events}
+    values = asserted_fields(try_parse_object(operation.line.encode()) or {})
+    return renderer.render(
         request,
         "operation.html",
         fragment="_operation_values.html",
         title=f"Operation {ordinal:,} of {run_id}",
         current="/runs",
-        operation=found,
+        operation=operation,
         run_id=run_id,
-        place=await reader.binding_row(binding_id),
-        changes=changes(asserted_fields(try_parse_object(found.line.encode()) or {}), found.observed),
-        key=object_key(found.kind, found.identity).hex() if found.kind and found.identity else None,
+        binding=await reader.get_head(binding_id),
+        changes=run_view.list_changes(values, operation.observed),
+        key=object_key(operation.kind, operation.identity).hex() if operation.kind and operation.identity else None,
         messages=messages,
     )
 
 
-def _said(event: StoredEvent) -> dict[str, Any]:
-    """What the event of an attempt says for people, and when it was recorded."""
+def _parse_attempt(event: StoredEvent) -> dict[str, Any]:
     body = try_parse_object(event.body) or {}
-    message, advice = (
-        given if isinstance(given, str) else None for given in (body.get("message"), body.get("next_action"))
-    )
-    return {"message": without_advice(message, advice), "next_action": advice, "at": event.recorded_at}
+    texts = {name: body[name] for name in ("message", "next_action") if isinstance(body.get(name), str)}
+    return {**texts, "at": event.recorded_at}

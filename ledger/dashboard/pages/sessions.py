@@ -1,4 +1,4 @@
-"""Logging in with a token, and out again."""
+"""Login and logout."""
 
 from __future__ import annotations
 
@@ -9,89 +9,104 @@ from fastapi import Query as Parameters
 from pydantic import Field
 from starlette.responses import RedirectResponse, Response
 
-from ledger.api.http.auth import address_of
+from ledger.api.http.auth import get_client_address
 from ledger.api.http.errors import UnauthenticatedError
-from ledger.api.http.sessions import cookie_in, cookie_name
-from ledger.dashboard.rendering.pages import MAX_ADDRESS, Maker, OwnForm, PageMaker, Query, own_address
+from ledger.api.http.sessions import get_cookie_name, parse_session_cookie
+from ledger.dashboard.rendering.pages import (
+    MAX_URL_LENGTH,
+    CsrfCheck,
+    PageRenderer,
+    Query,
+    Renderer,
+    sanitize_local_url,
+)
 
 router = APIRouter()
 
 
 class LoginQuery(Query):
-    """The address after the login."""
+    """The URL to return to after logging in."""
 
-    next: Annotated[str, Field(max_length=MAX_ADDRESS)] = "/"
+    next: Annotated[str, Field(max_length=MAX_URL_LENGTH)] = "/"
 
 
 @router.get("/login")
-async def login_page(request: Request, maker: Maker, query: Annotated[LoginQuery, Parameters()]) -> Response:
-    """Asks for a token."""
-    there = own_address(query.next)
-    if maker.callers.tokens is None or await _is_logged_in(maker, request):
-        return RedirectResponse(there, status_code=303)
-    return _form(maker, request, there=there)
+async def login_page(request: Request, renderer: Renderer, query: Annotated[LoginQuery, Parameters()]) -> Response:
+    """Show the login form."""
+    next_url = sanitize_local_url(query.next)
+    if renderer.authenticator.tokens is None or await _is_logged_in(renderer, request):
+        return RedirectResponse(next_url, status_code=303)
+    return _render_form(renderer, request, next_url=next_url)
 
 
 @router.post("/login")
 async def login(
     request: Request,
-    maker: Maker,
+    renderer: Renderer,
     token: Annotated[str, Form(max_length=1024)] = "",
-    there: Annotated[str, Form(alias="next", max_length=MAX_ADDRESS)] = "/",
+    next_url: Annotated[str, Form(alias="next", max_length=MAX_URL_LENGTH)] = "/",
 ) -> Response:
-    """Begins a session for the bearer of a token. The token itself goes into no cookie."""
-    there = own_address(there)
-    if maker.callers.tokens is None:
-        return RedirectResponse(there, status_code=303)
+    """Exchange a token for a session. The cookie does not contain the token."""
+    next_url = sanitize_local_url(next_url)
+    if renderer.authenticator.tokens is None:
+        return RedirectResponse(next_url, status_code=303)
     try:
-        caller = await maker.callers.by_token(token.strip(), address_of(request.scope))
+        caller = await renderer.authenticator.authenticate_token(token.strip(), get_client_address(request.scope))
     except UnauthenticatedError:
-        return _form(maker, request, there=there, refused=True)
-    _end(maker, request)
-    cookie, _ = maker.callers.sessions.begin(caller.token_id or "")
-    response = RedirectResponse(there, status_code=303)
-    _set_cookie(maker, request, response, cookie, int(maker.callers.sessions.seconds))
+        return _render_form(renderer, request, next_url=next_url, invalid_token=True)
+    _end_session(renderer, request)
+    cookie, _ = renderer.authenticator.sessions.begin(caller.token_id or "")
+    response = RedirectResponse(next_url, status_code=303)
+    _set_cookie(renderer, request, response, cookie, int(renderer.authenticator.sessions.seconds))
     return response
 
 
-@router.post("/logout", dependencies=[OwnForm])
-async def logout(request: Request, maker: Maker) -> Response:
-    """Ends the session."""
-    _end(maker, request)
+@router.post("/logout", dependencies=[CsrfCheck])
+async def logout(request: Request, renderer: Renderer) -> Response:
+    """End the session."""
+    _end_session(renderer, request)
     response = RedirectResponse("/login", status_code=303)
-    _set_cookie(maker, request, response, "", 0)
+    _set_cookie(renderer, request, response, "", 0)
     return response
 
 
-def _form(maker: PageMaker, request: Request, *, there: str, refused: bool = False) -> Response:
-    return maker.page(
+def _render_form(renderer: PageRenderer, request: Request, *, next_url: str, invalid_token: bool = False) -> Response:
+    return renderer.render(
         request,
         "login.html",
         title="Log in",
-        status=401 if refused else 200,
-        there=there,
-        refused=refused,
-        seconds=maker.callers.sessions.seconds,
+        status=401 if invalid_token else 200,
+        next_url=next_url,
+        invalid_token=invalid_token,
+        seconds=renderer.authenticator.sessions.seconds,
     )
 
 
-async def _is_logged_in(maker: PageMaker, request: Request) -> bool:
-    """A link from another site brings no cookie (it is Strict); the page that it leads to asks again and brings it."""
+async def _is_logged_in(renderer: PageRenderer, request: Request) -> bool:
+    """Return whether the request has a session. A link from another site arrives without the Strict cookie."""
     try:
-        await maker.callers.of_person(request.scope, request.headers)
+        await renderer.authenticator.authenticate_page(request.scope, request.headers)
     except UnauthenticatedError:
         return False
     return True
 
 
-def _end(maker: PageMaker, request: Request) -> None:
-    before = cookie_in(request.headers.get("cookie", ""), secure=maker.callers.speaks_tls(request.scope))
-    if before is not None:
-        maker.callers.sessions.end(before)
+def _end_session(renderer: PageRenderer, request: Request) -> None:
+    cookie = parse_session_cookie(
+        request.headers.get("cookie", ""), secure=renderer.authenticator.is_secure(request.scope)
+    )
+    if cookie is not None:
+        renderer.authenticator.sessions.end(cookie)
 
 
-def _set_cookie(maker: PageMaker, request: Request, response: Response, value: str, seconds: int) -> None:
-    secure = maker.callers.speaks_tls(request.scope)
+def _set_cookie(renderer: PageRenderer, request: Request, response: Response, value: str, seconds: int) -> None:
+    secure = renderer.authenticator.is_secure(request.scope)
     response.set_cookie(
-        cookie_name(secure=secure), value, max_age=seconds, path="/", secure=secure, httponly=True, samesite="strict"
+        get_cookie_name(secure=secure),
+        value,
+        max_age=seconds,
+        path="/",
+        secure=secure,
+        httponly=True,
+        samesite="strict",
     )

@@ -1,4 +1,4 @@
-"""Processes that serve destinations, and who holds the lease of each."""
+"""The workers page."""
 
 from __future__ import annotations
 
@@ -8,30 +8,30 @@ from fastapi import APIRouter, Request
 from fastapi import Query as Parameters
 from starlette.responses import Response
 
-from ledger.dashboard.pages.overview import DESTINATIONS_PER_PAGE, DestinationsQuery, following
-from ledger.dashboard.rendering.pages import Maker
-from ledger.dashboard.rendering.run_view import writers_of
+from ledger.dashboard.pages.overview import DESTINATIONS_PER_PAGE, DestinationsQuery, get_next_after
+from ledger.dashboard.rendering.pages import Renderer
 
 router = APIRouter()
 
 
 @router.get("/workers")
-async def workers(request: Request, maker: Maker, query: Annotated[DestinationsQuery, Parameters()]) -> Response:
-    """Workers as they said last, and the writer of each destination."""
-    reader = maker.service.reader
-    rows = await reader.ledger.list_bindings()
-    bindings = await reader.bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
-    found = await reader.workers()
-    openings = await reader.ledger.list_writer_openings([(binding.id, binding.writer.epoch) for binding in bindings])
-    return maker.page(
+async def list_workers(
+    request: Request, renderer: Renderer, query: Annotated[DestinationsQuery, Parameters()]
+) -> Response:
+    """Show the live workers and the lease of each destination."""
+    reader = renderer.service.reader
+    page = await reader.list_bindings(after=query.after, limit=DESTINATIONS_PER_PAGE)
+    heads = await reader.list_heads()
+    writers = await reader.list_writers([(binding.id, binding.writer.epoch) for binding in page])
+    return renderer.render(
         request,
         "workers.html",
         title="Workers",
         current="/workers",
-        workers=found,
-        opened={writer.binding_id: writer for writer in writers_of(openings)},
-        bindings=bindings,
-        unserved=sum(1 for row in rows if not row.has_live_lease),
-        following=following(rows, bindings),
-        deep=query.after > 0,
+        workers=await reader.list_workers(),
+        processes={writer.binding_id: writer for writer in writers},
+        bindings=page,
+        unserved=sum(not head.writer.live for head in heads),
+        next_after=get_next_after(heads, page),
+        has_previous=query.after > 0,
     )

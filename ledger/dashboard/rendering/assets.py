@@ -1,4 +1,4 @@
-"""Style sheets, scripts and pictures: read once, named by their content, kept by browsers for good."""
+"""Static files. Their URLs contain a content hash, so browsers can cache them indefinitely."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ router = APIRouter()
 
 @dataclass(frozen=True, slots=True)
 class Asset:
-    """One file as it is sent."""
+    """A static file held in memory."""
 
     version: str
     media_type: str
@@ -33,18 +33,18 @@ class Asset:
 
 
 class Assets:
-    """All files below a folder that a browser may have."""
+    """The style sheets, scripts and images in a folder."""
 
     def __init__(self, folder: Path = FOLDER) -> None:
-        found = (path for path in sorted(folder.rglob("*")) if path.suffix in _MEDIA_TYPES)
-        self._files: Mapping[str, Asset] = {path.relative_to(folder).as_posix(): _read(path) for path in found}
+        paths = (path for path in sorted(folder.rglob("*")) if path.suffix in _MEDIA_TYPES)
+        self._files: Mapping[str, Asset] = {path.relative_to(folder).as_posix(): _read(path) for path in paths}
 
     def url(self, name: str) -> str:
-        """The address of a file; it changes with what is in it. A name that is not there is a KeyError."""
+        """Return the versioned URL of a file, or raise ``KeyError``."""
         return f"{PREFIX}{self._files[name].version}/{name}"
 
     def find(self, version: str, name: str) -> Asset | None:
-        """A file by both parts of its address."""
+        """Return a file, or None if the name or version is unknown."""
         asset = self._files.get(name)
         return asset if asset is not None and asset.version == version else None
 
@@ -56,13 +56,11 @@ def _read(path: Path) -> Asset:
 
 @router.get(PREFIX + "{version}/{name:path}")
 async def static(request: Request, version: str, name: str) -> Response:
-    """A file, to everybody: where one logs in looks like the rest."""
+    """Serve a static file. No login is required, because the login page uses these files too."""
     assets: Assets = request.app.state.assets
     asset = assets.find(version, name)
     if asset is None:
-        raise build_not_found_error(
-            "this file", "load the page again: this server may have been replaced by another version"
-        )
+        raise build_not_found_error("this file", "reload the page; the server may have been upgraded")
     return Response(
         asset.data, media_type=asset.media_type, headers={"Cache-Control": "public, max-age=31536000, immutable"}
     )

@@ -1,4 +1,4 @@
-"""Makes pages: one template in one frame, or a part of it for htmx."""
+"""Page rendering and the helpers that all pages share."""
 
 from __future__ import annotations
 
@@ -14,45 +14,43 @@ from jinja2 import Environment
 from pydantic import BaseModel, ConfigDict, model_validator
 from starlette.responses import HTMLResponse
 
-from ledger.api.http.auth import Callers
+from ledger.api.http.auth import Authenticator
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.permissions import Address
+from ledger.api.http.errors import ForeignOriginError
 from ledger.api.http.sessions import Session
-from ledger.app.tokens import Caller, without_tokens
-from ledger.dashboard.rendering.errors import ForeignFormError
-from ledger.dashboard.rendering.permissions import PAGE_RIGHTS, SEES_THE_RECORD
+from ledger.app.tokens import Caller, redact_tokens
+from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS
 from ledger.plan.format.canonical import canonical_json_text
 
-MAX_ADDRESS = 2048
-"""Characters of an address to which a login leads back."""
+MAX_URL_LENGTH = 2048
+"""Maximum length of the URL to return to after logging in."""
 
 
-def address_of(request: Request) -> str:
-    """The address that was asked for, with its parameters, as an address is spelled."""
+def get_request_url(request: Request) -> str:
+    """Return the encoded path and query of a request."""
     return quote(request.scope["path"]) + (f"?{request.url.query}" if request.url.query else "")
 
 
-def page_of(address: str) -> str:
-    """Path and parameters of a whole address, as a browser says where it is; empty where it is none."""
+def strip_origin(url: str) -> str:
+    """Return the path and query of an absolute URL, or an empty string if it is invalid."""
     try:
-        parts = urlsplit(address)
+        parts = urlsplit(url)
     except ValueError:
         return ""
     return parts.path + (f"?{parts.query}" if parts.query else "")
 
 
-def own_address(address: str) -> str:
-    """An address of this server, else that of the overview: a link must not lead elsewhere.
+def sanitize_local_url(url: str) -> str:
+    """Return ``url`` if it points to this server, and ``/`` otherwise, to prevent open redirects.
 
-    A path that begins with two strokes is none, although this server was asked for it: in a link, what follows them is
-    the name of another one.
+    Browsers read a path that starts with two slashes as a different host.
     """
     try:
-        parts = urlsplit(address)
+        parts = urlsplit(url)
     except ValueError:
         return "/"
-    own = address.startswith("/") and not address.startswith(("//", "/\\")) and not parts.scheme and not parts.netloc
-    return address if own and address.isascii() and address.isprintable() and "\\" not in address else "/"
+    is_local = url.startswith("/") and not url.startswith(("//", "/\\")) and not parts.scheme and not parts.netloc
+    return url if is_local and url.isascii() and url.isprintable() and "\\" not in url else "/"
 
 
 NAVIGATION: tuple[tuple[str, str], ...] = (
@@ -65,73 +63,70 @@ NAVIGATION: tuple[tuple[str, str], ...] = (
     ("/workers", "Workers"),
     ("/commit", "Commit"),
 )
-"""Address and name of what is at the top of every page, for who may see it."""
+"""The path and label of each navigation link."""
 
 
 class Query(BaseModel):
-    """Base of the parameters of a page. One that a page does not know is refused: it must not look like a filter.
-
-    A field of a form that was left empty is sent as an empty text; it is as if it had not been sent.
-    """
+    """Base class of query parameters. Unknown parameters are rejected, and empty form fields are ignored."""
 
     model_config = ConfigDict(extra="forbid")
 
     @model_validator(mode="before")
     @classmethod
-    def _without_blanks(cls, given: Any) -> Any:
-        return {name: value for name, value in given.items() if value != ""} if isinstance(given, Mapping) else given
+    def _drop_blanks(cls, values: Any) -> Any:
+        return {name: value for name, value in values.items() if value != ""} if isinstance(values, Mapping) else values
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """What every template knows of the page that it is in."""
+    """The context that every template receives."""
 
     title: str
     current: str
-    address: str
+    url: str
     caller: Caller | None
     session: Session | None
-    takes_orders: bool
+    accepts_commands: bool
     now: datetime
 
-    def may(self, method: str, path: str) -> bool:
-        """Whether who looks at it may ask for an address, as the table of rights has it."""
-        return self.caller is not None and self.caller.role in PAGE_RIGHTS.get((method, path), ())
+    def can(self, method: str, path: str) -> bool:
+        """Return whether the user's role may use an endpoint."""
+        return self.caller is not None and self.caller.role in PAGE_PERMISSIONS.get((method, path), ())
 
     @property
-    def may_order(self) -> bool:
-        """Whether who looks at it may give orders here."""
-        return self.takes_orders and self.may("POST", "/commit")
+    def can_submit(self) -> bool:
+        """Whether the user may submit commands to this server."""
+        return self.accepts_commands and self.can("POST", "/commit")
 
     @property
-    def sees_the_record(self) -> bool:
-        """Whether who looks at it may read events, and with them the messages of a destination."""
-        return self.caller is not None and self.caller.role in SEES_THE_RECORD
+    def can_read_events(self) -> bool:
+        """Whether the user may read events."""
+        return self.caller is not None and self.caller.can_read_events
 
     @property
     def navigation(self) -> list[tuple[str, str]]:
-        """What is at the top."""
+        """The navigation links that the user may follow."""
         return [
             (path, name)
             for path, name in NAVIGATION
-            if self.may("GET", path) and (self.takes_orders or path != "/commit")
+            if self.can("GET", path) and (self.accepts_commands or path != "/commit")
         ]
 
     @property
     def form_key(self) -> str:
-        """What every form has to bring along."""
+        """The CSRF token that every form must include."""
         return "" if self.session is None else self.session.form_key
 
 
 @dataclass(frozen=True, slots=True)
-class PageMaker:
-    """What the routes of pages work with."""
+class PageRenderer:
+    """Renders templates and gives routes access to the service."""
 
     service: ApiService
-    callers: Callers
+    authenticator: Authenticator
     environment: Environment
 
-    def page(
+    def render(
         self,
         request: Request,
         template: str,
@@ -143,78 +138,64 @@ class PageMaker:
         headers: Mapping[str, str] | None = None,
         **values: Any,
     ) -> HTMLResponse:
-        """One page.
+        """Render a page.
 
         Args:
-            request: that it answers.
-            template: its name.
-            title: of the page.
-            current: the address in the navigation that it belongs to.
-            fragment: the template of the part that htmx asks for at the same address, if it does.
-            status: of the answer.
-            headers: more of them.
-            values: what the template shows.
+            request: The current request.
+            template: The template of the full page.
+            title: The page title.
+            current: The navigation path to highlight.
+            fragment: The template to use instead if htmx sent the request.
+            status: The HTTP status.
+            headers: Additional response headers.
+            values: The template variables.
         """
         partial = fragment is not None and request.headers.get("hx-request") == "true"
         frame = Frame(
             title=title,
             current=current,
-            address=own_address(address_of(request)),
+            url=sanitize_local_url(get_request_url(request)),
             caller=request.scope.get("caller"),
             session=request.scope.get("session"),
-            takes_orders=self.service.orders is not None,
+            accepts_commands=self.service.submitter is not None,
             now=datetime.now(UTC),
         )
-        chosen = self.environment.get_template(fragment if partial and fragment else template)
+        compiled = self.environment.get_template(fragment if partial and fragment else template)
         return HTMLResponse(
-            # Somebody pasted a token into a filter or a form: the page would show it to who looks over their shoulder.
-            without_tokens(chosen.render(frame=frame, partial=partial, **values)),
+            # Do not echo a token that was pasted into a filter or form.
+            redact_tokens(compiled.render(frame=frame, partial=partial, **values)),
             status_code=status,
             headers={"Vary": "HX-Request", **(headers or {})},
         )
 
 
-def may_read_the_record(request: Request) -> bool:
-    """Whether who asks may read events, and with them the messages of a destination."""
-    caller: Caller | None = request.scope.get("caller")
-    return caller is not None and caller.role in SEES_THE_RECORD
+def _get_renderer(request: Request) -> PageRenderer:
+    renderer: PageRenderer = request.app.state.renderer
+    return renderer
 
 
-def _maker(request: Request) -> PageMaker:
-    maker: PageMaker = request.app.state.maker
-    return maker
-
-
-def _own_form(request: Request, form_key: Annotated[str, Form(max_length=200)] = "") -> None:
-    """Refuse a form of another page; the gate has looked at Origin and Sec-Fetch-Site already.
-
-    Raises:
-        ForeignFormError: it brings no key, or another session's.
-    """
+def _check_form_key(request: Request, form_key: Annotated[str, Form(max_length=200)] = "") -> None:
+    """Reject a form without this session's CSRF token. The middleware has already checked its origin."""
     session: Session | None = request.scope.get("session")
     if session is None or not session.has_key(form_key):
-        raise ForeignFormError(
-            checked="the key of this form",
-            expected="the one of the session that sends it",
-            found="another one" if form_key else "none",
-            next_action="load the page again and send its form; a session ends with this server's process",
+        raise ForeignOriginError(
+            "This form has expired or belongs to a different session.",
+            checked="the form key",
+            expected="the key of the current session",
+            found="a different key" if form_key else "none",
+            next_action="reload the page and submit the form again",
         )
 
 
-Maker = Annotated[PageMaker, Depends(_maker)]
-OwnForm = Depends(_own_form)
+Renderer = Annotated[PageRenderer, Depends(_get_renderer)]
+CsrfCheck = Depends(_check_form_key)
 
 
-def address_in_table(request: Request) -> Address:
-    """The address of a request as the table of rights has it."""
-    return (request.method, getattr(request.scope.get("route"), "path", ""))
+def format_command(*arguments: str) -> str:
+    """Return an ``apply-ledger`` command line, quoted for a shell."""
+    return shlex.join(["apply-ledger", *arguments])
 
 
-def command(*words: str) -> str:
-    """A command of this program, quoted for a shell."""
-    return shlex.join(["apply-ledger", *words])
-
-
-def object_command(name: str, kind: str, identity: dict[str, object], url: str, branch: str) -> str:
-    """``history`` or ``blame`` of one object on one destination."""
-    return command(name, kind, canonical_json_text(identity), "--url", url, "--branch", branch)
+def format_object_command(name: str, kind: str, identity: dict[str, object], url: str, branch: str) -> str:
+    """Return the ``history`` or ``blame`` command for an object."""
+    return format_command(name, kind, canonical_json_text(identity), "--url", url, "--branch", branch)

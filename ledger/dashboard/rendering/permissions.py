@@ -1,19 +1,19 @@
-"""Who may see which page, and send which form: one row for each address, as for the API (:mod:`ledger.api.http.permissions`)."""
+"""The roles that may use each page and form. A page without an entry is denied to all roles."""
 
 from __future__ import annotations
 
-from ledger.api.http.permissions import Rights
+from ledger.api.http.permissions import Permissions
 from ledger.app.tokens import Role
 
-OPEN = frozenset({"/login", "/static/{version}/{name:path}"})
-"""What is answered to who did not log in."""
+PUBLIC_PAGES = frozenset({"/login", "/static/{version}/{name:path}"})
+"""Paths that need no login."""
 
 _ALL = frozenset(Role)
 _AUDITOR = frozenset({Role.AUDITOR, Role.OPERATOR})
 _OPERATOR = frozenset({Role.OPERATOR})
 _RUN = "/bindings/{binding_id}/runs/{run_id}"
 
-PAGE_RIGHTS: Rights = {
+PAGE_PERMISSIONS: Permissions = {
     ("POST", "/logout"): _ALL,
     ("GET", "/"): _ALL,
     ("GET", "/bindings/{binding_id}"): _ALL,
@@ -26,7 +26,7 @@ PAGE_RIGHTS: Rights = {
     ("GET", "/refused"): _ALL,
     ("GET", "/verification"): _ALL,
     ("GET", "/workers"): _ALL,
-    # The record itself, with every reason, name and message in it.
+    # Raw events, including the destination's error messages.
     ("GET", "/bindings/{binding_id}/objects/{object_key}"): _AUDITOR,
     ("GET", "/bindings/{binding_id}/events"): _AUDITOR,
     ("GET", "/bindings/{binding_id}/events/{position}"): _AUDITOR,
@@ -37,5 +37,3 @@ PAGE_RIGHTS: Rights = {
     ("GET", f"{_RUN}/stop"): _OPERATOR,
     ("POST", f"{_RUN}/stop"): _OPERATOR,
 }
-SEES_THE_RECORD = _AUDITOR
-"""Who may read events, and with them every message of a destination (as the API's addresses of events)."""

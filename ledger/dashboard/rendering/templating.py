@@ -1,4 +1,4 @@
-"""How values look on a page: numbers, times, names that anybody may have chosen. Autoescape is on, and stays on."""
+"""The Jinja2 environment and its filters."""
 
 from __future__ import annotations
 
@@ -11,18 +11,20 @@ from urllib.parse import quote, urlencode
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, shorten_text
 from ledger.dashboard.rendering.assets import Assets
-from ledger.dashboard.rendering.states import described, tone, word
+from ledger.dashboard.rendering.run_view import strip_next_action
+from ledger.dashboard.rendering.states import get_state
 
 FOLDER = Path(__file__).parents[1] / "templates"
-NOTHING = "–"
-WHOLE = 200_000
-"""Characters of a value that a page shows on demand; more than that is for the API."""
+PLACEHOLDER = "–"
+MAX_EXPANDED_LENGTH = 200_000
+"""Maximum number of characters of an expanded value. The API returns longer values in full."""
 
 
-def new_environment(assets: Assets) -> Environment:
-    """Templates with every filter that they use; a name that is not given is an error and not an empty text."""
+def create_environment(assets: Assets) -> Environment:
+    """Create an environment that escapes all output and treats undefined variables as errors."""
     environment = Environment(
         loader=FileSystemLoader(FOLDER),
         autoescape=True,
@@ -34,75 +36,77 @@ def new_environment(assets: Assets) -> Environment:
     )
     environment.tests["timestamp"] = is_timestamp
     environment.filters |= {
-        "number": number,
-        "moment": moment_text,
-        "iso": iso_text,
-        "duration": duration,
-        "local": local_text,
-        "shown": shorten_text,
-        "whole": whole,
-        "value": value_text,
-        "tone": tone,
-        "word": word,
-        "described": described,
+        "number": format_number,
+        "timestamp": format_timestamp,
+        "iso": format_iso,
+        "duration": format_duration,
+        "local": format_datetime_input,
+        "shorten": shorten_text,
+        "expanded": format_expanded,
+        "sentence": format_sentence,
+        "without_next_action": strip_next_action,
+        "value": format_value,
+        "tone": lambda name: get_state(name).tone,
+        "label": lambda name: get_state(name).label,
+        "meaning": lambda name: get_state(name).meaning,
     }
-    environment.globals |= {"asset": assets.url, "href": href, "ago": ago, "elapsed": elapsed}
+    environment.globals |= {"asset": assets.url, "href": href, "ago": format_age, "elapsed": get_elapsed}
     return environment
 
 
-def number(value: int | None) -> str:
-    """With thousands separators; nothing known is a dash."""
-    return NOTHING if value is None else f"{value:,}"
+def format_number(value: int | None) -> str:
+    """Format a number with thousands separators, or None as a dash."""
+    return PLACEHOLDER if value is None else f"{value:,}"
 
 
-def moment(value: datetime | str) -> datetime:
-    """A time of the ledger, in UTC."""
+def parse_timestamp(value: datetime | str) -> datetime:
+    """Return a ledger timestamp as a UTC datetime."""
     return (datetime.fromisoformat(value) if isinstance(value, str) else value).astimezone(UTC)
 
 
 def is_timestamp(value: str | None) -> bool:
     """Return whether text supplied by a client can be displayed as a timestamp."""
     try:
-        moment(value or "")
+        parse_timestamp(value or "")
     except (ValueError, OverflowError):
         return False
     return True
 
 
-def moment_text(value: datetime | str) -> str:
-    """To the second, with its zone."""
-    return moment(value).strftime("%Y-%m-%d %H:%M:%S UTC")
+def format_timestamp(value: datetime | str) -> str:
+    """Format a timestamp to the second, in UTC."""
+    return parse_timestamp(value).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def iso_text(value: datetime | str) -> str:
-    """Whole, for machines and for who looks closer."""
-    return moment(value).isoformat(timespec="microseconds")
+def format_iso(value: datetime | str) -> str:
+    """Format a timestamp as ISO 8601 with microseconds."""
+    return parse_timestamp(value).isoformat(timespec="microseconds")
 
 
-def local_text(value: datetime) -> str:
-    """As a field for a time wants it, to the thousandths of a second that it can hold; without its zone, UTC."""
-    when = moment(value).replace(tzinfo=None)
+def format_datetime_input(value: datetime) -> str:
+    """Format a timestamp in UTC for a ``datetime-local`` input, which holds at most milliseconds."""
+    when = parse_timestamp(value).replace(tzinfo=None)
     return when.isoformat(timespec="milliseconds" if when.microsecond else "seconds" if when.second else "minutes")
 
 
-def elapsed(begin: datetime | str, end: datetime | str) -> float:
-    """Seconds between two times."""
-    return max(0.0, (moment(end) - moment(begin)).total_seconds())
+def get_elapsed(begin: datetime | str, end: datetime | str) -> float:
+    """Return the seconds between two timestamps."""
+    return max(0.0, (parse_timestamp(end) - parse_timestamp(begin)).total_seconds())
 
 
-def ago(value: datetime | str, now: datetime) -> str:
-    """How long before ``now`` something was; what a clock ahead of ours says is "just now"."""
-    seconds = max(0.0, (now - moment(value)).total_seconds())
-    return "just now" if seconds < 1 else f"{duration(seconds)} ago"
+def format_age(value: datetime | str, now: datetime) -> str:
+    """Format the age of a timestamp. A timestamp in the future reads "just now"."""
+    seconds = max(0.0, (now - parse_timestamp(value)).total_seconds())
+    return "just now" if seconds < 1 else f"{format_duration(seconds)} ago"
 
 
 _UNITS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
 
 
-def duration(seconds: float | None) -> str:
-    """Two units at most: ``3 h 12 min``, ``4.2 s``, ``870 ms``."""
+def format_duration(seconds: float | None) -> str:
+    """Format a duration with at most two units: ``3 h 12 min``, ``4.2 s``, ``870 ms``."""
     if seconds is None:
-        return NOTHING
+        return PLACEHOLDER
     if seconds < 1:
         return f"{seconds * 1000:.0f} ms"
     if seconds < 10:
@@ -118,23 +122,23 @@ def duration(seconds: float | None) -> str:
     return " ".join(part for part in parts if part)
 
 
-def whole(text: str) -> str:
-    """A text that was cut, whole: with what is invisible made visible, and an end all the same."""
-    return shorten_text(text, WHOLE)
+def format_expanded(text: str) -> str:
+    """Escape invisible characters and limit the text to ``MAX_EXPANDED_LENGTH``."""
+    return shorten_text(text, MAX_EXPANDED_LENGTH)
 
 
-def value_text(value: Any) -> str:
-    """A value of a plan: text as it is, everything else as JSON."""
+def format_value(value: Any) -> str:
+    """Return a string unchanged and any other value as JSON."""
     return value if isinstance(value, str) else escape_text(json.dumps(value, ensure_ascii=False))
 
 
 def href(path: str, segments: Mapping[str, Any] | None = None, **query: Any) -> str:
-    """An address of this server: segments for ``{…}`` in ``path``, and the query parameters that are something."""
+    """Build a URL by filling the ``{placeholders}`` of ``path`` and appending the non-empty query parameters."""
     for key, value in (segments or {}).items():
         path = path.replace("{" + key + "}", quote(str(value), safe=""))
-    given = {key: _parameter(value) for key, value in query.items() if value not in (None, "")}
-    return f"{path}?{urlencode(given)}" if given else path
+    parameters = {key: _format_parameter(value) for key, value in query.items() if value not in (None, "")}
+    return f"{path}?{urlencode(parameters)}" if parameters else path
 
 
-def _parameter(value: Any) -> str:
-    return iso_text(value) if isinstance(value, datetime) else str(value)
+def _format_parameter(value: Any) -> str:
+    return format_iso(value) if isinstance(value, datetime) else str(value)

@@ -1,4 +1,4 @@
-"""The state of a destination in one word, and the results of its runs over time; pure functions."""
+"""View models of the overview: the status of a destination and its activity over time."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from datetime import datetime, timedelta
 
 from ledger.app.queries.models import BindingView
 from ledger.app.queries.run_models import RunView
-from ledger.dashboard.rendering.templating import moment
+from ledger.dashboard.rendering.templating import parse_timestamp
 from ledger.projections.binding_status import LifecycleEvent
 
-MOST_BUCKETS = 60
+MAX_BUCKETS = 60
 _WIDTHS = (
     ("hour", timedelta(hours=1)),
     ("day", timedelta(days=1)),
@@ -22,13 +22,10 @@ _WIDTHS = (
 _MONDAY = datetime.fromisoformat("2024-01-01T00:00:00+00:00")
 
 
-def verdict(binding: BindingView) -> str:
-    """The state of a destination, as :data:`ledger.dashboard.rendering.states.STATES` has it.
-
-    What needs action comes first: orders without a writer, then the end of the last run.
-    """
+def get_destination_status(binding: BindingView) -> str:
+    """Return the key in ``STATES`` for a destination. Unfinished work takes precedence over the last result."""
     if is_running(binding):
-        return "applying" if binding.writer.live else "stalled"
+        return "running" if binding.writer.live else "stalled"
     if binding.open_commands:
         return "waiting" if binding.writer.live else "no_writer"
     if binding.last_end is None:
@@ -38,32 +35,32 @@ def verdict(binding: BindingView) -> str:
 
 
 def is_running(binding: BindingView) -> bool:
-    """Whether a run was begun that has not ended."""
+    """Return whether a run has started and not ended."""
     start, end = binding.last_start, binding.last_end
     return start is not None and (end is None or end.position < start.position)
 
 
-def newest(binding: BindingView) -> LifecycleEvent | None:
-    """What happened to a run of this destination last."""
-    marks = [mark for mark in (binding.last_commit, binding.last_start, binding.last_end) if mark is not None]
-    return max(marks, key=lambda mark: mark.position, default=None)
+def get_latest_event(binding: BindingView) -> LifecycleEvent | None:
+    """Return the latest commit, start or end of a run."""
+    events = [event for event in (binding.last_commit, binding.last_start, binding.last_end) if event is not None]
+    return max(events, key=lambda event: event.position, default=None)
 
 
 @dataclass(frozen=True, slots=True)
 class Bucket:
-    """What the runs of one stretch of time did; a run counts where it ended, or else began, or else came."""
+    """The totals of one interval. A run counts at its end or, failing that, at its start or receipt."""
 
-    begins: datetime
+    start: datetime
     runs: int = 0
     applied: int = 0
     skipped: int = 0
     failed: int = 0
     unknown: int = 0
 
-    def plus(self, run: RunView) -> Bucket:
-        """With one more run."""
+    def add(self, run: RunView) -> Bucket:
+        """Return a bucket that also counts ``run``."""
         return Bucket(
-            self.begins,
+            self.start,
             self.runs + 1,
             self.applied + run.applied,
             self.skipped + run.skipped,
@@ -74,28 +71,26 @@ class Bucket:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """Runs over time: equal stretches without a gap, oldest first."""
+    """Consecutive buckets of equal width, oldest first."""
 
     width: str
     buckets: tuple[Bucket, ...]
 
 
-def activity(runs: Sequence[RunView]) -> Activity | None:
-    """The runs over time, in the narrowest stretches of which there are not too many; None where there are no runs."""
+def build_activity(runs: Sequence[RunView]) -> Activity | None:
+    """Group runs into the narrowest intervals that fit the chart. Return None if there are no runs."""
     if not runs:
         return None
-    times = [moment(run.ended_at or run.started_at or run.received_at) for run in runs]
-    name, width = next(
-        (item for item in _WIDTHS if (max(times) - min(times)) / item[1] < MOST_BUCKETS - 1), _WIDTHS[-1]
-    )
-    first, last = _begin(min(times), width), _begin(max(times), width)
+    times = [parse_timestamp(run.ended_at or run.started_at or run.received_at) for run in runs]
+    name, width = next((item for item in _WIDTHS if (max(times) - min(times)) / item[1] < MAX_BUCKETS - 1), _WIDTHS[-1])
+    first, last = _round_down(min(times), width), _round_down(max(times), width)
     buckets = {first + number * width: Bucket(first + number * width) for number in range((last - first) // width + 1)}
     for run, when in zip(runs, times, strict=True):
-        begins = _begin(when, width)
-        buckets[begins] = buckets[begins].plus(run)
-    return Activity(name, tuple(buckets.values())[-10 * MOST_BUCKETS :])
+        start = _round_down(when, width)
+        buckets[start] = buckets[start].add(run)
+    return Activity(name, tuple(buckets.values())[-10 * MAX_BUCKETS :])
 
 
-def _begin(when: datetime, width: timedelta) -> datetime:
-    """The beginning of the stretch that a time is in; weeks begin on Mondays."""
+def _round_down(when: datetime, width: timedelta) -> datetime:
+    """Return the start of the interval that contains ``when``. Weeks start on Monday."""
     return _MONDAY + (when - _MONDAY) // width * width

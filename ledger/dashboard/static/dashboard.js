@@ -1,13 +1,13 @@
-// The little that the pages do themselves. Everything works without it; nothing here writes markup.
+// Progressive enhancements. Every page works without this script, and it never writes HTML.
 "use strict";
 
 (() => {
   const root = document.documentElement;
 
-  // Light or dark: as the system says, or as was chosen here before. Before anything is drawn.
+  // Apply the saved theme before the first paint.
   const THEMES = ["system", "light", "dark"];
   let theme = "system";
-  try { theme = localStorage.getItem("theme") ?? "system"; } catch { /* a browser that keeps nothing */ }
+  try { theme = localStorage.getItem("theme") ?? "system"; } catch { /* Storage is disabled. */ }
   const applyTheme = () => {
     if (theme === "light" || theme === "dark") root.dataset.theme = theme;
     else delete root.dataset.theme;
@@ -15,25 +15,25 @@
   };
   applyTheme();
 
-  const offerThemes = () => {
+  const initThemeSwitch = () => {
     for (const button of document.querySelectorAll("[data-theme-switch]")) {
-      const tell = () => {
+      const updateLabel = () => {
         button.textContent = `Theme: ${theme}`;
       };
-      tell();
+      updateLabel();
       button.hidden = false;
       button.addEventListener("click", () => {
         theme = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
-        try { localStorage.setItem("theme", theme); } catch { /* then until the page is left */ }
+        try { localStorage.setItem("theme", theme); } catch { /* The choice lasts only for this page. */ }
         applyTheme();
-        tell();
+        updateLabel();
       });
     }
   };
 
-  // "3 min ago" stays true while a page is open.
+  // Keep relative times such as "3 min ago" current.
   const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
-  const ago = (seconds) => {
+  const formatAge = (seconds) => {
     if (seconds < 1) return "just now";
     const first = UNITS.findIndex(([size]) => seconds >= size);
     const parts = [];
@@ -43,40 +43,39 @@
       rest -= count * size;
       if (count) parts.push(`${count.toLocaleString("en")} ${unit}`);
     }
-    return `${parts.join(" ")} ago`;
+    return `${parts.join(" ")} formatAge`;
   };
-  // A page that is not followed by itself says so after a while: a state on it may be another one by now.
-  const AGED = 120000;
+  // A page without live updates shows a reload notice after this many milliseconds.
+  const STALE_AFTER = 120000;
   const loaded = Date.now();
-  // Ages are of the server's clock: this machine's may be wrong.
+  // Ages follow the server's clock, because the browser's may be wrong.
   let offset = 0;
-  const tellAges = () => {
-    const aged = document.querySelector("[data-aged]");
-    if (aged) aged.hidden = Date.now() - loaded < AGED || document.querySelector("[data-live]") !== null;
+  const updateAges = () => {
+    const reloadNotice = document.querySelector("[data-aged]");
+    if (reloadNotice) reloadNotice.hidden = Date.now() - loaded < STALE_AFTER || document.querySelector("[data-live]") !== null;
     for (const time of document.querySelectorAll("time[data-ago]")) {
-      time.textContent = ago(Math.max(0, (Date.now() + offset - Date.parse(time.dateTime)) / 1000));
+      time.textContent = formatAge(Math.max(0, (Date.now() + offset - Date.parse(time.dateTime)) / 1000));
     }
   };
 
-  // A part of a page that follows a run. It is fetched again when the ledger says that something happened, and now and
-  // then where it says nothing; not while nobody can see it.
-  const LEAST = 700;
-  let last = 0;
-  let due = null;
+  // Refresh the live fragment on each streamed event and periodically, but only while the tab is visible.
+  const MIN_REFRESH_INTERVAL = 700;
+  let lastRefresh = 0;
+  let timer = null;
   const refresh = () => {
-    if (document.hidden || due !== null) return;
-    due = setTimeout(() => {
-      due = null;
-      last = Date.now();
+    if (document.hidden || timer !== null) return;
+    timer = setTimeout(() => {
+      timer = null;
+      lastRefresh = Date.now();
       document.body.dispatchEvent(new CustomEvent("ledger-moved"));
-    }, Math.max(0, LEAST - (Date.now() - last)));
+    }, Math.max(0, MIN_REFRESH_INTERVAL - (Date.now() - lastRefresh)));
   };
   let stream = null;
   let wasLive = false;
-  const follow = () => {
+  const syncStream = () => {
     const live = document.querySelector("[data-live]");
     if (live === null || document.hidden) {
-      stream?.close(); // a browser has few connections for all its tabs
+      stream?.close(); // Browsers limit connections per host across all tabs.
       stream = null;
       return;
     }
@@ -86,66 +85,66 @@
       for (const kind of live.dataset.kinds.split(" ")) stream.addEventListener(kind, refresh);
     }
   };
-  // Nobody loses a filter that they are entering because the table below it came anew.
-  const isEntering = () => {
+  // Do not refresh the operations while the user is editing the filter.
+  const isEditingFilter = () => {
     const form = document.querySelector("#operations form");
     if (form === null) return false;
-    const given = [...form.elements].some((field) => field.tagName === "SELECT"
+    const isModified = [...form.elements].some((field) => field.tagName === "SELECT"
       ? field.selectedIndex !== Math.max(0, [...field.options].findIndex((option) => option.defaultSelected))
       : field.type === "text" && field.value !== field.defaultValue);
-    return given || form.contains(document.activeElement);
+    return isModified || form.contains(document.activeElement);
   };
   setInterval(() => {
     if (!document.querySelector("[data-live]") || document.hidden) return;
     refresh();
-    if (!isEntering()) document.body.dispatchEvent(new CustomEvent("operations-moved"));
+    if (!isEditingFilter()) document.body.dispatchEvent(new CustomEvent("operations-moved"));
   }, 3000);
 
-  // What was said when a part of a page came anew, for who does not see it.
-  const say = (words) => {
-    const said = document.getElementById("said");
-    if (said && said.textContent !== words) said.textContent = words;
+  // Announce an update to screen readers.
+  const announce = (message) => {
+    const announcer = document.getElementById("announcer");
+    if (announcer && announcer.textContent !== message) announcer.textContent = message;
   };
 
-  // Parts of a page that are fetched by themselves. A fetch that fails leaves what is there, and says that it is old.
-  const PARTS = "[data-live], #operations";
-  const partOf = (element) => element?.closest?.(PARTS) ?? null;
-  const mark = (part, isStale) => {
-    for (const notice of part.querySelectorAll("[data-stale]")) notice.hidden = !isStale;
+  // If a fragment fails to load, keep its content and mark it as stale.
+  const FRAGMENTS = "[data-live], #operations";
+  const findFragment = (element) => element?.closest?.(FRAGMENTS) ?? null;
+  const setStale = (fragment, isStale) => {
+    for (const notice of fragment.querySelectorAll("[data-stale]")) notice.hidden = !isStale;
   };
-  // What somebody opened to read stays open when the part around it comes anew; it is known by what it is called.
+  // Keep expanded details open across a refresh. They are identified by their summary text.
   let opened = new Set();
-  const called = (details) => details.querySelector("summary")?.textContent.trim();
-  const detailsOf = (parts) => [...document.querySelectorAll("#progress, #operations")].flatMap((part) => [...part.querySelectorAll(parts)]);
-  // Whether somebody asked for the operations that come: what they pressed is gone when these are there.
-  let isAskedFor = false;
+  const getSummary = (details) => details.querySelector("summary")?.textContent.trim();
+  const findDetails = (parts) => [...document.querySelectorAll("#progress, #operations")].flatMap((fragment) => [...fragment.querySelectorAll(parts)]);
+  // Record before the swap whether the user triggered it, because the swap removes the source element.
+  let isUserInitiated = false;
   document.addEventListener("htmx:before:swap", (event) => {
     const source = event.detail?.ctx?.sourceElement;
-    opened = new Set(detailsOf("details[open]").map(called));
-    isAskedFor = source?.matches?.("#operations-next, #operations-first, #operations form") ?? false;
-    const part = partOf(event.target);
-    if (part === null || (event.detail?.ctx?.response?.status ?? 0) < 400) return;
+    opened = new Set(findDetails("details[open]").map(getSummary));
+    isUserInitiated = source?.matches?.("#operations-next, #operations-first, #operations form") ?? false;
+    const fragment = findFragment(event.target);
+    if (fragment === null || (event.detail?.ctx?.response?.status ?? 0) < 400) return;
     event.preventDefault();
-    mark(part, true);
+    setStale(fragment, true);
   });
   document.addEventListener("htmx:error", () => {
-    for (const part of document.querySelectorAll(PARTS)) mark(part, true);
+    for (const fragment of document.querySelectorAll(FRAGMENTS)) setStale(fragment, true);
   });
   document.addEventListener("htmx:after:swap", () => {
     const operations = document.getElementById("operations");
-    if (isAskedFor) {
-      // The new table begins at its head. Whoever pressed a button that is there again is still at it; else at the table.
+    if (isUserInitiated) {
+      // Scroll to the top of the new table, and focus it if the button that was pressed is gone.
       operations?.scrollIntoView({ block: "start" });
       setTimeout(() => {
         if (document.activeElement === document.body) operations?.querySelector("[role=region]")?.focus({ preventScroll: true });
       });
-      say(operations?.dataset.told ?? "");
+      announce(operations?.dataset.range ?? "");
     } else {
-      say(document.querySelector("[data-say]")?.dataset.say ?? "");
+      announce(document.querySelector("[data-announce]")?.dataset.announce ?? "");
     }
-    for (const details of detailsOf("details:not([open])")) details.open = opened.has(called(details));
-    tellAges();
-    follow();
+    for (const details of findDetails("details:not([open])")) details.open = opened.has(getSummary(details));
+    updateAges();
+    syncStream();
     if (wasLive && document.querySelector("[data-live]") === null) {
       wasLive = false;
       document.body.dispatchEvent(new CustomEvent("run-ended"));
@@ -153,27 +152,27 @@
     document.dispatchEvent(new CustomEvent("drawn"));
   });
   document.addEventListener("visibilitychange", () => {
-    follow();
+    syncStream();
     if (document.querySelector("[data-live]")) refresh();
   });
 
-  // A link from elsewhere comes without the cookie of a session that is there; from here it goes along.
-  const comeBack = async () => {
+  // A link from another site arrives without the SameSite=Strict cookie. A same-origin request includes it.
+  const restoreSession = async () => {
     if (document.querySelector("[data-login]") === null) return;
     try {
-      const answer = await fetch(location.href, { redirect: "manual" });
-      if (answer.type === "opaqueredirect") location.replace(location.href);
-    } catch { /* then one logs in */ }
+      const response = await fetch(location.href, { redirect: "manual" });
+      if (response.type === "opaqueredirect") location.replace(location.href);
+    } catch { /* Stay on the login page. */ }
   };
 
   document.addEventListener("DOMContentLoaded", () => {
-    const made = document.querySelector(".bottom time");
-    if (made) offset = Date.parse(made.dateTime) - Date.now();
-    offerThemes();
+    const renderedAt = document.querySelector(".bottom time");
+    if (renderedAt) offset = Date.parse(renderedAt.dateTime) - Date.now();
+    initThemeSwitch();
     for (const button of document.querySelectorAll("[data-reload]")) button.addEventListener("click", () => location.reload());
-    tellAges();
-    setInterval(tellAges, 15000);
-    follow();
-    comeBack();
+    updateAges();
+    setInterval(updateAges, 15000);
+    syncStream();
+    restoreSession();
   });
 })();

@@ -84,5 +84,5 @@ async def site_over(dsns: dict[str, str], browser: Browser) -> AsyncIterator[Sit
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         orders = Submitter(Context(Settings(destination=(destination,)), ledger=ledger), remote=True)
-        async with served(dsns, orders=orders) as api, listening(api) as origin:
+        async with served(dsns, submitter=orders) as api, listening(api) as origin:
             yield Site(origin, api, browser)

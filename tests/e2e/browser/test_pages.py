@@ -10,7 +10,7 @@ import pytest_asyncio
 from playwright.async_api import Browser
 
 from ledger.app.tokens import Role
-from ledger.dashboard.application import page_addresses
+from ledger.dashboard.application import list_page_endpoints
 from tests.e2e.browser.conftest import ON_ONE_LOOP, Site, database_of, site_over
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.browser import NARROW, Watched
@@ -36,7 +36,7 @@ async def empty_site(browser: Browser, postgres18_server: PostgresServer) -> Asy
 
 
 async def test_every_page_is_looked_at() -> None:
-    pages = {path for method, path in page_addresses() if method == "GET"} - NO_PAGES
+    pages = {path for method, path in list_page_endpoints() if method == "GET"} - NO_PAGES
     assert set(EXAMPLES) == pages
 
 

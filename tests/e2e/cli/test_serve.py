@@ -24,8 +24,8 @@ def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
     process = cli.start("serve", "--port", "0", *options)
     assert process.stderr is not None
     line = process.stderr.readline()
-    assert line.startswith("the ledger at "), line + process.stderr.read()
-    yield line.removeprefix("the ledger at ").strip()
+    assert line.startswith("API: "), line + process.stderr.read()
+    yield line.removeprefix("API: ").strip()
     process.send_signal(signal.SIGTERM)
     _, stderr = process.communicate(timeout=60)
     assert process.returncode == 0, stderr
@@ -111,6 +111,6 @@ def test_g12_plain_http_is_warned_of(cli: CommandLine, variables: dict[str, str]
 
 def test_local_mode_on_an_address_that_others_reach_is_refused(here: CommandHere) -> None:
     done = here.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
-    assert (done.returncode, "UnguardedAddressError" in done.stderr) == (1, True)
+    assert (done.returncode, "ConfigurationError" in done.stderr) == (1, True)
     half = here.run("serve", "--tls-certificate", "chain.pem")
     assert half.returncode == 64

@@ -120,7 +120,7 @@ async def test_the_server_of_the_api_starts_whatever_those_variables_say(cli: Co
     process = cli.start("serve", "--local", "--port", "0")
     assert process.stderr is not None
     said = [await asyncio.to_thread(process.stderr.readline)]
-    while said[-1] and not said[-1].startswith("the ledger at "):
+    while said[-1] and not said[-1].startswith("API: "):
         said.append(await asyncio.to_thread(process.stderr.readline))
     process.send_signal(signal.SIGTERM)
     _, rest = await asyncio.to_thread(process.communicate, timeout=60)

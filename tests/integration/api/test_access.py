@@ -9,13 +9,14 @@ from collections.abc import AsyncIterator
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from ledger.api.application import addresses
+from ledger.api.application import list_endpoints
 from ledger.api.http.middleware import HEADERS
-from ledger.api.http.permissions import NOBODY_ASKED, RIGHTS, Address
-from ledger.api.serving import ApiAddressError, UnguardedAddressError, listen
-from ledger.app.tokens import SHAPE, Role, belongs, digest, new_token
+from ledger.api.http.permissions import PERMISSIONS, PUBLIC_PATHS, Endpoint
+from ledger.api.serving import listen
+from ledger.app.tokens import TOKEN_PATTERN, Role, generate_token, hash_token, is_valid_token
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
+from ledger.core.errors import ConfigurationError
 from ledger.plan.format.canonical import object_key
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.integration
 
 KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
 
-TABLE: dict[Address, str] = {
+TABLE: dict[Endpoint, str] = {
     ("GET", "/metrics"): "reader auditor operator",
     ("GET", "/api/v1/openapi.json"): "reader auditor operator",
     ("GET", "/api/v1/bindings"): "reader auditor operator",
@@ -78,7 +79,7 @@ _QUERIES = {"/events/stream": "after=999999999", "/state/diff": "from=1&to=2"}
 only to who may ask for it."""
 
 
-def _path(address: Address, **names: str) -> str:
+def _path(address: Endpoint, **names: str) -> str:
     path = address[1]
     for name, value in (_NAMES | names).items():
         path = path.replace(name, value)
@@ -86,12 +87,12 @@ def _path(address: Address, **names: str) -> str:
 
 
 def test_every_address_has_a_row_and_every_row_an_address(api: Served) -> None:
-    found = set(addresses(api.app.app)) - {("GET", path) for path in NOBODY_ASKED}
-    assert found == set(RIGHTS) == set(TABLE)
+    found = set(list_endpoints(api.app.app)) - {("GET", path) for path in PUBLIC_PATHS}
+    assert found == set(PERMISSIONS) == set(TABLE)
     documented = {
         (method.upper(), path) for path, methods in api.app.app.openapi()["paths"].items() for method in methods
     }
-    assert documented == set(addresses(api.app.app))
+    assert documented == set(list_endpoints(api.app.app))
 
 
 async def test_every_role_at_every_address(api: Served, recording: Recorder) -> None:
@@ -113,7 +114,7 @@ async def test_every_role_at_every_address(api: Served, recording: Recorder) -> 
 async def test_no_token_no_answer_whether_or_not_the_address_is_there(api: Served) -> None:
     token = api.tokens[Role.OPERATOR]
     spoiled = token[:-1] + ("A" if token[-1] != "A" else "B")
-    made_up = new_token().text
+    made_up = generate_token().text
     bearers = [f"Bearer {text}" for text in (spoiled, made_up, f"{token}x", token[:20])]
     headers = [None, "", "Bearer", f"Basic {token}", token, *bearers]
     async with api.client(None) as client:
@@ -126,7 +127,7 @@ async def test_no_token_no_answer_whether_or_not_the_address_is_there(api: Serve
             assert response.status_code == 401, header
             assert "alt_" not in response.text.replace("apply-ledger", "")
         assert (await client.get(f"{BASE}/runs", params={"token": token})).status_code == 401
-        for path in NOBODY_ASKED:
+        for path in PUBLIC_PATHS:
             assert (await client.get(path)).status_code == 200
 
 
@@ -137,7 +138,7 @@ async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
     ):
-        short = new_token()
+        short = generate_token()
         await ledger.create_token(short.token_id, name="short", role="reader", digest=short.digest, seconds=600.0)
         async with api.client(None, ) as client:  # fmt: skip
             headers = {"Authorization": f"Bearer {short.text}"}
@@ -156,8 +157,8 @@ async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
 
 
 async def test_a_token_is_stored_as_a_digest_and_compared_whole(postgres18_ledger_dsns: dict[str, str]) -> None:
-    made = new_token()
-    assert SHAPE.fullmatch(made.text)
+    made = generate_token()
+    assert TOKEN_PATTERN.fullmatch(made.text)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
@@ -165,11 +166,11 @@ async def test_a_token_is_stored_as_a_digest_and_compared_whole(postgres18_ledge
         await ledger.create_token(made.token_id, name="n", role="auditor", digest=made.digest, seconds=None)
         kept = await admin.fetchval("select t::text from ledger.api_token t")
         assert made.text[-43:] not in kept
-        assert digest(made.text).hex() in kept
+        assert hash_token(made.text).hex() in kept
         stored = await ledger.get_token(made.token_id)
-        assert belongs(made.text, stored)
-        assert not belongs(made.text[:-1] + "!", stored)
-        assert not belongs(made.text, None)
+        assert is_valid_token(made.text, stored)
+        assert not is_valid_token(made.text[:-1] + "!", stored)
+        assert not is_valid_token(made.text, None)
 
 
 async def test_no_token_is_logged_or_repeated(api: Served, capsys: pytest.CaptureFixture[str]) -> None:
@@ -182,7 +183,7 @@ async def test_no_token_is_logged_or_repeated(api: Served, capsys: pytest.Captur
         refused = await client.post(f"{BASE}/commits", json={"run": token, "expected_checksum": token, token: token})
         assert token not in refused.text
     said = capsys.readouterr()
-    assert "answered" in said.out + said.err
+    assert "request completed" in said.out + said.err
     assert token not in said.out + said.err
 
 
@@ -196,19 +197,19 @@ async def test_local_mode_is_for_this_machine_and_its_own_pages(postgres18_ledge
             response = await client.post(path, json={}, headers={"Host": "localhost", **headers})
             assert response.json()["code"] == "ForeignOriginError", headers
         own = await client.post(path, json={}, headers={"Host": "localhost", "Origin": "http://localhost"})
-        assert own.json()["code"] == "OrdersNotTakenError"
+        assert own.json()["code"] == "ReadOnlyServerError"
         plain = await client.post(path, content=b"{}", headers={"Host": "localhost", "Content-Type": "text/plain"})
         assert plain.status_code == 415
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "example.org", ""])
 def test_local_mode_is_refused_on_any_other_address(host: str) -> None:
-    with pytest.raises(UnguardedAddressError):
+    with pytest.raises(ConfigurationError):
         listen(host, 0, local=True)
 
 
 def test_a_port_that_is_taken_is_named() -> None:
-    with listen("127.0.0.1", 0, local=True) as first, pytest.raises(ApiAddressError, match=r"127\.0\.0\.1 port"):
+    with listen("127.0.0.1", 0, local=True) as first, pytest.raises(ConfigurationError, match=r"127\.0\.0\.1 port"):
         listen("127.0.0.1", first.getsockname()[1], local=True)
 
 
@@ -321,10 +322,10 @@ async def test_a_defect_shows_nothing_of_itself(api: Served, monkeypatch: pytest
     async def broken() -> None:
         raise RuntimeError("the password is hunter2")
 
-    monkeypatch.setattr(api.service.reader, "workers", broken)
+    monkeypatch.setattr(api.service.reader, "list_workers", broken)
     async with api.client() as client:
         response = await client.get(f"{BASE}/workers")
-    assert (response.status_code, response.json()["code"]) == (500, "DefectError")
+    assert (response.status_code, response.json()["code"]) == (500, "InternalError")
     assert "hunter2" not in response.text
     assert response.headers["x-content-type-options"] == "nosniff"
 
@@ -341,9 +342,9 @@ async def test_metrics_count_by_address_and_name_no_run(api: Served) -> None:
 
 
 async def test_readiness_names_what_is_away(api: Served) -> None:
-    follower = api.service.follower
+    follower = api.service.reader.follower
     await follower.__aexit__(None, None, None)  # its next look would find that all is well
-    follower.trouble = "LedgerUnavailableError: the connection"
+    follower.last_error = "LedgerUnavailableError: the connection"
     async with api.client(None) as client:
         response = await client.get("/readyz")
     assert response.status_code == 503

@@ -17,12 +17,12 @@ from unittest.mock import AsyncMock, Mock
 import httpx
 import pytest
 
-from ledger.api.http.auth import Callers
+from ledger.api.http.auth import Authenticator
 from ledger.api.http.errors import AuditEndedError
 from ledger.api.http.jobs import Audit
 from ledger.api.routes import audit_responses, audit_work
 from ledger.api.routes.audit_reading import AuditReader
-from ledger.api.serving import AUDITS
+from ledger.app.queries.connections import AUDIT_APPLICATION_NAME
 from ledger.app.tokens import Role
 from ledger.audit.export import archive
 from ledger.audit.export.writer import export_binding
@@ -68,7 +68,8 @@ class _Watched:
     async def connections(self) -> int:
         """Of audits to the database."""
         found: int = await self._admin.fetchval(
-            "select count(*) from pg_stat_activity where application_name = $1 and datname = current_database()", AUDITS
+            "select count(*) from pg_stat_activity where application_name = $1 and datname = current_database()",
+            AUDIT_APPLICATION_NAME,
         )
         return found
 
@@ -166,7 +167,7 @@ async def test_more_audits_than_are_allowed_are_refused_and_the_others_go_on(
                 await until(lambda: seen.reading(2))
                 also_refused = await operator.post(f"{url}{HERE}/verify")
             for answer in (refused, also_refused):
-                assert (answer.status_code, answer.json()["code"]) == (429, "TooManyAuditsError")
+                assert (answer.status_code, answer.json()["code"]) == (429, "TooManyRequestsError")
                 assert int(answer.headers["retry-after"]) > 0
             assert [(await task).status_code for task in (first, second)] == [200, 200]
             again = await auditor.post(f"{url}{HERE}/verify")  # its place was free before its answer was whole
@@ -268,7 +269,7 @@ async def test_an_answer_ends_with_the_token_that_it_was_asked_for_with(
 ) -> None:
     monkeypatch.setattr(audit_work, "PIECE", 1)
     monkeypatch.setattr(audit_responses, "KEEP_ALIVE", 0.0)
-    monkeypatch.setattr(Callers, "still_works", AsyncMock(side_effect=[True, False]))
+    monkeypatch.setattr(Authenticator, "is_still_valid", AsyncMock(side_effect=[True, False]))
     async with _watched(told_dsns, temporary) as (opened, url, seen), _client(opened) as client:
         status, data, whole = await _read_all(client, f"{url}{HERE}/state")
         await until(seen.given_back)

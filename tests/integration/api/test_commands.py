@@ -36,7 +36,9 @@ async def ordering(
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=Submitter(Context(installation, ledger=ledger), remote=True)) as opened,
+        served(
+            postgres18_ledger_dsns, submitter=Submitter(Context(installation, ledger=ledger), remote=True)
+        ) as opened,
     ):
         yield opened
 
@@ -98,7 +100,7 @@ async def test_where_a_reason_is_wanted_no_order_is_taken_without_one(
     strict = Settings(destination=(destination,), cache_dir=tmp_path / "runs", require_reason=True)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=Submitter(Context(strict, ledger=ledger), remote=True)) as api,
+        served(postgres18_ledger_dsns, submitter=Submitter(Context(strict, ledger=ledger), remote=True)) as api,
     ):
         commit = {"run": "netbox/run-5", "expected_checksum": "ab" * 32}
         for path, body in ((RESUME, {}), (STOP, {"reason": " "}), (f"{BASE}/commits", commit)):
@@ -158,7 +160,7 @@ async def test_a_destination_that_is_not_declared_takes_no_orders(
     await several_runs(recording)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=Submitter(Context(Settings(), ledger=ledger), remote=True)) as opened,
+        served(postgres18_ledger_dsns, submitter=Submitter(Context(Settings(), ledger=ledger), remote=True)) as opened,
     ):
         assert (await _post(opened, RESUME, {}, status=409))["code"] == "ConfigurationError"
 
@@ -166,4 +168,4 @@ async def test_a_destination_that_is_not_declared_takes_no_orders(
 async def test_a_server_that_only_reads_takes_no_orders(api: Served) -> None:
     for path in (RESUME, STOP, f"{BASE}/commits"):
         body = {"run": "a/b", "expected_checksum": "a" * 64} if path.endswith("commits") else {}
-        assert (await _post(api, path, body, status=403))["code"] == "OrdersNotTakenError"
+        assert (await _post(api, path, body, status=403))["code"] == "ReadOnlyServerError"

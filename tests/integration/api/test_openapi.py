@@ -92,7 +92,7 @@ def served_apart(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Iter
         stop = asyncio.Event()
         async with await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
             orders = Submitter(Context(installation, ledger=ledger), remote=True)
-            async with served(postgres18_ledger_dsns, orders=orders) as opened, listening(opened) as url:
+            async with served(postgres18_ledger_dsns, submitter=orders) as opened, listening(opened) as url:
                 ready.set_result((url, opened.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))
                 await stop.wait()
 

@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
-from ledger.app.queries.cursors import new_cursor
+from ledger.app.queries.cursors import encode_cursor
 from ledger.app.tokens import Role
 from ledger.events.catalog import RunResumed
 from ledger.events.chain import event_hash
@@ -212,9 +212,9 @@ async def test_a_made_up_cursor_with_what_no_key_holds_is_refused_or_ends_the_li
     ]
     async with api.client() as client:
         for path, scope, parts in made:
-            response = await client.get(f"{BASE}{path}", params={"cursor": new_cursor(scope, parts)})
+            response = await client.get(f"{BASE}{path}", params={"cursor": encode_cursor(scope, parts)})
             assert (response.status_code, response.json()["code"]) == (400, "InvalidCursorError"), (path, parts)
-        largest = new_cursor(["refused-messages"], [now, "t", 2**63 - 1, 2**63 - 1])
+        largest = encode_cursor(["refused-messages"], [now, "t", 2**63 - 1, 2**63 - 1])
         assert await _get(client, "/refused-messages", cursor=largest) == {"items": [], "next": None}
 
 

@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from ledger.api.http import streaming
-from ledger.app.tokens import Role, new_token
+from ledger.app.tokens import Role, generate_token
 from ledger.events.catalog import RunStopped
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
@@ -132,7 +132,7 @@ async def _until_it_ends(url: str, headers: dict[str, str], come: asyncio.Event)
     async with httpx.AsyncClient(timeout=60.0) as client:
         async with client.stream("GET", url, headers=headers) as response:
             async for line in response.aiter_lines():
-                still += line == ": still here"
+                still += line == ": keep-alive"
                 if still == 3:
                     come.set()
         return (await client.get(url, headers=headers)).status_code
@@ -144,7 +144,7 @@ async def test_a_stream_ends_with_the_token_or_the_session_that_it_was_asked_for
 ) -> None:
     monkeypatch.setattr(streaming, "KEEP_ALIVE", 0.05)
     await recording.commit(make_plan("run-1", creates=1))
-    made = new_token()
+    made = generate_token()
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(postgres18_ledger_dsns, limits=LIMITS) as opened,
@@ -173,10 +173,10 @@ async def test_events_that_come_without_end_keep_no_stream_open_that_may_not_go_
     monkeypatch.setattr(streaming, "PAGE", 1)
     service, asked = api.service, AsyncMock(side_effect=[True, True, False])
     stream = streaming.EventStream(
-        service.reader.ledger, service.watch, service.metrics, binding_id=1, after=0, run=None, still_works=asked
+        service.reader, service.watch, service.metrics, binding_id=1, after=0, run=None, is_still_valid=asked
     )
     async with asyncio.timeout(60):  # else it would never end
-        sent = b"".join([chunk async for chunk in stream.chunks()])
+        sent = b"".join([chunk async for chunk in stream.iter_chunks()])
     assert [line for line in sent.splitlines() if line.startswith(b"id: ")] == [b"id: 1", b"id: 2"]
 
 

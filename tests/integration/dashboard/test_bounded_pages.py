@@ -77,7 +77,7 @@ async def test_a_deep_page_of_a_history_has_no_blame(site: Served, monkeypatch: 
         more = _NEXT.search(first)
         assert more is not None
         assert 'id="blame-heading"' in first
-        monkeypatch.setattr(ObjectReader, "blame", AsyncMock(side_effect=AssertionError("nobody asked for it")))
+        monkeypatch.setattr(ObjectReader, "get_blame", AsyncMock(side_effect=AssertionError("nobody asked for it")))
         deep = await auditor.get(html.unescape(more[1]).partition("#")[0])
     assert deep.status_code == 200
     assert 'id="blame-heading"' not in deep.text

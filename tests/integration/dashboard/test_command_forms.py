@@ -47,7 +47,9 @@ async def site(
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, orders=Submitter(Context(installation, ledger=ledger), remote=True)) as opened,
+        served(
+            postgres18_ledger_dsns, submitter=Submitter(Context(installation, ledger=ledger), remote=True)
+        ) as opened,
     ):
         yield opened
 
@@ -216,7 +218,7 @@ async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sen
         other = await operator.send(page, form | {"reason": "looked again"})
         assert (other.status_code, "that order is still valid" in other.text) == (409, True)
         assert "nothing was ordered" not in other.text
-        assert hidden_fields(other.text)["order_key"] != form["order_key"]
+        assert hidden_fields(other.text)["command_key"] != form["command_key"]
     # Also where the ledger is gone before anything is ordered: a form loaded anew would be another order.
     form = await operator.form(STOP)
     with monkeypatch.context() as trouble:
@@ -267,7 +269,7 @@ async def test_a_form_of_another_session_or_site_orders_nothing(
         theirs = (await other.form(RESUME))["form_key"]
     for form_key in ("", "x", theirs):
         answer = await operator.send(RESUME, own | {"form_key": form_key})
-        assert (answer.status_code, "ForeignFormError" in answer.text) == (403, True)
+        assert (answer.status_code, "ForeignOriginError" in answer.text) == (403, True)
     for origin in ("https://evil.example", "null", "http://api.example.evil"):
         answer = await operator.send(RESUME, own, origin=origin)
         assert (answer.status_code, "ForeignOriginError" in answer.text) == (403, True), origin

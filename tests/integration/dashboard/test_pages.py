@@ -164,7 +164,7 @@ async def test_g11_each_trouble_has_its_page(site: Served, monkeypatch: pytest.M
         "/runs?since=0001-01-01T00:00:00%2B14:00": (422, "InvalidRequestError"),
         "/runs?until=9999-12-31T23:59:59-14:00": (422, "InvalidRequestError"),
         "/runs?cursor=AAAA": (400, "InvalidCursorError"),
-        "/commit": (403, "OrdersNotTakenError"),
+        "/commit": (403, "ReadOnlyServerError"),
     }
     async with visitor(site, Role.OPERATOR) as somebody:
         for path, (status, code) in troubles.items():
@@ -192,7 +192,7 @@ async def test_g11_each_trouble_has_its_page(site: Served, monkeypatch: pytest.M
 
         monkeypatch.setattr(site.service.reader.ledger, "projections_are_behind", broken)
         answer = await somebody.get("/")
-        assert (answer.status_code, "DefectError" in answer.text, "hunter2" in answer.text) == (500, True, False)
+        assert (answer.status_code, "InternalError" in answer.text, "hunter2" in answer.text) == (500, True, False)
 
 
 @pytest.mark.parametrize(
@@ -209,11 +209,16 @@ async def test_to_try_again_leads_to_the_same_page_and_never_to_another_site(
 ) -> None:
     troubles = (
         (503, LedgerUnavailableError(checked="the database", expected="an answer", found="none", next_action="wait")),
-        (429, TooManyRequestsError(checked="the rate", expected="fewer", found="more", next_action="wait", seconds=1)),
+        (
+            429,
+            TooManyRequestsError(
+                "Too many requests.", checked="the rate", expected="fewer", found="more", next_action="wait", seconds=1
+            ),
+        ),
     )
     async with visitor(site, Role.READER) as somebody:
         for status, trouble in troubles:
-            monkeypatch.setattr(site.app.callers.tokens, "token", AsyncMock(side_effect=trouble))
+            monkeypatch.setattr(site.app.authenticator.tokens, "get_caller", AsyncMock(side_effect=trouble))
             answer = await somebody.get(f"{ORIGIN}{path}")
             assert answer.status_code == status
             assert f'<a href="{again}">Try again</a>' in answer.text

@@ -8,10 +8,10 @@ import re
 
 import pytest
 
-from ledger.api.http.permissions import Address
+from ledger.api.http.permissions import Endpoint
 from ledger.app.tokens import Role
-from ledger.dashboard.application import page_addresses
-from ledger.dashboard.rendering.permissions import OPEN, PAGE_RIGHTS
+from ledger.dashboard.application import list_page_endpoints
+from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS, PUBLIC_PAGES
 from tests.support.web.api import Served
 from tests.support.web.page_examples import EXAMPLES
 from tests.support.web.visitors import visitor
@@ -19,7 +19,7 @@ from tests.support.web.visitors import visitor
 pytestmark = pytest.mark.integration
 
 RUN = "/bindings/{binding_id}/runs/{run_id}"
-TABLE: dict[Address, str] = {
+TABLE: dict[Endpoint, str] = {
     ("GET", "/"): "reader auditor operator",
     ("GET", "/bindings/{binding_id}"): "reader auditor operator",
     ("GET", "/runs"): "reader auditor operator",
@@ -47,16 +47,16 @@ TABLE: dict[Address, str] = {
 _NO_ROLE = "ForbiddenError"
 
 
-def _example(address: Address) -> str:
+def _example(address: Endpoint) -> str:
     if address[1] in EXAMPLES:
         return EXAMPLES[address[1]][0][1]
     return address[1].replace("{binding_id}", "1").replace("{run_id}", "run-create")
 
 
 def test_every_page_has_its_row_and_no_row_is_of_another() -> None:
-    addresses = {address for address in page_addresses() if address[1] not in OPEN}
+    addresses = {address for address in list_page_endpoints() if address[1] not in PUBLIC_PAGES}
     assert addresses == set(TABLE)
-    assert {address: set(roles) for address, roles in PAGE_RIGHTS.items()} == {
+    assert {address: set(roles) for address, roles in PAGE_PERMISSIONS.items()} == {
         address: {Role(role) for role in roles.split()} for address, roles in TABLE.items()
     }
 

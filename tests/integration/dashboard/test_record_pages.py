@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from ledger.app.queries.reader import SEARCHABLE_KINDS
 from ledger.app.tokens import Role
 from ledger.audit.checkpoints.publish import publish_checkpoint
 from ledger.audit.checkpoints.signed_note import SigningKey
@@ -123,7 +124,7 @@ async def test_an_object_is_found_as_the_command_finds_it(site: Served) -> None:
 
 
 async def test_a_reference_leads_to_what_it_points_to(site: Served) -> None:
-    found = object_pages.peer_of({"peer_kind": "LocationRegion", "identity": {"name": "north"}})
+    found = object_pages.parse_reference({"peer_kind": "LocationRegion", "identity": {"name": "north"}})
     assert found is not None
     assert found.key == object_key("LocationRegion", {"name": "north"}).hex()
     for other in (
@@ -133,7 +134,7 @@ async def test_a_reference_leads_to_what_it_points_to(site: Served) -> None:
         {"peer_kind": 1, "identity": {}},
         {"peer_kind": "a", "identity": {"a": float("nan")}},
     ):
-        assert object_pages.peer_of(other) is None
+        assert object_pages.parse_reference(other) is None
 
 
 async def test_the_inbox_goes_on_page_by_page(site: Served, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -337,7 +338,7 @@ async def test_no_recorded_value_makes_a_line_of_its_own(site: Served) -> None:
             page = await _page(auditor, f"/bindings/1/events/{event['position']}")
             assert [page.count(char) for char in "\u0085\u2028\u2029"] == [0, 0, 0]
             pretty = _VALUES.search(page)
-            assert (pretty is not None) == (len(body.encode()) <= event_pages.PRETTY)
+            assert (pretty is not None) == (len(body.encode()) <= event_pages.MAX_FORMATTED_BYTES)
             if pretty is not None:
                 lines = [html.unescape(_TAGS.sub("", line)) for line in pretty[1].removesuffix("\n").split("\n")]
                 wanted = json.loads(body)
@@ -365,7 +366,7 @@ async def test_events_of_one_kind_are_found_page_by_page(site: Served, monkeypat
     async with site.client(Role.AUDITOR) as api:
         every = (await api.get(f"{BASE}/bindings/1/events?limit=500")).json()["items"]
     async with visitor(site, Role.AUDITOR) as auditor:
-        for kind in event_pages.FINDABLE:
+        for kind in SEARCHABLE_KINDS:
             found: list[int] = []
             following: str | None = f"/bindings/1/events?kind={kind}"
             while following:

@@ -42,7 +42,7 @@ async def site(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> A
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(
             postgres18_ledger_dsns,
-            orders=Submitter(Context(Settings(destination=(destination,)), ledger=ledger), remote=True),
+            submitter=Submitter(Context(Settings(destination=(destination,)), ledger=ledger), remote=True),
         ) as opened,
     ):
         yield opened

@@ -98,12 +98,16 @@ async def test_words_of_an_old_run_are_found_on_the_first_page(site: Served, mon
 
 
 def test_whatever_leaves_something_out_is_looked_for_among_many_rows() -> None:
-    assert OperationFilter().takes_all
-    assert RunFilter().takes_all
-    for wanted in (OperationFilter(had="failed"), OperationFilter("failed"), OperationFilter(but="skipped")):
-        assert not wanted.takes_all, wanted
+    assert OperationFilter().matches_all
+    assert RunFilter().matches_all
+    for wanted in (
+        OperationFilter(attempt_outcome="failed"),
+        OperationFilter("failed"),
+        OperationFilter(excluded_outcome="skipped"),
+    ):
+        assert not wanted.matches_all, wanted
     for runs in (RunFilter(text="a"), RunFilter(state="failed"), RunFilter(source="a"), RunFilter(1, until=MOMENT)):
-        assert not runs.takes_all, runs
+        assert not runs.matches_all, runs
 
 
 async def test_a_filter_for_a_time_is_sent_again_as_it_came(site: Served) -> None:

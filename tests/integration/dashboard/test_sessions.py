@@ -8,7 +8,7 @@ from http.cookies import SimpleCookie
 import httpx
 import pytest
 
-from ledger.app.tokens import Role, new_token
+from ledger.app.tokens import Role, generate_token
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import ApiLedger
 from tests.support.web.api import BASE, Served, served
@@ -119,7 +119,7 @@ async def test_a_login_with_a_new_cookie_ends_the_old_one(site: Served) -> None:
 
 async def test_a_token_that_does_not_work_is_said_to_and_never_shown(site: Served) -> None:
     async with visitor(site, None) as somebody:
-        for token in (new_token().text, site.tokens[Role.READER][:-1], "", "x" * 1000, "<script>"):
+        for token in (generate_token().text, site.tokens[Role.READER][:-1], "", "x" * 1000, "<script>"):
             answer = await somebody.log_in(token)
             assert answer.status_code == 401
             assert "is not valid" in answer.text
@@ -146,7 +146,7 @@ async def test_a_session_ends_when_it_is_told_to_and_with_its_token(site: Served
         assert _cookie(answer, NAME)[1].get("max-age") == "0"
         again = await somebody.get("/runs", headers={"Cookie": f"{NAME}={cookie}"})
         assert again.status_code == 303
-    made = new_token()
+    made = generate_token()
     async with await ApiLedger.open(shown_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         await ledger.create_token(made.token_id, name="short", role="reader", digest=made.digest, seconds=None)
         async with visitor(site, None) as somebody:
@@ -162,7 +162,7 @@ async def test_a_session_lasts_as_long_as_the_settings_say(shown_dsns: dict[str,
     async with served(shown_dsns, tokens=site.tokens, limits=limits) as brief, visitor(brief, Role.READER) as somebody:
         async with visitor(brief, None) as nobody:
             assert "a session of 2 h and" in (await nobody.get("/login")).text
-        sessions = brief.app.callers.sessions
+        sessions = brief.app.authenticator.sessions
         for late, status in ((7000, 200), (7201, 303)):
             sessions._clock = lambda late=late: time.monotonic() + late  # type: ignore[misc] # bound now, not later
             assert (await somebody.get("/runs")).status_code == status
@@ -203,4 +203,4 @@ async def test_local_mode_asks_nobody_and_takes_no_foreign_form(shown_dsns: dict
             answer = await somebody.client.post("/commit", data={}, headers=headers)
             assert "ForeignOriginError" in answer.text, headers
         without_key = await somebody.client.post("/commit", data={"run": "a"})
-        assert (without_key.status_code, "ForeignFormError" in without_key.text) == (403, True)
+        assert (without_key.status_code, "ForeignOriginError" in without_key.text) == (403, True)

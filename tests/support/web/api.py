@@ -11,12 +11,13 @@ from typing import Any
 
 import httpx
 
-from ledger.api.application import PagesMaker
+from ledger.api.application import PagesFactory
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.middleware import Gate
-from ledger.api.serving import Connections, listen, open_api, serve_until
+from ledger.api.http.middleware import SecurityMiddleware
+from ledger.api.serving import listen, open_api, serve_until
+from ledger.app.queries.connections import Connections
 from ledger.app.submit import Submitter
-from ledger.app.tokens import Role, new_token
+from ledger.app.tokens import Role, generate_token
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.dashboard.application import Dashboard
 from ledger.runtime.http_server import get_listener_url
@@ -30,7 +31,7 @@ BASE = "/api/v1"
 class Served:
     """An application with a token for each role."""
 
-    app: Gate
+    app: SecurityMiddleware
     service: ApiService
     tokens: Mapping[Role, str]
 
@@ -51,7 +52,7 @@ async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
     tokens = {}
     async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
-            token = new_token()
+            token = generate_token()
             await ledger.create_token(
                 token.token_id, name=f"the {role}", role=role.value, digest=token.digest, seconds=None
             )
@@ -64,17 +65,17 @@ async def served(
     dsns: Mapping[str, str],
     *,
     limits: ApiLimits | None = None,
-    orders: Submitter | None = None,
+    submitter: Submitter | None = None,
     tokens: Mapping[Role, str] | None = None,
     local: bool = False,
-    pages: PagesMaker | None = Dashboard,
+    pages: PagesFactory | None = Dashboard,
     keys: Path | None = None,
 ) -> AsyncIterator[Served]:
     """The application over a test database, with its pages for people."""
     made = tokens if tokens is not None else await make_tokens(dsns)
     chosen = limits or ApiLimits(requests_per_second=1e6, burst=10**6, failed_logins_per_minute=1e6)
     folder = KeyFolder(keys or Path("/nonexistent/keys"))
-    opened = open_api(connections(dsns), limits=chosen, orders=orders, local=local, keys=folder, pages=pages)
+    opened = open_api(connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, pages=pages)
     async with opened as (app, service):
         yield Served(app, service, made)
 

@@ -66,8 +66,8 @@ async def live_site(folder: Path, branch: str) -> AsyncIterator[LiveSite]:
         cli = CommandLine(folder, sandbox, branch, home / "ledger", dict(_PATIENT))
         try:
             with _running(cli, "serve", "--port", "0") as (process, said):
-                await until(_says(process, said, "the ledger at "), within=START_WITHIN)
-                found = re.search(r"the ledger at (http://[^/\s]+)", said.read_text())
+                await until(_says(process, said, "API: "), within=START_WITHIN)
+                found = re.search(r"API: (http://[^/\s]+)", said.read_text())
                 assert found is not None
                 yield LiveSite(cli, found[1])
         finally:

@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from ledger.api.http.permissions import BASE, RIGHTS
+from ledger.api.http.permissions import BASE, PERMISSIONS
 from ledger.cli.commands import COMMANDS
 from scripts.paths import ROOT
 
@@ -34,7 +34,7 @@ def test_documented_interfaces_exist(row: list[str]) -> None:
         module, _, name = dotted.rpartition(".")
         target = getattr(importlib.import_module(module), name)
         assert target.__doc__
-    known = {_strip_parameters(path) for _, path in RIGHTS}
+    known = {_strip_parameters(path) for _, path in PERMISSIONS}
     documented = _find_code_spans(http)
     assert documented or http.startswith("not")
     for text in documented:
@@ -46,10 +46,10 @@ def test_every_audit_endpoint_is_documented() -> None:
     documented = {_strip_parameters(text.split()[-1]).lstrip("…") for row in ROWS for text in _find_code_spans(row[3])}
     audits = [
         path
-        for method, path in RIGHTS
+        for method, path in PERMISSIONS
         if "checkpoint" in path or "state" in path or (method == "POST" and "verify" in path)
     ]
-    audits += [path for _, path in RIGHTS if path.endswith(("/export", "{operation_id}"))]
+    audits += [path for _, path in PERMISSIONS if path.endswith(("/export", "{operation_id}"))]
     assert [path for path in audits if not any(_strip_parameters(path).endswith(end) for end in documented)] == []
 
 

@@ -12,7 +12,7 @@ import pytest
 from ledger.dashboard.rendering.assets import FOLDER as STATIC
 from ledger.dashboard.rendering.assets import Assets
 from ledger.dashboard.rendering.templating import FOLDER as TEMPLATES
-from ledger.dashboard.rendering.templating import new_environment
+from ledger.dashboard.rendering.templating import create_environment
 from scripts.paths import ROOT
 
 VENDOR = STATIC / "vendor"
@@ -37,7 +37,7 @@ def test_a_template_marks_nothing_safe_and_holds_nothing_inline(path: Path) -> N
     assert re.search(r"<script(?![^>]*\bsrc=)", text) is None
     assert re.search(r"https?://", re.sub(r'xmlns="[^"]+"', "", text)) is None, "no outside address"
     assert re.search(r"=\{\{", text) is None, "an attribute without quotes"
-    new_environment(Assets()).get_template(path.name)
+    create_environment(Assets()).get_template(path.name)
 
 
 def test_own_scripts_write_no_markup_and_ask_nobody_else() -> None:
