@@ -114,7 +114,7 @@ KEY_FAULTS: list[tuple[PlannedOperation, type[OperationRefusedError], str]] = [
     (create("DcimDeviceType", {"name": "7050"}, {"name": "7050"}, ARISTA), UNKEYED, "manufacturer__name__value"),
     (create("DcimDeviceType", {"name": ""}, {"name": ""}, ARISTA), UNKEYED, "manufacturer__name__value"),
     (create("DcimInterfaceTemplate", {"name": "eth0"}, {"name": "eth0"}), UNKEYED, "device_type"),
-    (create("DcimCable", {"color": "red"}, {"color": "red"}), UNKEYED, "every write would make one more"),
+    (create("DcimCable", {"color": "red"}, {"color": "red"}), UNKEYED, "every write would create a duplicate"),
     # values: own ones from the payload, those across a relationship from the peer's identity
     (create("BuiltinTag", {"name": " "}, {"name": " "}), UNACCOUNTED, "name__value is blank"),
     (create("BuiltinTag", {"name": ""}, {"name": ""}), UNACCOUNTED, "name__value is empty"),

@@ -90,7 +90,7 @@ async def test_ff03_a_key_is_found_again_as_it_was_written(lab: Pipeline) -> Non
 async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: Pipeline) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "caf\u00e9"}, {"id": 2, "name": "cafe\u0301"}]}
     run = await lab.plan(rows, [TAGS])
-    assert any("read alike and stay 2 objects" in warning for warning in run.warnings)
+    assert any("objects look alike but will stay separate" in warning for warning in run.warnings)
     assert len(await lab.converge(rows, [TAGS])) == 2
 
 

@@ -116,7 +116,7 @@ SERIALS: dict[str, tuple[Rows, list[dict[str, Any]], list[tuple[str, str, str]],
         {"servers": [{"id": 1, "name": "a"}]},
         [SERVERS],
         [("LabServer", "there", "")],
-        "null, which the destination stores and compares",
+        "null counts as a value",
     ),
 }
 

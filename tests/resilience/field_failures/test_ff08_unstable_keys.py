@@ -109,7 +109,7 @@ async def test_ff08_a_look_up_among_siblings_finds_exactly_one_or_says_how_many(
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("area", "LabArea", name="Georgia"))
     outcome = await lab.apply(lab.hand_made(plug))
     assert outcome.exit_code is ExitCode.REFUSED  # a generic is no kind of peer that a plan may name
-    assert "a concrete kind of peer" in outcome.findings[0].expected
+    assert "a concrete peer kind" in outcome.findings[0].expected
     async with lab.resolver() as resolver:
         wanted: dict[str, Any] = {"peer_kind": "LabArea", "identity": {"name": "Georgia"}}
         wanted["referring_operation_id"] = plug.operation_id

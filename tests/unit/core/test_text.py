@@ -92,7 +92,7 @@ def test_g12_invalid_name_is_not_quoted() -> None:
     assert quote_name("LocationSite") == "'LocationSite'"
     assert quote_name("name") == "'name'"
     for text in ("", "s3cret-value", "two words", "9lives", "x" * 301, "name\n"):
-        assert quote_name(text) == f"a text of {len(text):,} characters that is no name"
+        assert quote_name(text) == f"<invalid name of {len(text):,} characters>"
 
 
 @pytest.mark.rules("G11")

@@ -183,7 +183,7 @@ async def test_g11_schema_with_lone_surrogate_is_rejected() -> None:
 )
 def test_g11_invalid_regex_is_reported_as_schema_problem(regex: str) -> None:
     (fault,) = check_value(Attribute(name="name", kind="Text", regex=regex), "value")
-    assert "a pattern in the schema that can be read" in fault.expected
+    assert "a valid pattern in the schema" in fault.expected
 
 
 @pytest.mark.rules("G5")
