@@ -224,17 +224,17 @@ LINES = (
     ),
     LoadBearing(
         "an audit ends with its reader",
-        "ledger/api/routes/audit_responses.py",
-        "        if not work.done():\n            audit.end()\n",
+        "ledger/api/routes/audit_streams.py",
+        "            if not result.done():\n                job.cancel()\n",
         "",
-        "tests/integration/api/test_audit_ends.py",
+        "tests/integration/api/test_audit_jobs.py",
     ),
     LoadBearing(
         "a broken answer is no whole one",
-        "ledger/api/routes/audit_responses.py",
+        "ledger/api/routes/audit_streams.py",
         '"more_body": True})\n            return\n',
         '"more_body": True})\n',
-        "tests/integration/api/test_audit_ends.py",
+        "tests/integration/api/test_audit_jobs.py",
     ),
     LoadBearing(
         "G9 one outcome per attempt",

@@ -11,7 +11,7 @@ from functools import partial
 
 from ledger.api.application import PagesFactory, create_app
 from ledger.api.http.dependencies import ApiService
-from ledger.api.http.jobs import Audits
+from ledger.api.http.jobs import JobPool
 from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import SecurityMiddleware
@@ -56,7 +56,7 @@ async def open_api(
     async with open_reader(dsns) as reader, open_token_verifier(dsns) as tokens:
         watch = HeadWatch(reader, limits.stream_poll_seconds)
         metrics = ApiMetrics()
-        audits = Audits(partial(open_audit_ledger, dsns), limits, metrics)
+        audits = JobPool(partial(open_audit_ledger, dsns), limits, metrics)
         service = ApiService(
             reader=reader,
             watch=watch,

@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.responses import Response
 
 from ledger.api.http.errors import ReadOnlyServerError
-from ledger.api.http.jobs import Audits
+from ledger.api.http.jobs import JobPool
 from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import PUBLIC_PATHS, require_permission
@@ -37,7 +37,7 @@ class ApiService:
     limits: ApiLimits
     slots: StreamSlots
     metrics: ApiMetrics
-    audits: Audits
+    audits: JobPool
     keys: KeyFolder
 
     @property

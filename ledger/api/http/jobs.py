@@ -1,234 +1,197 @@
-"""Audits that requests ask for: long work, each on a thread and with connections of its own.
+"""Run audits as background jobs, each with its own thread and database connections.
 
-The loop that answers requests never folds or hashes. An audit hands over what it has to say piece by piece, the next
-one only when there is room for it, so what a slow reader costs is a few pieces. It ends with its request: when it is
-done, when nobody waits any more, when it took too long, when the server stops. Its connections and files are given back
-then, and only when its thread has ended is its place free for the next one.
+This keeps hashing and replay off the server's event loop. Output passes through a small queue, so a slow client costs
+little memory. A job is cancelled when its client disconnects, it times out, or the server stops. Its slot is freed only
+after its thread has finished.
 """
 
 from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ledger.api.http.errors import AuditEndedError, AuditTooLongError
 from ledger.api.http.limits import AuditSlots
 from ledger.api.http.metrics import ApiMetrics
-from ledger.core.errors import ApplyLedgerError
+from ledger.app.audit.binding import BindingAudit, LedgerOpener, Progress
+from ledger.core.errors import ApplyLedgerError, get_error_code
 from ledger.runtime.resources import find_resource_error
 from ledger.settings.api import ApiLimits
-from ledger.store.ledger import Ledger
 
 T = TypeVar("T")
-OpenLedger = Callable[[], Awaitable[Ledger]]
-Work = Callable[["Audit[T]"], Awaitable[T]]
-"""What an audit does, on its own thread."""
+JobFunction = Callable[["Job[T]"], Awaitable[T]]
 
-_WAITING = 2
-"""Pieces that wait for their reader."""
+_MAX_QUEUED_CHUNKS = 2
 
 
-class Audit(Generic[T]):
-    """One audit. Its first half is for its own thread, its second half for the loop of the requests."""
+class Job(Generic[T]):
+    """One audit in progress."""
 
     done: asyncio.Future[T]
-    """What comes of it; set by :class:`Audits`. Never awaited without a shield: the thread cannot be cancelled."""
+    """The result, set by :class:`JobPool`. Await it only through a shield, because a thread cannot be cancelled."""
 
-    def __init__(self, opened: OpenLedger, work: Work[T]) -> None:
-        """Made on the loop of the requests."""
-        self._opened = opened
-        self._work = work
-        self._requests = asyncio.get_running_loop()
-        self._pieces: asyncio.Queue[bytes] = asyncio.Queue(_WAITING)
-        self._ending = False
+    def __init__(self, open_ledger: LedgerOpener, function: JobFunction[T]) -> None:
+        self._open_ledger = open_ledger
+        self._function = function
+        self._server_loop = asyncio.get_running_loop()
+        self._chunks: asyncio.Queue[bytes] = asyncio.Queue(_MAX_QUEUED_CHUNKS)
+        self._cancelled = False
         self._error: ApplyLedgerError | None = None
-        self._handing_over: concurrent.futures.Future[None] | None = None
-        self._own: tuple[asyncio.AbstractEventLoop, asyncio.Task[T]] | None = None
-        self._unwinding = False
+        self._pending_write: concurrent.futures.Future[None] | None = None
+        self._task: asyncio.Task[Any] | None = None
+        self._unwinding = False  # a second CancelledError would interrupt the cleanup
+
+    # These methods run on the job's thread.
 
     def run(self) -> T:
-        """Do it; called on its thread.
+        """Run the job on a new event loop.
 
         Raises:
-            AuditEndedError, AuditTooLongError: it was ended.
-            ResourceExhaustedError: the machine has no more to give.
-            ApplyLedgerError: as the work does.
+            AuditEndedError, AuditTooLongError: The job was cancelled.
+            ResourceExhaustedError: The server ran out of disk space or file descriptors.
         """
         try:
             return asyncio.run(self._run())
         except asyncio.CancelledError:
-            raise self._error or _nobody_waits() from None
-        except (OSError, MemoryError) as exc:
-            shortage = find_resource_error(exc)
-            if shortage is None:
-                raise
-            raise shortage from exc
+            raise self._error or _build_cancelled_error("the client disconnected") from None
+        except OSError as exc:
+            if error := find_resource_error(exc):
+                raise error from exc
+            raise
 
     async def _run(self) -> T:
-        self._own = asyncio.get_running_loop(), asyncio.create_task(self._begin())
-        return await self._own[1]
+        self._task = asyncio.current_task()
+        self.raise_if_cancelled()
+        return await self._function(self)
 
-    async def _begin(self) -> T:
-        self.require_wanted()  # also for who ended it before there was a task to cancel
-        return await self._work(self)
+    def connect(
+        self, audit: BindingAudit, progress: Progress | None = None
+    ) -> AbstractAsyncContextManager[BindingAudit]:
+        """Give ``audit`` connections on this thread. By default, each progress report checks for cancellation."""
+        return audit.reconnect(self._open_ledger, progress or (lambda _done, _total: self.raise_if_cancelled()))
 
-    @asynccontextmanager
-    async def ledger(self) -> AsyncIterator[Ledger]:
-        """The ledger over connections of its own, for as long as it is needed."""
-        async with await self._opened() as ledger:
-            yield ledger
+    def raise_if_cancelled(self) -> None:
+        """Provide a cancellation point for work that does not yield to the event loop."""
+        if self._cancelled:
+            self._unwinding = True
+            raise asyncio.CancelledError
 
-    def require_wanted(self) -> None:
-        """For work that gives its loop no turn: ends it where it is wanted no more.
-
-        Raises:
-            asyncio.CancelledError: it was ended.
-        """
-        if self._ending:
-            raise self._unwound()
-
-    def progress(self, _done: int, _total: int) -> None:
-        """The same, in the form in which audits tell how far they are."""
-        self.require_wanted()
-
-    def say(self, piece: bytes) -> None:
-        """Hand over some bytes; waits until there is room for them.
-
-        Raises:
-            asyncio.CancelledError: it was ended.
-        """
-        self._handing_over = asyncio.run_coroutine_threadsafe(self._pieces.put(piece), self._requests)
-        if self._ending:
-            self._handing_over.cancel()
+    def write(self, chunk: bytes) -> None:
+        """Queue output for the client, blocking while the queue is full."""
+        self._pending_write = asyncio.run_coroutine_threadsafe(self._chunks.put(chunk), self._server_loop)
+        if self._cancelled:
+            self._pending_write.cancel()
         try:
-            self._handing_over.result()
+            self._pending_write.result()
         except concurrent.futures.CancelledError:
-            raise self._unwound() from None
+            self._unwinding = True
+            raise asyncio.CancelledError from None
 
-    def _unwound(self) -> asyncio.CancelledError:
-        """Ends it once: another cancellation would meet the giving back of what it holds."""
-        self._unwinding = True
-        return asyncio.CancelledError()
-
-    def _cancel(self, task: asyncio.Task[T]) -> None:
+    def _cancel_task(self, task: asyncio.Task[Any]) -> None:
         if not self._unwinding:
             self._unwinding = True
             task.cancel()
 
-    # On the loop of the requests
+    # These methods run on the server's event loop.
 
-    def end(self, error: ApplyLedgerError | None = None) -> None:
-        """End it as soon as it can end; ``error`` is what then comes of it. One that is done stays as it is."""
-        if self._ending:
+    def cancel(self, error: ApplyLedgerError | None = None) -> None:
+        """Make the job stop and fail with ``error``. This has no effect on a finished job."""
+        if self._cancelled:
             return
-        self._error, self._ending = error, True
-        if self._handing_over is not None:
-            self._handing_over.cancel()
-        if self._own is not None:
-            loop, task = self._own
-            with suppress(RuntimeError):  # that loop is closed: it is done
-                loop.call_soon_threadsafe(self._cancel, task)
+        self._error, self._cancelled = error, True
+        if self._pending_write is not None:
+            self._pending_write.cancel()
+        if self._task is not None:
+            with suppress(RuntimeError):  # the job has finished and closed its loop
+                self._task.get_loop().call_soon_threadsafe(self._cancel_task, self._task)
 
-    async def pieces(self) -> AsyncGenerator[bytes, None]:
-        """What it says, until its thread has ended.
-
-        Raises:
-            ApplyLedgerError: what ended it, behind what it had said by then.
-        """
+    async def iter_chunks(self) -> AsyncGenerator[bytes, None]:
+        """Yield all output of the job, then raise its error if it failed."""
         while not self.done.done():
-            getting = asyncio.ensure_future(self._pieces.get())
+            chunk = asyncio.ensure_future(self._chunks.get())
             try:
-                either: set[asyncio.Future[Any]] = {getting, self.done}
-                await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-                if getting.done():
-                    yield getting.result()
+                pending: set[asyncio.Future[Any]] = {chunk, self.done}
+                await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                if chunk.done():
+                    yield chunk.result()
             finally:
-                getting.cancel()
-        while not self._pieces.empty():
-            yield self._pieces.get_nowait()
+                chunk.cancel()
+        while not self._chunks.empty():
+            yield self._chunks.get_nowait()
         self.done.result()
 
-    async def result(self) -> T:
-        """What comes of it; raises what it did."""
+    async def wait(self) -> T:
+        """Return the job's result, or raise its error."""
         return await asyncio.shield(self.done)
 
 
-class Audits:
-    """Runs audits, some at once."""
+class JobPool:
+    """Runs a limited number of audit jobs at a time. ``open_ledger`` must connect with the reader role."""
 
-    def __init__(self, opened: OpenLedger, limits: ApiLimits, metrics: ApiMetrics) -> None:
-        """``opened`` opens a ledger with a reader's rights, on the loop that it is called on."""
-        self._opened = opened
-        self._seconds = limits.audit_seconds
+    def __init__(self, open_ledger: LedgerOpener, limits: ApiLimits, metrics: ApiMetrics) -> None:
+        self._open_ledger = open_ledger
+        self._timeout = limits.audit_seconds
         self._metrics = metrics
         self._threads = concurrent.futures.ThreadPoolExecutor(limits.max_audits, thread_name_prefix="audit")
-        self._running: set[Audit[Any]] = set()
+        self._running: set[Job[Any]] = set()
         self._closing = False
         self.slots = AuditSlots(limits.max_audits, limits.max_audits_each)
 
-    def start(self, caller: str, work: Work[T]) -> Audit[T]:
-        """Begin an audit. Whoever begins one sees to it that :meth:`Audit.end` is called, whatever happens.
+    def start(self, caller: str, function: JobFunction[T]) -> Job[T]:
+        """Start a job. The caller must cancel it if it stops waiting.
 
         Raises:
-            TooManyAuditsError: as many run as may.
-            AuditEndedError: the server stops.
+            TooManyAuditsError: No slot is free.
+            AuditEndedError: The server is shutting down.
         """
         if self._closing:
-            raise _stopping()
+            raise _build_cancelled_error("the server is shutting down")
         self.slots.require_free(caller)
         loop = asyncio.get_running_loop()
-        audit = Audit(self._opened, work)
-        audit.done = loop.run_in_executor(self._threads, audit.run)
-        held = ExitStack()
-        held.enter_context(self.slots.hold(caller))
-        held.callback(loop.call_later(self._seconds, audit.end, _too_long(self._seconds)).cancel)
-        self._running.add(audit)
-        audit.done.add_done_callback(partial(self._ended, audit, held))
+        job = Job(self._open_ledger, function)
+        job.done = loop.run_in_executor(self._threads, job.run)
+        cleanup = ExitStack()
+        cleanup.enter_context(self.slots.hold(caller))
+        cleanup.callback(loop.call_later(self._timeout, job.cancel, _build_timeout_error(self._timeout)).cancel)
+        self._running.add(job)
+        job.done.add_done_callback(partial(self._release, job, cleanup))
         self._metrics.audits.set(self.slots.open)
-        return audit
+        return job
 
-    def _ended(self, audit: Audit[Any], held: ExitStack, done: asyncio.Future[Any]) -> None:
-        held.close()
-        self._running.discard(audit)
+    def _release(self, job: Job[Any], cleanup: ExitStack, done: asyncio.Future[Any]) -> None:
+        cleanup.close()
+        self._running.discard(job)
         error = None if done.cancelled() else done.exception()
         self._metrics.audits.set(self.slots.open)
-        self._metrics.ended_audits.labels("done" if error is None else type(error).__name__).inc()
+        self._metrics.ended_audits.labels("done" if error is None else get_error_code(error)).inc()
 
     async def close(self) -> None:
-        """End all of them, and wait until their threads have given back what they held."""
+        """Cancel all jobs and wait for their threads."""
         self._closing = True
-        for audit in list(self._running):
-            audit.end(_stopping())
+        for job in list(self._running):
+            job.cancel(_build_cancelled_error("the server is shutting down"))
         await asyncio.to_thread(self._threads.shutdown)
 
 
-def _nobody_waits() -> AuditEndedError:
+def _build_cancelled_error(reason: str) -> AuditEndedError:
     return AuditEndedError(
-        checked="whether anybody waits for this audit",
-        expected="somebody",
-        found="nobody any more",
-        next_action="ask again",
+        f"The audit was cancelled because {reason}.",
+        checked="the audit",
+        expected="completion",
+        found=reason,
+        next_action="send the request again",
     )
 
 
-def _stopping() -> AuditEndedError:
-    return AuditEndedError(
-        checked="whether this server goes on",
-        expected="a server that serves",
-        found="one that stops",
-        next_action="ask again when it is back",
-    )
-
-
-def _too_long(seconds: float) -> AuditTooLongError:
+def _build_timeout_error(seconds: float) -> AuditTooLongError:
     return AuditTooLongError(
-        checked="how long this audit takes",
+        f"The audit timed out after {seconds:g} s.",
+        checked="the duration of the audit",
         expected=f"at most {seconds:g} s",
-        found="more",
-        next_action="ask for less (a later checkpoint to resume from, an earlier place), raise audit_seconds in the"
-        " settings, or use the command line",
+        found="a longer time",
+        next_action="request fewer events, raise api.audit_seconds, or use the command line",
     )

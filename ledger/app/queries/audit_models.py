@@ -1,102 +1,104 @@
-"""What the API answers about evidence. Times are UTC by the database's clock, positions count from 1."""
+"""Request and response models of the audit routes."""
 
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.queries.models import Position, Sha256, View
+from ledger.audit.checkpoints.published import RecordedCheckpoint
 from ledger.audit.checkpoints.signed_note import MAX_NOTE_BYTES
 from ledger.core.errors import Finding
 
-Note = Annotated[str, Field(max_length=MAX_NOTE_BYTES, description="A signed note, whole: the text of its file.")]
-Key = Annotated[
-    str,
-    Field(
-        max_length=200,
-        description="A public key as `apply-ledger checkpoint key public` prints it.",
-        examples=["ours+5b1c2f4e+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4"],
-    ),
-]
+_EXAMPLE_KEY = "audit+5b1c2f4e+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4"
+
+Note = Annotated[str, Field(max_length=MAX_NOTE_BYTES, description="The complete text of a checkpoint file.")]
+Key = Annotated[str, Field(max_length=200, description="A key from `checkpoint key public`.", examples=[_EXAMPLE_KEY])]
 
 
-class VerifyOrder(BaseModel):
-    """What a verification is to compare with. Without anything it looks at all that the ledger itself can tell."""
+class VerifyRequest(BaseModel):
+    """Evidence to verify against. Without it, only the ledger's internal consistency is checked."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     checkpoints: list[Note] = Field(
-        default_factory=list,
-        max_length=7,
-        description="Signed heads that were kept elsewhere; the ledger must extend each.",
+        default_factory=list, max_length=7, description="Checkpoints that the ledger must extend."
     )
-    resume_from: Note | None = Field(default=None, description="One that is trusted: what it covers is not read again.")
-    keys: list[Key] = Field(
-        default_factory=list,
-        max_length=100,
-        description="What the notes are checked with; those of this server where none is named.",
-    )
+    resume_from: Note | None = Field(default=None, description="A trusted checkpoint. Only later events are read.")
+    keys: list[Key] = Field(default_factory=list, max_length=100, description="Trusted keys. Defaults to the server's.")
 
 
 class LevelView(View):
-    """One thing that was looked at."""
+    """The result of one check."""
 
     level: str = Field(examples=["chain"])
-    description: str = Field(description="What is true where it held.")
+    description: str = Field(description="What the check establishes.")
     status: Literal["held", "failed", "not checked", "nothing there"]
-    checked: int = Field(description="How many things were looked at.")
-    findings: list[Finding] = Field(description="What is wrong, the first 200 in full.")
+    checked: int = Field(description="The number of items checked.")
+    findings: list[Finding] = Field(description="The first 200 findings.")
     findings_total: int
-    unchecked: list[str] = Field(description="What was not looked at, and why.")
-    notes: list[str] = Field(description="What was found out besides: how far a signed head reaches, whose it is.")
+    unchecked: list[str] = Field(description="What was skipped, and why.")
+    notes: list[str] = Field(description="Further information, such as the range and signer of a checkpoint.")
 
 
 class BreakView(View):
-    """Where something does not hold."""
+    """The location of a finding."""
 
-    position: int = Field(description="Of the event at which it shows.")
-    kind: str = Field(description="The name of the finding.", examples=["ChainHash"])
+    position: int = Field(description="The event at which it was detected.")
+    kind: str = Field(description="The finding's code.", examples=["ChainHash"])
     level: str = Field(examples=["chain"])
     after: int | None = Field(
-        description="Null: at that event itself. Else somewhere behind this position, up to which a signed head agrees"
-        " (0: none does), and at or before `position`."
+        description="If set, the altered event is after this position and at or before `position`."
     )
 
 
 class VerifyView(View):
-    """The report of `verify`. An answer of 200 says that it was done; ``holds`` says what came of it."""
+    """A verification report. The status is 200 even if verification fails, so check `holds`."""
 
     url: str
     branch: str
-    holds: bool = Field(description="Whether nothing that could be checked is wrong.")
+    holds: bool = Field(description="Whether there are no findings.")
     head_position: Position
     head_hash: Sha256
-    events: int = Field(description="How many events were read.")
-    covered_to: int | None = Field(
-        description="The last event that a given signed head covers with which the log agrees; null without one."
-    )
-    first_break: BreakView | None = Field(description="The first event at which something is wrong.")
+    events: int = Field(description="The number of events read.")
+    covered_to: int | None = Field(description="The last position covered by a given checkpoint that matches.")
+    first_break: BreakView | None = Field(description="The earliest finding.")
     levels: list[LevelView]
 
 
 class CheckpointView(View):
-    """A checkpoint as its event says it; nothing of it is proven by that."""
+    """A checkpoint as recorded in the ledger, unverified."""
 
-    event: Position = Field(description="Of its event; names it in addresses.")
+    event: Position = Field(description="The position of its event, which identifies it in URLs.")
     recorded_at: datetime
-    readable: bool = Field(description="Whether its event is one of this program's; else the rest is null.")
-    position: Position | None = Field(description="Up to which it covers the log.")
-    head_hash: str | None = Field(description="Of the event there.")
-    tree_root: str | None = Field(description="Of the tree over the hashes of all events up to there (RFC 6962).")
-    signed_at: str | None = Field(description="By the signer's clock.")
-    keys: list[str] | None = Field(description="Names of the keys that signed it.")
+    readable: bool = Field(description="Whether the event is well-formed. If not, the remaining fields are null.")
+    position: Position | None = Field(description="The last position that it covers.")
+    head_hash: str | None = Field(description="The hash of the event at `position`.")
+    tree_root: str | None = Field(description="The Merkle root of the events up to `position` (RFC 6962).")
+    signed_at: str | None = Field(description="The time of signing, by the signer's clock.")
+    keys: list[str] | None = Field(description="The names of the signing keys.")
+
+    @classmethod
+    def from_record(cls, record: RecordedCheckpoint) -> Self:
+        """Build the view of a recorded checkpoint."""
+        body = record.body
+        return cls(
+            event=record.event_position,
+            recorded_at=record.recorded_at,
+            readable=body is not None,
+            position=body.position if body else None,
+            head_hash=body.head_hash if body else None,
+            tree_root=body.tree_root if body else None,
+            signed_at=body.signed_at if body else None,
+            keys=body.keys if body else None,
+        )
 
 
 class KeyView(View):
-    """A public key. One that comes from the server that is to be checked proves nothing about that server."""
+    """A public key for checkpoints."""
 
     name: str
-    signs: bool = Field(description="Whether it signs checkpoints here; false for one that was retired.")
-    key: str = Field(examples=["ours+5b1c2f4e+AQOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4"])
+    signs: bool = Field(description="Whether it signs new checkpoints. False for a retired key.")
+    key: str = Field(examples=[_EXAMPLE_KEY])

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Iterable
-from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -193,31 +192,6 @@ async def iter_state_changes(
                 and (change := _diff_states(older, newer, backwards=second < first)) is not None
             ):
                 yield change
-
-
-async def iter_state_records(
-    ledger: Ledger, row: BindingRow, *, until: int, kind: str | None = None, progress: Progress | None = None
-) -> AsyncGenerator[dict[str, Any], None]:
-    """Yield the results of :func:`iter_states` as the JSON records of ``replay --state``."""
-    async with aclosing(iter_states(ledger, row, until=until, kind=kind, progress=progress)) as states:
-        async for state in states:
-            yield {"url": row.url, "branch": row.branch, "as_of": until, **state.to_dict()}
-
-
-async def iter_change_records(
-    ledger: Ledger,
-    row: BindingRow,
-    *,
-    first: int,
-    second: int,
-    kind: str | None = None,
-    progress: Progress | None = None,
-) -> AsyncGenerator[dict[str, Any], None]:
-    """Yield the results of :func:`iter_state_changes` as the JSON records of ``replay --diff``."""
-    generator = iter_state_changes(ledger, row, first=first, second=second, kind=kind, progress=progress)
-    async with aclosing(generator) as changes:
-        async for change in changes:
-            yield {"url": row.url, "branch": row.branch, "from": first, "to": second, **change.to_dict()}
 
 
 async def _yield_periodically(index: int) -> None:

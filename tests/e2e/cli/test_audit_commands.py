@@ -213,6 +213,7 @@ schema_mapping:
 """
 
 
+@pytest.mark.slow
 def test_restore_test_matches_external_peers_by_identity(cli: CommandLine) -> None:
     """The default namespace exists on both branches, but no run wrote it."""
     cli.source()

@@ -5,10 +5,12 @@ from __future__ import annotations
 import ast
 import importlib
 import re
+from unittest.mock import Mock
 
 import pytest
 
 from ledger.api.http.permissions import BASE, PERMISSIONS
+from ledger.app.audit.service import Audit
 from ledger.cli.commands import COMMANDS
 from scripts.paths import ROOT
 
@@ -31,8 +33,7 @@ def test_documented_interfaces_exist(row: list[str]) -> None:
     _, command, function, http = row
     assert {text.split()[0] for text in _find_code_spans(command)} <= set(COMMANDS)
     for dotted in _find_code_spans(function):
-        module, _, name = dotted.rpartition(".")
-        target = getattr(importlib.import_module(module), name)
+        target = getattr(Audit(Mock()), dotted.removeprefix("app.audit."))
         assert target.__doc__
     known = {_strip_parameters(path) for _, path in PERMISSIONS}
     documented = _find_code_spans(http)
@@ -56,7 +57,7 @@ def test_every_audit_endpoint_is_documented() -> None:
 def test_example_imports_exist() -> None:
     [example] = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     imports = [node for node in ast.walk(ast.parse(example)) if isinstance(node, ast.ImportFrom)]
-    assert len(imports) == 4
+    assert len(imports) == 2
     for node in imports:
         for name in node.names:
             assert hasattr(importlib.import_module(str(node.module)), name.name), name.name
