@@ -48,7 +48,7 @@ LINES = (
         "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",
         "",
-        "tests/integration/store/test_fence.py::test_g02_the_epoch_decides_even_where_the_owner_has_the_same_name",
+        "tests/integration/store/test_fence.py::test_g02_old_epoch_is_fenced_despite_same_owner",
     ),
     LoadBearing(
         "G1 checksum compare",
@@ -153,14 +153,14 @@ LINES = (
         "sql/migrations/0005_inbox.sql",
         "    unique (binding_id, commit_id),\n",
         "",
-        "tests/integration/store/queries/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
+        "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
     ),
     LoadBearing(
         "G7 inbox uniqueness: the run",
         "sql/migrations/0005_inbox.sql",
         "create unique index inbox_one_commit_of_a_run",
         "create index inbox_one_commit_of_a_run",
-        "tests/integration/store/queries/test_inbox.py::test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it",
+        "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
     ),
     LoadBearing(
         "G10 explicit offset",

@@ -1,4 +1,4 @@
-"""The suite's own servers: private, of the versions that they claim, one database per test."""
+"""The PostgreSQL fixtures of the test suite."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.servers.postgres import PostgresServer
 pytestmark = pytest.mark.integration
 
 
-async def test_each_version_is_the_one_it_claims(postgres_server: PostgresServer, empty_admin_dsn: str) -> None:
+async def test_server_has_expected_version_and_settings(postgres_server: PostgresServer, empty_admin_dsn: str) -> None:
     connection = await asyncpg.connect(empty_admin_dsn)
     try:
         assert connection.get_server_version().major == int(postgres_server.version)
@@ -22,13 +22,13 @@ async def test_each_version_is_the_one_it_claims(postgres_server: PostgresServer
         await connection.close()
 
 
-async def test_a_wrong_password_is_refused(postgres_server: PostgresServer, empty_admin_dsn: str) -> None:
+async def test_wrong_password_is_rejected(postgres_server: PostgresServer, empty_admin_dsn: str) -> None:
     with pytest.raises(asyncpg.InvalidPasswordError):
         await asyncpg.connect(empty_admin_dsn.replace("test-only", "guess"))
 
 
-@pytest.mark.parametrize("turn", [1, 2])
-async def test_each_test_has_a_database_of_its_own(turn: int, postgres18_empty_admin_dsn: str) -> None:
+@pytest.mark.parametrize("repetition", [1, 2])
+async def test_each_test_gets_new_database(repetition: int, postgres18_empty_admin_dsn: str) -> None:
     connection = await asyncpg.connect(postgres18_empty_admin_dsn)
     try:
         await connection.execute("create table only_here (n int)")

@@ -1,7 +1,4 @@
-"""Waiting for something to become true, bounded by the test's own time-out. Never a fixed time.
-
-The conditions are states of fakes, processes and servers that announce nothing, so there is no event to wait for.
-"""
+"""Polling for conditions that have no event to wait on. The test's timeout bounds the wait."""
 
 from __future__ import annotations
 
@@ -13,11 +10,11 @@ _STEP = 0.002
 
 async def until(condition: Callable[[], bool]) -> None:
     """Let the event loop run until ``condition`` holds."""
-    while not condition():  # noqa: ASYNC110 - see the module's first lines
+    while not condition():  # noqa: ASYNC110
         await asyncio.sleep(_STEP)
 
 
 async def until_true(condition: Callable[[], Awaitable[object]]) -> None:
-    """The same for a condition that has to be asked for."""
-    while not await condition():  # noqa: ASYNC110 - see the module's first lines
+    """Poll an async ``condition`` until it holds."""
+    while not await condition():  # noqa: ASYNC110
         await asyncio.sleep(_STEP)

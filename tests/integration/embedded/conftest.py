@@ -1,4 +1,4 @@
-"""Folders for embedded databases, and their end after each test."""
+"""Temporary data folders for embedded databases."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from ledger.store.embedded.server import EmbeddedPostgres
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """A path for a data folder, below a parent that every account may pass through."""
+    """Yield a data folder path whose parent every account can enter."""
     parent = Path(tempfile.mkdtemp(prefix="apply-ledger-embedded-"))
     parent.chmod(0o711)
     yield parent / "db"
     for marker in parent.rglob("apply-ledger.json"):
-        _end(EmbeddedPostgres(marker.parent))
+        _kill_server(EmbeddedPostgres(marker.parent))
     shutil.rmtree(parent, ignore_errors=True)
 
 
-def _end(server: EmbeddedPostgres) -> None:
-    """End a server that a test left, without a checkpoint: only the machine is cleaned here."""
+def _kill_server(server: EmbeddedPostgres) -> None:
+    """Stop a leftover server without waiting for a checkpoint."""
     if pid := server.status().pid:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGQUIT)
-        gone = Retrying(
-            stop=stop_after_delay(20), wait=wait_fixed(0.02), retry=retry_if_result(lambda left: bool(left))
+        wait_for_exit = Retrying(
+            stop=stop_after_delay(20), wait=wait_fixed(0.02), retry=retry_if_result(lambda running: bool(running))
         )
-        gone(lambda: server.status().pid)
+        wait_for_exit(lambda: server.status().pid)

@@ -1,4 +1,4 @@
-"""The embedded server: private from its first second, one per folder, found again, stopped cleanly."""
+"""Starting, finding and stopping the embedded server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from ledger.store.embedded.server import Dsns, EmbeddedPostgres
+from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.embedded.system_account import get_server_account
 from tests.support.waiting import until
 
@@ -30,7 +30,7 @@ sys.stdin.read()
 """
 
 
-async def _value(dsn: str, query: str) -> object:
+async def _fetch_value(dsn: str, query: str) -> object:
     connection = await asyncpg.connect(dsn)
     try:
         return await connection.fetchval(query)
@@ -38,7 +38,7 @@ async def _value(dsn: str, query: str) -> object:
         await connection.close()
 
 
-def _starter(folder: Path) -> subprocess.Popen[str]:
+def _spawn_starter(folder: Path) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-c", _STARTER, str(folder)],
         stdin=subprocess.PIPE,
@@ -48,29 +48,33 @@ def _starter(folder: Path) -> subprocess.Popen[str]:
     )
 
 
-def _report(starter: subprocess.Popen[str]) -> tuple[int, str]:
+def _read_report(starter: subprocess.Popen[str]) -> tuple[int, str]:
     assert starter.stdout is not None
     pid, dsn = starter.stdout.readline().split()
     return int(pid), dsn
 
 
 @pytest.mark.rules("G12")
-async def test_g12_four_roles_connect_and_nobody_else(folder: Path) -> None:
+async def test_g12_roles_require_passwords(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     dsns = await server.ensure_running()
 
-    assert await _value(dsns.admin, "select session_user::text") == "postgres"
+    assert await _fetch_value(dsns.admin, "select session_user::text") == "postgres"
     for role in ("writer", "projector", "reader"):
-        assert await _value(getattr(dsns, role), "select session_user::text") == f"ledger_{role}"
+        assert await _fetch_value(getattr(dsns, role), "select session_user::text") == f"ledger_{role}"
         with pytest.raises(asyncpg.InvalidPasswordError):
             await asyncpg.connect(getattr(dsns, role), password="guess")
-    assert await _value(dsns.admin, "select count(*) from pg_hba_file_rules where auth_method <> 'scram-sha-256'") == 0
-    assert await _value(dsns.admin, "show listen_addresses") == ""
-    assert await _value(dsns.admin, "show fsync") == "on"
-    assert await _value(dsns.admin, "show data_checksums") == "on"
+    assert (
+        await _fetch_value(dsns.admin, "select count(*) from pg_hba_file_rules where auth_method <> 'scram-sha-256'")
+        == 0
+    )
+    assert await _fetch_value(dsns.admin, "show listen_addresses") == ""
+    assert await _fetch_value(dsns.admin, "show fsync") == "on"
+    assert await _fetch_value(dsns.admin, "show data_checksums") == "on"
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 async def test_g12_passwords_stay_in_one_private_file(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     dsns = await server.ensure_running()
@@ -78,7 +82,7 @@ async def test_g12_passwords_stay_in_one_private_file(folder: Path) -> None:
     secrets = [dsn.split("@")[0].rsplit(":", 1)[1] for dsn in (dsns.admin, dsns.writer, dsns.projector, dsns.reader)]
     assert len(set(secrets)) == 4
     assert not any(secret in repr(dsns) for secret in secrets)
-    holders = [path for path in folder.rglob("*") if path.is_file() and _holds(path, secrets)]
+    holders = [path for path in folder.rglob("*") if path.is_file() and _contains_secret(path, secrets)]
     assert holders == [folder / "credentials.json"]
     assert stat.S_IMODE(holders[0].stat().st_mode) == 0o600
     for private in (folder / "data", folder / "socket"):
@@ -87,7 +91,8 @@ async def test_g12_passwords_stay_in_one_private_file(folder: Path) -> None:
 
 
 @pytest.mark.rules("G12")
-async def test_g12_an_auditor_reads_with_what_the_status_says_and_the_file_that_it_names(folder: Path) -> None:
+@pytest.mark.slow
+async def test_g12_status_gives_read_only_access(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     await server.ensure_running()
     status = server.status()
@@ -104,34 +109,37 @@ async def test_g12_an_auditor_reads_with_what_the_status_says_and_the_file_that_
         await connection.close()
 
 
-def _holds(path: Path, secrets: list[str]) -> bool:
+def _contains_secret(path: Path, secrets: list[str]) -> bool:
     content = path.read_bytes()
     return any(secret.encode() in content for secret in secrets)
 
 
-async def test_the_server_survives_kill_9_of_its_starter_and_is_found_again(folder: Path) -> None:
-    starter = _starter(folder)
-    pid, dsn = await asyncio.to_thread(_report, starter)
+@pytest.mark.slow
+async def test_server_outlives_killed_parent(folder: Path) -> None:
+    starter = _spawn_starter(folder)
+    pid, dsn = await asyncio.to_thread(_read_report, starter)
     os.killpg(starter.pid, signal.SIGKILL)
     starter.communicate()
 
-    assert await _value(dsn, "select 1") == 1
+    assert await _fetch_value(dsn, "select 1") == 1
     again = EmbeddedPostgres(folder)
     assert (await again.ensure_running()).reader == dsn
     assert again.status().pid == pid
 
 
-async def test_two_starters_at_once_get_one_server(folder: Path) -> None:
-    starters = [_starter(folder), _starter(folder)]
-    reports = await asyncio.gather(*(asyncio.to_thread(_report, starter) for starter in starters))
+@pytest.mark.slow
+async def test_concurrent_starts_share_one_server(folder: Path) -> None:
+    starters = [_spawn_starter(folder), _spawn_starter(folder)]
+    reports = await asyncio.gather(*(asyncio.to_thread(_read_report, starter) for starter in starters))
     for starter in starters:
         starter.communicate()
 
     assert reports[0] == reports[1]
-    assert await _value(reports[0][1], "select 1") == 1
+    assert await _fetch_value(reports[0][1], "select 1") == 1
 
 
-async def test_a_crashed_server_is_started_again_with_its_data(folder: Path) -> None:
+@pytest.mark.slow
+async def test_crashed_server_restarts_with_its_data(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     dsns = await server.ensure_running()
     await _execute(dsns, "create table kept as select 7 as n")
@@ -142,28 +150,30 @@ async def test_a_crashed_server_is_started_again_with_its_data(folder: Path) -> 
 
     assert (await server.ensure_running()) == dsns
     assert not server.status().crashed
-    assert await _value(dsns.admin, "select n from kept") == 7
+    assert await _fetch_value(dsns.admin, "select n from kept") == 7
     assert server.status().pid != pid
 
 
-async def test_a_stale_pid_that_is_a_strangers_by_now_does_not_keep_the_server_down(folder: Path) -> None:
+@pytest.mark.slow
+async def test_reused_pid_does_not_block_start(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     dsns = await server.ensure_running()
     lock = folder / "data" / "postmaster.pid"
     os.kill(_require(server.status().pid), signal.SIGKILL)
-    stranger = subprocess.Popen(["sleep", "300"], cwd="/", **get_server_account().get_subprocess_options())
+    unrelated = subprocess.Popen(["sleep", "300"], cwd="/", **get_server_account().get_subprocess_options())
     lines = lock.read_text(encoding="utf-8").split("\n", 1)
-    lock.write_text(f"{stranger.pid}\n{lines[1]}", encoding="utf-8")
+    lock.write_text(f"{unrelated.pid}\n{lines[1]}", encoding="utf-8")
 
     assert server.status().pid is None
     await server.ensure_running()
-    assert await _value(dsns.reader, "select 1") == 1
-    assert stranger.poll() is None, "the stranger was left alone"
-    stranger.kill()
-    stranger.wait()
+    assert await _fetch_value(dsns.reader, "select 1") == 1
+    assert unrelated.poll() is None, "the unrelated process was killed"
+    unrelated.kill()
+    unrelated.wait()
 
 
-async def test_stop_is_clean_and_says_whether_there_was_a_server(folder: Path) -> None:
+@pytest.mark.slow
+async def test_stop_is_clean_and_reports_whether_server_ran(folder: Path) -> None:
     server = EmbeddedPostgres(folder)
     assert await server.stop() is False
     dsns = await server.ensure_running()
@@ -175,26 +185,28 @@ async def test_stop_is_clean_and_says_whether_there_was_a_server(folder: Path) -
     assert await server.stop() is False
     assert "database system is shut down" in server.status().log.read_text(encoding="utf-8")
     await server.ensure_running()
-    assert await _value(dsns.admin, "select n from kept") == 7
+    assert await _fetch_value(dsns.admin, "select n from kept") == 7
 
 
-async def test_status_starts_and_makes_nothing(folder: Path) -> None:
+async def test_status_has_no_side_effects(folder: Path) -> None:
     status = EmbeddedPostgres(folder).status()
 
     assert (status.exists, status.pid, status.major, status.reader) == (False, None, None, None)
     assert not folder.exists()
 
 
-async def test_the_callers_postgres_variables_redirect_nothing(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.slow
+async def test_pg_environment_variables_are_ignored(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"PGDATA": "/nowhere", "PGPORT": "1", "PGHOST": "example.invalid", "PGUSER": "nobody"}.items():
         monkeypatch.setenv(name, value)
 
     dsns = await EmbeddedPostgres(folder).ensure_running()
 
-    assert await _value(dsns.reader, "select session_user::text") == "ledger_reader"
+    assert await _fetch_value(dsns.reader, "select session_user::text") == "ledger_reader"
 
 
-async def test_an_interrupted_initdb_is_cleared_away(folder: Path) -> None:
+@pytest.mark.slow
+async def test_interrupted_initdb_is_cleaned_up(folder: Path) -> None:
     folder.mkdir(mode=0o700)
     server = EmbeddedPostgres(folder)
     await server.ensure_running()
@@ -204,6 +216,22 @@ async def test_an_interrupted_initdb_is_cleared_away(folder: Path) -> None:
     await server.ensure_running()
 
     assert not list(folder.glob(".initdb-*"))
+
+
+@pytest.mark.parametrize(
+    ("uid", "xdg_data_home", "expected"),
+    [
+        (0, "/data", "/var/lib"),
+        (1000, "/data", "/data"),
+        (1000, "", "/home/ada/.local/share"),
+        (1000, "relative", "/home/ada/.local/share"),
+    ],
+)
+def test_default_data_dir(monkeypatch: pytest.MonkeyPatch, uid: int, xdg_data_home: str, expected: str) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: uid)
+    monkeypatch.setenv("HOME", "/home/ada")
+    monkeypatch.setenv("XDG_DATA_HOME", xdg_data_home)
+    assert get_default_data_dir() == Path(expected, "apply-ledger")
 
 
 async def _execute(dsns: Dsns, statement: str) -> None:

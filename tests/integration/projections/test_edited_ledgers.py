@@ -1,4 +1,4 @@
-"""What was edited in one binding is said of that binding, by name, and keeps no other from being followed."""
+"""Projections report edited data and keep updating the unaffected bindings."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ async def _edit(dsns: dict[str, str], statement: str) -> None:
     connection = await asyncpg.connect(dsns["admin"])
     try:
         for table in ("event", "inbox"):
-            await connection.execute(f"alter table ledger.{table} disable trigger all")  # whoever owns them can
-        assert await connection.execute(statement) not in ("UPDATE 0", "DELETE 0"), "the edit met nothing"
+            await connection.execute(f"alter table ledger.{table} disable trigger all")
+        assert await connection.execute(statement) not in ("UPDATE 0", "DELETE 0"), "the edit matched no rows"
     finally:
         await connection.close()
 
 
 @pytest.mark.rules("G9")
-async def test_g09_a_binding_that_drifted_keeps_no_other_from_being_followed(
+async def test_g09_drift_does_not_block_other_bindings(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
     await recording.whole_run(make_plan("run-1"))
@@ -63,21 +63,21 @@ async def test_g09_a_binding_that_drifted_keeps_no_other_from_being_followed(
 
 
 @pytest.mark.rules("G9", "G11")
-async def test_g11_an_edited_document_is_named(
+async def test_g11_malformed_document_is_identified(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
     await recording.whole_run(make_plan("run-1"))
     await store.catch_up()
     await _edit(ledger_dsns, """update ledger.projection_document set document = '{"position": "many"}'""")
 
-    with pytest.raises(UnreadableDocumentError, match="apply-ledger rebuild") as refused:
+    with pytest.raises(UnreadableDocumentError, match="apply-ledger rebuild") as exc_info:
         await store.get_run_summary(recording.binding_id, "run-1")
-    assert "run run-1 of binding" in str(refused.value), "which document it is"
-    assert "many" not in str(refused.value), "values of a document may be anything"
+    assert "run run-1 of binding" in str(exc_info.value)
+    assert "many" not in str(exc_info.value), "the error quotes a stored value"
 
 
 @pytest.mark.rules("G8", "G11")
-async def test_g11_an_edited_commit_is_named(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_g11_malformed_commit_is_identified(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
     await recording.commit(make_plan("run-1"))
     await _edit(ledger_dsns, """update ledger.inbox set body = '{"commit_id": 5}'""")
 
@@ -87,7 +87,7 @@ async def test_g11_an_edited_commit_is_named(recording: Recorder, ledger_dsns: d
 
 
 @pytest.mark.rules("G8", "G11")
-async def test_g08_a_time_that_no_calendar_has_is_named(
+async def test_g08_out_of_range_timestamp_is_reported(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
     await recording.commit(make_plan("run-1"))

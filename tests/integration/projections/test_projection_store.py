@@ -1,4 +1,4 @@
-"""Projections in the database: following, dying, colliding, rebuilding to equal bytes (G9, P125)."""
+"""Updating and rebuilding stored projections (G9, P125)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def store(ledger_dsns: dict[str, str]) -> AsyncIterator[ProjectionStore]:
         yield opened
 
 
-async def _contents(dsn: str, table: str = "projection_document") -> list[asyncpg.Record]:
+async def _read_table(dsn: str, table: str = "projection_document") -> list[asyncpg.Record]:
     connection = await asyncpg.connect(dsn)
     try:
         return list(await connection.fetch(f"select * from ledger.{table} order by 1, 2, 3, 4, 5, 6"))
@@ -48,7 +48,7 @@ async def _execute(dsn: str, statement: str) -> None:
         await connection.close()
 
 
-async def _several_runs(recording: Recorder) -> None:
+async def _record_runs(recording: Recorder) -> None:
     await recording.whole_run(make_plan("run-1"))
     broken = make_plan("run-2", creates=4, deletes=2, source="device-library")
     await recording.commit(broken)
@@ -61,10 +61,8 @@ async def _several_runs(recording: Recorder) -> None:
 
 
 @pytest.mark.rules("P125", "P126", "P146", "P147", "G3", "G6")
-async def test_g03_the_summary_of_a_stored_run_is_the_fold_of_its_events(
-    recording: Recorder, store: ProjectionStore
-) -> None:
-    await _several_runs(recording)
+async def test_g03_stored_summary_matches_event_fold(recording: Recorder, store: ProjectionStore) -> None:
+    await _record_runs(recording)
     await store.catch_up()
 
     events = [event async for event in recording.ledger.iter_events(recording.binding_id)]
@@ -84,18 +82,18 @@ async def test_g03_the_summary_of_a_stored_run_is_the_fold_of_its_events(
 
 
 @pytest.mark.rules("G3", "G6")
-async def test_g03_the_list_of_runs_counts_like_the_summaries(recording: Recorder, store: ProjectionStore) -> None:
-    await _several_runs(recording)
-    again = make_plan("run-4", creates=3, deletes=0)
-    await recording.commit(again)
-    await recording.started(again)
-    await recording.outcome(again, 0, "failed")
-    await recording.ended(again, "run.failed")
-    await recording.resumed(again, 0)
-    await recording.outcome(again, 0, "applied", attempt=2)
-    await recording.outcome(again, 1, "unknown")
-    await recording.outcome(again, 1, "failed", attempt=2)
-    await recording.outcome(again, 2, "failed")
+async def test_g03_run_list_counts_match_summaries(recording: Recorder, store: ProjectionStore) -> None:
+    await _record_runs(recording)
+    retried = make_plan("run-4", creates=3, deletes=0)
+    await recording.commit(retried)
+    await recording.started(retried)
+    await recording.outcome(retried, 0, "failed")
+    await recording.ended(retried, "run.failed")
+    await recording.resumed(retried, 0)
+    await recording.outcome(retried, 0, "applied", attempt=2)
+    await recording.outcome(retried, 1, "unknown")
+    await recording.outcome(retried, 1, "failed", attempt=2)
+    await recording.outcome(retried, 2, "failed")
     await store.catch_up()
 
     overviews = await store.list_runs(recording.binding_id)
@@ -116,25 +114,25 @@ async def test_g03_the_list_of_runs_counts_like_the_summaries(recording: Recorde
 
 @pytest.mark.rules("G9")
 @pytest.mark.parametrize("page_size", [1, 3, 2000])
-async def test_g09_dropped_and_followed_again_every_byte_is_the_same(
+async def test_g09_recomputed_documents_are_identical(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], page_size: int
 ) -> None:
-    await _several_runs(recording)
-    taken = await store.catch_up()
-    live = await _contents(ledger_dsns["reader"])
-    assert taken > 0
+    await _record_runs(recording)
+    processed = await store.catch_up()
+    live = await _read_table(ledger_dsns["reader"])
+    assert processed > 0
     assert live
 
     await _execute(ledger_dsns["projector"], "delete from ledger.projection_document")
     await _execute(ledger_dsns["projector"], "delete from ledger.projection_cursor")
-    assert await store.catch_up(page_size=page_size) == taken
+    assert await store.catch_up(page_size=page_size) == processed
 
-    assert await _contents(ledger_dsns["reader"]) == live
-    assert await store.catch_up() == 0, "nothing is taken twice"
+    assert await _read_table(ledger_dsns["reader"]) == live
+    assert await store.catch_up() == 0
 
 
 @pytest.mark.rules("G9")
-async def test_g09_followed_while_events_arrive_equals_followed_at_the_end(
+async def test_g09_incremental_update_equals_rebuild(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
     plan = make_plan("run-1")
@@ -148,111 +146,111 @@ async def test_g09_followed_while_events_arrive_equals_followed_at_the_end(
     await recording.ended(plan, "run.applied")
     await store.catch_up()
 
-    found = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
 
-    assert [(one.projection, one.equal) for one in found] == [
+    assert [(result.projection, result.equal) for result in results] == [
         ("runs/1", True),
         ("run_lines/1", True),
         ("bindings/1", True),
     ]
-    assert all(one.digest == one.live_digest and one.documents > 0 for one in found)
-    assert {row["slot"] for row in await _contents(ledger_dsns["reader"])} == {"live"}
-    assert len(await _contents(ledger_dsns["reader"], "projection_cursor")) == len(PROJECTIONS)
+    assert all(result.digest == result.live_digest and result.documents > 0 for result in results)
+    assert {row["slot"] for row in await _read_table(ledger_dsns["reader"])} == {"live"}
+    assert len(await _read_table(ledger_dsns["reader"], "projection_cursor")) == len(PROJECTIONS)
 
 
 @pytest.mark.rules("G9")
-async def test_g09_two_rebuilds_in_a_row_give_one_digest(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
-    await _several_runs(recording)
+async def test_g09_rebuild_is_deterministic(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+    await _record_runs(recording)
 
     first = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True, page_size=2)
     second = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
 
-    assert [one.equal for one in first] == [None] * len(PROJECTIONS), "there was nothing to compare with"
-    assert [one.equal for one in second] == [True] * len(PROJECTIONS)
-    assert [one.digest for one in first] == [one.digest for one in second]
+    assert [result.equal for result in first] == [None] * len(PROJECTIONS), "there was nothing to compare with"
+    assert [result.equal for result in second] == [True] * len(PROJECTIONS)
+    assert [result.digest for result in first] == [result.digest for result in second]
 
 
 @pytest.mark.rules("G9")
-async def test_g09_a_live_projection_that_was_edited_is_found_and_replaced(
+async def test_g09_rebuild_replaces_edited_projection(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     await store.catch_up()
-    right = await _contents(ledger_dsns["reader"])
+    original = await _read_table(ledger_dsns["reader"])
     await _execute(
         ledger_dsns["projector"],
         "update ledger.projection_document set document = replace(document, 'unknown', 'applied') where item <> ''",
     )
 
-    found = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
 
-    assert [(one.projection, one.equal) for one in found] == [
+    assert [(result.projection, result.equal) for result in results] == [
         ("runs/1", False),
         ("run_lines/1", True),
         ("bindings/1", True),
     ]
-    assert await _contents(ledger_dsns["reader"]) == right
+    assert await _read_table(ledger_dsns["reader"]) == original
 
 
 @pytest.mark.rules("G9")
-async def test_g09_a_projector_that_dies_between_fold_and_commit_loses_and_doubles_nothing(
+async def test_g09_crash_before_commit_rolls_back_cursor(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
 
-    def dies(*_: object) -> dict[object, object]:
+    def crash(*_: object) -> dict[object, object]:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(projections, "_fold", dies)
-        # The cursor has moved inside the transaction by then; it must go back with it.
+        patch.setattr(projections, "_fold", crash)
+        # The cursor has already moved within the transaction.
         with pytest.raises(KeyboardInterrupt):
             await store.catch_up()
-    assert await _contents(ledger_dsns["reader"]) == []
+    assert await _read_table(ledger_dsns["reader"]) == []
 
     await store.catch_up()
-    assert [one.equal for one in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [True] * len(
-        PROJECTIONS
-    )
+    assert [result.equal for result in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [
+        True
+    ] * len(PROJECTIONS)
 
 
 @pytest.mark.rules("G9", "G3")
-async def test_g09_two_projectors_at_once_count_nothing_twice(
+async def test_g09_concurrent_projectors_process_events_once(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     async with await ProjectionStore.open(ledger_dsns["projector"], allow_unsafe_fsync=True) as other:
-        taken = await asyncio.gather(store.catch_up(page_size=1), other.catch_up(page_size=1))
+        processed = await asyncio.gather(store.catch_up(page_size=1), other.catch_up(page_size=1))
 
     head = (await recording.ledger.list_bindings())[0].head_position
-    assert sum(taken) == head * len(PROJECTIONS)
-    assert [one.equal for one in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [True] * len(
-        PROJECTIONS
-    )
+    assert sum(processed) == head * len(PROJECTIONS)
+    assert [result.equal for result in await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)] == [
+        True
+    ] * len(PROJECTIONS)
 
 
 @pytest.mark.rules("G9")
-async def test_g09_a_cursor_moved_by_somebody_else_is_a_collision(
+async def test_g09_stale_cursor_raises_collision(
     recording: Recorder, store: ProjectionStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     stale = projections.Cursor(0, bytes(32))
-    place = ProjectionSlot(PROJECTIONS[0], recording.binding_id)
-    await store.follow(place)
+    target = ProjectionSlot(PROJECTIONS[0], recording.binding_id)
+    await store.follow(target)
 
     async def always_stale(_: ProjectionSlot) -> projections.Cursor:
         return stale
 
     monkeypatch.setattr(store, "get_cursor", always_stale)
-    with pytest.raises(ProjectionCollisionError, match="another process moved it"):
-        await store.follow(place)
+    with pytest.raises(ProjectionCollisionError, match="Another process is updating"):
+        await store.follow(target)
 
 
 @pytest.mark.rules("G8", "G9")
-async def test_g09_a_log_that_went_back_behind_the_projection_is_named(
+async def test_g09_cursor_hash_mismatch_raises_drift(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     await store.catch_up()
     await _execute(
         ledger_dsns["projector"], "update ledger.projection_cursor set hash = decode(repeat('ab', 32), 'hex')"
@@ -271,45 +269,45 @@ async def test_g09_a_log_that_went_back_behind_the_projection_is_named(
     ["delete from ledger.event where position = 4", "update ledger.event set prev_hash = hash where position = 4"],
     ids=["a gap", "a broken link"],
 )
-async def test_g09_a_log_with_a_gap_is_not_folded_over(
+async def test_g09_broken_chain_raises_drift(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], statement: str
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     await _execute(ledger_dsns["admin"], "alter table ledger.event disable trigger all")
     await _execute(ledger_dsns["admin"], statement)
 
     with pytest.raises(ProjectionDriftedError, match="event 4"):
         await store.catch_up()
-    assert await _contents(ledger_dsns["reader"]) == []
+    assert await _read_table(ledger_dsns["reader"]) == []
 
 
 @pytest.mark.rules("G9")
-async def test_g09_a_rebuild_while_events_arrive_compares_at_one_position(
+async def test_g09_rebuild_catches_up_with_live_projection(
     recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await _several_runs(recording)
+    await _record_runs(recording)
     await store.catch_up()
-    follow, turns = ProjectionStore.follow, 0
+    follow, appends = ProjectionStore.follow, 0
 
-    async def follow_and_go_on(self: ProjectionStore, place: ProjectionSlot, **options: Any) -> Any:
-        nonlocal turns
-        reached = await follow(self, place, **options)
-        if place.slot == "rebuild" and turns < 2:
-            # The live projection moves on between the reading and the comparison, twice.
-            turns += 1
-            await recording.whole_run(make_plan(f"later-{turns}"))
+    async def follow_and_append(self: ProjectionStore, target: ProjectionSlot, **options: Any) -> Any:
+        nonlocal appends
+        reached = await follow(self, target, **options)
+        if target.slot == "rebuild" and appends < 2:
+            # Advance the live projection just before the comparison.
+            appends += 1
+            await recording.whole_run(make_plan(f"later-{appends}"))
             await store.catch_up()
         return reached
 
-    monkeypatch.setattr(ProjectionStore, "follow", follow_and_go_on)
-    found = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
+    monkeypatch.setattr(ProjectionStore, "follow", follow_and_append)
+    results = await rebuild(ledger_dsns["projector"], allow_unsafe_fsync=True)
 
-    assert turns == 2
-    assert [one.equal for one in found] == [True] * len(PROJECTIONS)
-    assert found[0].position == (await recording.ledger.list_bindings())[0].head_position
+    assert appends == 2
+    assert [result.equal for result in results] == [True] * len(PROJECTIONS)
+    assert results[0].position == (await recording.ledger.list_bindings())[0].head_position
 
 
-async def test_one_rebuild_at_a_time(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
+async def test_concurrent_rebuild_is_rejected(recording: Recorder, ledger_dsns: dict[str, str]) -> None:
     connection = await asyncpg.connect(ledger_dsns["projector"])
     try:
         await connection.execute("select pg_advisory_lock(hashtextextended('ledger.projection_rebuild', 0))")
@@ -333,7 +331,7 @@ async def test_one_rebuild_at_a_time(recording: Recorder, ledger_dsns: dict[str,
         "create table ledger.mine (n int)",
     ],
 )
-async def test_g08_the_projectors_role_changes_projections_and_nothing_else(
+async def test_g08_projector_role_can_only_change_projections(
     recording: Recorder, ledger_dsns: dict[str, str], statement: str
 ) -> None:
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
@@ -341,18 +339,18 @@ async def test_g08_the_projectors_role_changes_projections_and_nothing_else(
 
 
 @pytest.mark.parametrize("role", ["reader", "writer"])
-async def test_other_roles_read_projections_and_change_none(
+async def test_other_roles_can_only_read_projections(
     recording: Recorder, ledger_dsns: dict[str, str], role: str
 ) -> None:
-    assert await _contents(ledger_dsns[role]) == []
+    assert await _read_table(ledger_dsns[role]) == []
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
         await _execute(ledger_dsns[role], "delete from ledger.projection_cursor")
 
 
 @pytest.mark.rules("G9")
-async def test_g09_status_of_a_binding(recording: Recorder, store: ProjectionStore) -> None:
+async def test_g09_binding_status_tracks_latest_events(recording: Recorder, store: ProjectionStore) -> None:
     assert await store.get_binding_statuses([recording.binding_id]) == {}
-    await _several_runs(recording)
+    await _record_runs(recording)
     await store.catch_up()
     assert await store.get_binding_statuses([]) == {}
     status = (await store.get_binding_statuses([recording.binding_id, 99]))[recording.binding_id]

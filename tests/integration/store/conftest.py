@@ -1,4 +1,4 @@
-"""A migrated database on each version with a ledger, one binding, one writer and an administrator's connection."""
+"""Fixtures for a migrated database with one binding and one writer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is written stays: roles, triggers, rights of functions (G8), tried on both versions."""
+"""Privileges and triggers that keep the ledger append-only (G8)."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ ATTACKS = {
     "inner append": "select ledger.append_locked(b, 1, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', null)"
     " from ledger.binding b",
     "inner lock": "select ledger.lock_binding(1)",
-    "inner mark": "select ledger.append_events(1, 'u', 'b', 0, '', 1, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}',"
+    "inner marker": "select ledger.append_events(1, 'u', 'b', 0, '', 1, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}',"
     " null, null, null, null)",
     "inner close": "select ledger.close_command_locked(1, 1, 'done')",
-    "inner order": "select ledger.insert_command(b, gen_random_uuid(), 'stop', 'r', '{}', 1, null, null, null, null)"
+    "inner command": "select ledger.insert_command(b, gen_random_uuid(), 'stop', 'r', '{}', 1, null, null, null, null)"
     " from ledger.binding b",
     "program": "copy ledger.event to program 'cat > /dev/null'",
     "file": "copy ledger.event from '/etc/passwd'",
@@ -56,10 +56,10 @@ ATTACKS = {
 
 
 @pytest.fixture
-async def filled(
+async def populated_dsns(
     ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> dict[str, str]:
-    """A row in every guarded table. Rights on the database itself are not copied with a template: migrate again."""
+    """Add a row to every guarded table, and migrate again to set the database-level privileges."""
     plan = TinyPlan.of(["a"])
     await plan.store(ledger, [b"{}\n"])
     await ledger.store_artifact(
@@ -81,20 +81,19 @@ async def filled(
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("role", SERVICE_ROLES)
-async def test_g08_no_role_of_the_service_can_reach_round_the_functions(filled: dict[str, str], role: str) -> None:
-    async with connection_to(filled[role]) as connection:
+async def test_g08_service_roles_cannot_bypass_functions(populated_dsns: dict[str, str], role: str) -> None:
+    async with connection_to(populated_dsns[role]) as connection:
         for name, attack in ATTACKS.items():
-            with pytest.raises(asyncpg.PostgresError) as refused:
+            with pytest.raises(asyncpg.PostgresError) as exc_info:
                 await connection.execute(attack)
-            assert refused.value.sqlstate in {"42501", "42704"}, f"{name}: {refused.value!r}"
-        # SET SESSION of a switch that the role may set must change nothing either.
+            assert exc_info.value.sqlstate in {"42501", "42704"}, f"{name}: {exc_info.value!r}"
         assert await connection.fetchval("select count(*) from ledger.event") == 3
 
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("mode", ["origin", "replica"])
-async def test_g08_triggers_refuse_even_a_superuser_that_plays_a_replica(
-    filled: dict[str, str], admin: Any, mode: str
+async def test_g08_triggers_block_superuser_in_replica_mode(
+    populated_dsns: dict[str, str], admin: Any, mode: str
 ) -> None:
     await admin.execute(f"set session_replication_role = {mode}")
     for table in GUARDED:
@@ -108,9 +107,9 @@ async def test_g08_triggers_refuse_even_a_superuser_that_plays_a_replica(
         ):
             if table in ("binding", "inbox", "relay") and statement.startswith("update"):
                 continue
-            with pytest.raises(asyncpg.PostgresError) as refused:
+            with pytest.raises(asyncpg.PostgresError) as exc_info:
                 await admin.execute(statement)
-            assert refused.value.sqlstate == "LG011", statement
+            assert exc_info.value.sqlstate == "LG011", statement
     for statement in (
         "update ledger.binding set url = 'http://other'",
         "update ledger.binding set head_position = head_position - 1",
@@ -121,24 +120,24 @@ async def test_g08_triggers_refuse_even_a_superuser_that_plays_a_replica(
         "update ledger.relay set epoch = epoch - 1",
         "update ledger.inbox set state = 'done', closed_at = now(), body = '{}'",
     ):
-        with pytest.raises(asyncpg.PostgresError) as refused:
+        with pytest.raises(asyncpg.PostgresError) as exc_info:
             await admin.execute(statement)
-        assert refused.value.sqlstate == "LG011", statement
+        assert exc_info.value.sqlstate == "LG011", statement
 
 
 @pytest.mark.rules("G8")
-async def test_g08_every_guarding_trigger_is_enabled_always(admin: Any) -> None:
+async def test_g08_guard_triggers_are_always_enabled(admin: Any) -> None:
     rows = await admin.fetch(
         "select c.relname, t.tgname, t.tgenabled from pg_trigger t join pg_class c on c.oid = t.tgrelid"
         " where c.relnamespace = 'ledger'::regnamespace and not t.tgisinternal"
     )
-    found = {(row["relname"], row["tgname"]) for row in rows if row["tgenabled"] == b"A"}
+    enabled = {(row["relname"], row["tgname"]) for row in rows if row["tgenabled"] == b"A"}
     for table in GUARDED:
-        assert {(table, "refuse_row_change"), (table, "refuse_truncate")} <= found
+        assert {(table, "refuse_row_change"), (table, "refuse_truncate")} <= enabled
 
 
 @pytest.mark.rules("G8")
-async def test_g08_every_function_is_closed_to_the_public_and_names_its_search_path(admin: Any) -> None:
+async def test_g08_functions_are_private_and_pin_search_path(admin: Any) -> None:
     rows = await admin.fetch(
         "select p.oid::regprocedure::text as name, p.prosecdef, p.proconfig, p.prosqlbody is not null as bound,"
         " pg_get_userbyid(p.proowner) as owner, has_function_privilege('public', p.oid, 'execute') as public,"
@@ -154,15 +153,15 @@ async def test_g08_every_function_is_closed_to_the_public_and_names_its_search_p
         assert not row["projector"], row["name"]
         assert row["owner"] == "ledger_owner", row["name"]
         fixed = "search_path=pg_catalog, pg_temp" in (row["proconfig"] or [])
-        # A body that was bound to its objects when it was made cannot be led astray by a search path.
+        # A BEGIN ATOMIC body resolves its names at creation, so the search path cannot affect it.
         assert fixed or (row["bound"] and not row["prosecdef"]), row["name"]
         assert row["writer"] == row["prosecdef"], f"{row['name']}: granted and SECURITY DEFINER go together"
         if row["writer"]:
-            assert "_v1(" in row["name"], f"{row['name']}: what is granted carries a version"
+            assert "_v1(" in row["name"], f"{row['name']}: granted functions must be versioned"
 
 
 @pytest.mark.rules("G8")
-async def test_g08_the_service_roles_have_select_alone_on_the_ledger_tables(admin: Any) -> None:
+async def test_g08_service_roles_can_only_select(admin: Any) -> None:
     rows = await admin.fetch(
         "select c.relname, r.role, p.privilege, has_table_privilege(r.role, c.oid, p.privilege) as granted"
         " from pg_class c,"
@@ -177,15 +176,21 @@ async def test_g08_the_service_roles_have_select_alone_on_the_ledger_tables(admi
 
 
 @pytest.mark.rules("G8")
-async def test_g08_the_roles_are_nothing_special(admin: Any) -> None:
+async def test_g08_roles_have_no_elevated_attributes(admin: Any) -> None:
     rows = await admin.fetch(
         "select rolname, rolsuper, rolcreaterole, rolcreatedb, rolreplication, rolbypassrls, rolcanlogin"
         " from pg_roles where rolname like 'ledger\\_%'"
     )
     assert {row["rolname"] for row in rows} >= {"ledger_owner", "ledger_writer", "ledger_projector", "ledger_reader"}
     for row in rows:
-        powers = (row["rolsuper"], row["rolcreaterole"], row["rolcreatedb"], row["rolreplication"], row["rolbypassrls"])
-        assert not any(powers), row["rolname"]
+        attributes = (
+            row["rolsuper"],
+            row["rolcreaterole"],
+            row["rolcreatedb"],
+            row["rolreplication"],
+            row["rolbypassrls"],
+        )
+        assert not any(attributes), row["rolname"]
         assert row["rolcanlogin"] == (row["rolname"] != "ledger_owner")
     members = await admin.fetchval(
         "select count(*) from pg_auth_members where roleid = 'ledger_owner'::regrole"
@@ -195,21 +200,21 @@ async def test_g08_the_roles_are_nothing_special(admin: Any) -> None:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_hostile_search_path_and_look_alikes_change_nothing(
-    filled: dict[str, str], admin: Any, lease: Lease, ledger: Ledger
+async def test_g08_hostile_search_path_has_no_effect(
+    populated_dsns: dict[str, str], admin: Any, lease: Lease, ledger: Ledger
 ) -> None:
     await admin.execute("create schema hostile; grant usage on schema hostile to ledger_writer")
     await admin.execute(
         "create function hostile.clock_timestamp() returns timestamptz language sql return '2000-01-01'::timestamptz"
     )
-    async with connection_to(filled["writer"]) as connection:
+    async with connection_to(populated_dsns["writer"]) as connection:
         await connection.execute("set search_path = hostile, pg_catalog")
         await connection.execute("select ledger.renew_v1($1, $2, $3, 60)", lease.binding_id, lease.owner, lease.epoch)
     row = (await ledger.list_bindings())[0]
     assert row.has_live_lease
 
 
-async def test_a_reader_that_tries_to_write_is_refused_by_name(ledger_dsns: dict[str, str], binding_id: int) -> None:
+async def test_reader_write_raises_permission_error(ledger_dsns: dict[str, str], binding_id: int) -> None:
     async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as reader:
         assert [row.id for row in await reader.list_bindings()] == [binding_id]
         with pytest.raises(LedgerPermissionError):

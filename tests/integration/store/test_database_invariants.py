@@ -1,4 +1,4 @@
-"""Rules that the program keeps by itself and that the database keeps as well, whoever holds the writer's role."""
+"""Invariants that the database enforces even for a misbehaving writer."""
 
 from __future__ import annotations
 
@@ -32,60 +32,56 @@ from tests.support.ledgers.store import (
 
 pytestmark = pytest.mark.integration
 
-MARK = InFlight(RUN, 0, 1)
+MARKER = InFlight(RUN, 0, 1)
 OPENED = json.dumps({"epoch": 1, "role": "ledger_writer"})
 
 
-async def _refused(dsn: str, statement: str, *arguments: Any) -> str:
+async def _get_error_state(dsn: str, statement: str, *arguments: Any) -> str:
     async with connection_to(dsn) as connection:
-        with pytest.raises(asyncpg.PostgresError) as refused:
+        with pytest.raises(asyncpg.PostgresError) as exc_info:
             await connection.fetch(statement, *arguments)
-    return str(refused.value.sqlstate)
+    return str(exc_info.value.sqlstate)
 
 
 @pytest.mark.rules("G4")
 @pytest.mark.parametrize("to", [None, InFlight(RUN, 0, 2), InFlight(RUN, 1, 1), InFlight("another-run", 0, 1)])
-async def test_g04_the_operation_in_flight_is_not_left_without_its_outcome(
+async def test_g04_marker_cannot_move_without_outcome(
     writer: WriterStore, lease: Lease, ledger: Ledger, to: InFlight | None
 ) -> None:
-    await writer.append(lease, [], in_flight=MARK)
+    await writer.append(lease, [], in_flight=MARKER)
     for events in ([], [run_stopped(lease)], [applied(lease, 1)], [applied(lease, 0, attempt=2)]):
-        with pytest.raises(InvalidCallError) as refused:
+        with pytest.raises(InvalidCallError, check=lambda error: error.sqlstate == "LG022") as exc_info:
             await writer.append(lease, events, in_flight=to)
-        assert (refused.value.facts["ordinal"], refused.value.facts["attempt"]) == (0, 1)
+        assert (exc_info.value.facts["ordinal"], exc_info.value.facts["attempt"]) == (0, 1)
     row = await ledger.get_binding(BINDING)
     assert row is not None
-    assert (row.in_flight, row.head_position) == (MARK, 1)
+    assert (row.in_flight, row.head_position) == (MARKER, 1)
     await writer.append(lease, [unknown(lease, 0)], in_flight=to)
 
 
 @pytest.mark.rules("G4")
-@pytest.mark.parametrize("to", ["keep", MARK])
-async def test_g04_an_outcome_takes_its_operation_out_of_flight(
-    writer: WriterStore, lease: Lease, ledger: Ledger, to: Any
-) -> None:
-    """Left marked, it would be recorded again by whoever takes over."""
-    await writer.append(lease, [], in_flight=MARK)
-    with pytest.raises(InvalidCallError):
+@pytest.mark.parametrize("to", ["keep", MARKER])
+async def test_g04_outcome_must_move_marker(writer: WriterStore, lease: Lease, ledger: Ledger, to: Any) -> None:
+    """Otherwise the next writer would record the outcome again."""
+    await writer.append(lease, [], in_flight=MARKER)
+    with pytest.raises(InvalidCallError, check=lambda error: error.sqlstate == "LG022"):
         await writer.append(lease, [applied(lease, 0)], in_flight=to)
     await writer.append(lease, [applied(lease, 1)], in_flight=to)
     assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_mark_that_is_repeated_late_marks_nothing_that_was_told(
-    writer: WriterStore, lease: Lease, ledger: Ledger
-) -> None:
-    """A mark alone has no event by which its repeat is known; marked again, it would be in doubt for ever."""
+async def test_g04_marker_cannot_return_to_recorded_attempt(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
+    """A marker-only call has no event ID that would identify a late retry."""
     await writer.append(lease, [run_started(lease)])
-    await writer.append(lease, [], in_flight=MARK)
-    await writer.append(lease, [], in_flight=MARK)
+    await writer.append(lease, [], in_flight=MARKER)
+    await writer.append(lease, [], in_flight=MARKER)
     await writer.append(lease, [unknown(lease, 0)], in_flight=None)
     with pytest.raises(EventConflictError):
-        await writer.append(lease, [], in_flight=MARK)
+        await writer.append(lease, [], in_flight=MARKER)
     await writer.append(lease, [run_stopped(lease)])
     with pytest.raises(EventConflictError):
-        await writer.append(lease, [], in_flight=MARK)
+        await writer.append(lease, [], in_flight=MARKER)
     row = await ledger.get_binding(BINDING)
     assert row is not None
     assert row.in_flight is None
@@ -96,7 +92,7 @@ async def test_g04_a_mark_that_is_repeated_late_marks_nothing_that_was_told(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_nobody_is_no_holder_of_a_binding_that_was_given_back(
+async def test_g02_null_owner_does_not_match_free_lease(
     writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [run_started(lease)])
@@ -110,35 +106,36 @@ async def test_g02_nobody_is_no_holder_of_a_binding_that_was_given_back(
                 f"renew_v1({binding}, null, {epoch}, 60)",
                 f"close_command_v1({binding}, null, {epoch}, 1, 'done')",
             ):
-                assert await _refused(ledger_dsns["writer"], f"select ledger.{call}") == "LG001", call
+                assert await _get_error_state(ledger_dsns["writer"], f"select ledger.{call}") == "LG001", call
     assert await assert_chain_intact(ledger, lease.binding_id) == 2
 
 
 @pytest.mark.rules("G7")
-async def test_g07_an_order_is_as_long_as_an_event_at_most_whatever_its_blanks(
+async def test_g07_command_size_limit_counts_whitespace(
     ledger: Ledger, binding_id: int, ledger_dsns: dict[str, str]
 ) -> None:
     commit = make_commit()
     body, event = commit.canonical_bytes().decode(), json.dumps({"commit": commit.model_dump(mode="json")})
     submit = "select * from ledger.submit_commit_v1($1, $2, $3, $4, 1, $5)"
     long = body + " " * (256 * 1024)
-    assert await _refused(ledger_dsns["writer"], submit, binding_id, uuid.uuid4(), long, uuid.uuid4(), event) == "LG007"
+    assert (
+        await _get_error_state(ledger_dsns["writer"], submit, binding_id, uuid.uuid4(), long, uuid.uuid4(), event)
+        == "LG007"
+    )
     assert await assert_chain_intact(ledger, binding_id) == 0
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_mark_is_one_of_three(lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+async def test_g04_invalid_marker_mode_is_rejected(lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
     none = "'{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', null"
-    for mark in ("null", "''", "'CLEAR'"):
-        call = f"select ledger.append_v1($1, $2, 1, {none}, {mark}, null, null, null, null, '{{}}', '{{}}')"
-        assert await _refused(ledger_dsns["writer"], call, lease.binding_id, lease.owner) == "LG021", mark
+    for marker in ("null", "''", "'CLEAR'"):
+        call = f"select ledger.append_v1($1, $2, 1, {none}, {marker}, null, null, null, null, '{{}}', '{{}}')"
+        assert await _get_error_state(ledger_dsns["writer"], call, lease.binding_id, lease.owner) == "LG021", marker
 
 
 @pytest.mark.rules("G2", "G7")
-async def test_g02_an_epoch_is_opened_once_under_whatever_id(
-    lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
-) -> None:
-    state = await _refused(
+async def test_g02_epoch_is_opened_once(lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+    state = await _get_error_state(
         ledger_dsns["writer"],
         "select * from ledger.claim_v1($1, 'writer-1', 60, 30, 'host', 0, $2, 1, $3)",
         lease.binding_id,
@@ -150,24 +147,22 @@ async def test_g02_an_epoch_is_opened_once_under_whatever_id(
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_is_in_the_log_only_with_its_order_and_once(
+async def test_g07_commit_event_requires_inbox_row(
     ledger: Ledger, binding_id: int, ledger_dsns: dict[str, str]
 ) -> None:
     control = (
         "select * from ledger.append_control_v1($1, array[$2::uuid], array['plan.committed'], array[1], array[$3],"
         " array['{}'], null)"
     )
-    assert await _refused(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
+    assert await _get_error_state(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
     await ledger.submit_commit(binding_id, make_commit())
-    assert await _refused(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
+    assert await _get_error_state(ledger_dsns["writer"], control, binding_id, uuid.uuid4(), RUN) == "LG009"
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_run_is_committed_once_even_where_its_order_is_lost(
-    ledger: Ledger, binding_id: int, admin: Any
-) -> None:
-    """The inbox says first who came first; the log would not believe it twice."""
+async def test_g07_log_rejects_second_commit_event(ledger: Ledger, binding_id: int, admin: Any) -> None:
+    """The log enforces this independently of the inbox."""
     await ledger.submit_commit(binding_id, make_commit())
     with pytest.raises(asyncpg.UniqueViolationError, match="event_one_commit"):
         await admin.execute(
@@ -179,7 +174,7 @@ async def test_g07_a_run_is_committed_once_even_where_its_order_is_lost(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_without_the_lease_nobody_ends_a_run_that_was_committed(
+async def test_g02_ending_committed_run_requires_lease(
     writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
 ) -> None:
     await ledger.submit_commit(lease.binding_id, make_commit())
@@ -189,14 +184,14 @@ async def test_g02_without_the_lease_nobody_ends_a_run_that_was_committed(
         " array[1, 1], array['another-run', $4], array['{}', '{}'], null)"
     )
     ids = (uuid.uuid4(), uuid.uuid4())
-    assert await _refused(ledger_dsns["writer"], control, lease.binding_id, *ids, RUN) == "LG023"
+    assert await _get_error_state(ledger_dsns["writer"], control, lease.binding_id, *ids, RUN) == "LG023"
     assert (await ledger.get_run_snapshot(lease.binding_id, RUN)).is_open
     async with connection_to(ledger_dsns["writer"]) as connection:
         await connection.fetch(control, lease.binding_id, *ids, "a-third-run")
 
 
 @pytest.mark.rules("G2")
-async def test_g02_no_lease_and_no_quiet_period_lasts_for_years(
+async def test_g02_lease_and_settle_period_are_limited_to_one_day(
     writer: WriterStore, lease: Lease, admin: Any, ledger: Ledger
 ) -> None:
     await expire_lease(admin, lease.binding_id)
@@ -217,10 +212,10 @@ async def test_g02_no_lease_and_no_quiet_period_lasts_for_years(
 
 
 @pytest.mark.rules("G8")
-async def test_g08_arrays_of_any_shape_leave_a_whole_chain(
+async def test_g08_unusual_array_bounds_keep_chain_intact(
     lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
 ) -> None:
-    """The hash and the row were once taken from an array in two ways, which differ for these."""
+    """Subscripting and unnest() disagree on these arrays, so the hash and the row must use the same method."""
     types = ("uuid", "text", "integer", "text", "text", "bigint", "integer", "text")
     appended = 0
     async with connection_to(ledger_dsns["writer"]) as connection:
@@ -239,6 +234,6 @@ async def test_g08_arrays_of_any_shape_leave_a_whole_chain(
                 )
                 appended += 1
             except asyncpg.PostgresError as error:
-                refused = error.sqlstate
-                assert refused in ("LG009", "23502", "23514")
+                sqlstate = error.sqlstate
+                assert sqlstate in ("LG009", "23502", "23514")
             assert await assert_chain_intact(ledger, lease.binding_id) == 1 + appended

@@ -1,4 +1,4 @@
-"""The hash of an event: the database and this program compute the same, of every value that there is (G8)."""
+"""The SQL and Python implementations of the event hash agree (G8)."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ VECTORS = (
 
 
 @pytest.mark.rules("G8")
-async def test_g08_the_database_hashes_as_the_agreed_vectors_say(admin: Any) -> None:
+async def test_g08_sql_hash_matches_vectors(admin: Any) -> None:
     previous = GENESIS
     for (position, event_id, kind, run, operation, ordinal, attempt, micros, body), expected in VECTORS:
         previous = await admin.fetchval(
@@ -74,13 +74,13 @@ async def test_g08_the_database_hashes_as_the_agreed_vectors_say(admin: Any) -> 
 
 
 @pytest.mark.rules("G8")
-async def test_g08_both_programs_take_every_number_with_its_sign_and_to_its_end(admin: Any) -> None:
-    """No append stores most of these; a forger might, and the verifier must not see other bytes than the database."""
+async def test_g08_hashes_agree_on_boundary_values(admin: Any) -> None:
+    """An append never stores most of these values, but an attacker could."""
     wide = (-(2**63), -1, 0, 1, 2**31, 2**63 - 1)
     narrow = (-(2**31), -1, 0, 1, 2**31 - 1)
-    # the driver takes the very first and last moment for -infinity and infinity
-    moments = [datetime(1, 1, 2, tzinfo=UTC), datetime(1969, 12, 31, 23, 59, 59, 999999, tzinfo=UTC)]
-    moments += [datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, 999998, tzinfo=UTC)]
+    # The driver maps datetime.min and datetime.max to infinity, so avoid them.
+    timestamps = [datetime(1, 1, 2, tzinfo=UTC), datetime(1969, 12, 31, 23, 59, 59, 999999, tzinfo=UTC)]
+    timestamps += [datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, 999998, tzinfo=UTC)]
     base = StoredEvent(
         url=BINDING.url,
         branch=BINDING.branch,
@@ -93,14 +93,14 @@ async def test_g08_both_programs_take_every_number_with_its_sign_and_to_its_end(
         ordinal=None,
         attempt=None,
         writer_epoch=None,
-        recorded_at=moments[2],
+        recorded_at=timestamps[2],
         body=b"{}",
         prev_hash=bytes(32),
         hash=bytes(32),
     )
     events = [base._replace(position=n, ordinal=n, writer_epoch=n) for n in wide]
     events += [base._replace(schema_version=n, attempt=n) for n in narrow]
-    events += [base._replace(recorded_at=moment) for moment in moments]
+    events += [base._replace(recorded_at=timestamp) for timestamp in timestamps]
     for event in events:
         stored = await admin.fetchval(
             "select ledger.event_hash_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)",

@@ -1,4 +1,4 @@
-"""One writer for a binding: claims, epochs, the fence inside the append (G2), the quiet period."""
+"""Leases, epochs, fencing and the settle period (G2)."""
 
 from __future__ import annotations
 
@@ -36,25 +36,25 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_writer_that_lost_its_lease_appends_nothing(
+async def test_g02_fenced_writer_cannot_append(
     ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
     await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
-        with pytest.raises(FencedWriterError) as refused:
+        with pytest.raises(FencedWriterError) as exc_info:
             await writer.append(lease, [applied(lease, 1)])
         await other.append(successor, [applied(successor, 2)])
-    assert refused.value.facts["own_epoch"] == 1
-    assert refused.value.facts["epoch"] == 2
-    assert refused.value.facts["owner"] == "writer-2"
+    assert exc_info.value.facts["own_epoch"] == 1
+    assert exc_info.value.facts["epoch"] == 2
+    assert exc_info.value.facts["owner"] == "writer-2"
     ordinals = [event.ordinal async for event in ledger.iter_events(lease.binding_id, run_id=RUN)]
     assert ordinals == [0, 2]
 
 
 @pytest.mark.rules("G2")
-async def test_g02_the_epoch_decides_even_where_the_owner_has_the_same_name(
+async def test_g02_old_epoch_is_fenced_despite_same_owner(
     writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     await expire_lease(admin, lease.binding_id)
@@ -69,7 +69,7 @@ async def test_g02_the_epoch_decides_even_where_the_owner_has_the_same_name(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_even_a_repeat_of_what_it_once_recorded_is_refused_to_a_fenced_writer(
+async def test_g02_fenced_writer_cannot_retry(
     writer: WriterStore, lease: Lease, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.append(lease, [applied(lease, 0)])
@@ -81,7 +81,7 @@ async def test_g02_even_a_repeat_of_what_it_once_recorded_is_refused_to_a_fenced
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_released_lease_fences_its_former_owner_and_is_free_at_once(
+async def test_g02_release_fences_owner_and_frees_lease(
     writer: WriterStore, lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
 ) -> None:
     await writer.release(lease)
@@ -96,42 +96,38 @@ async def test_g02_a_released_lease_fences_its_former_owner_and_is_free_at_once(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_held_lease_is_refused_with_who_since_when_and_how_long(
+async def test_g02_held_lease_reports_holder_and_expiry(
     lease: Lease, ledger: Ledger, ledger_dsns: dict[str, str]
 ) -> None:
     async with open_writer(ledger_dsns["writer"]) as other:
-        with pytest.raises(LeaseHeldError) as refused:
+        with pytest.raises(LeaseHeldError) as exc_info:
             await claim(other, lease.binding_id, "writer-2")
         with pytest.raises(LeaseHeldError):
             await claim(other, lease.binding_id, "writer-3")
-    facts = refused.value.facts
+    facts = exc_info.value.facts
     assert (facts["owner"], facts["host"], facts["epoch"]) == ("writer-1", "host", 1)
     assert 0 < facts["seconds"] <= 86400
     assert facts["since"] < facts["until"]
-    assert refused.value.exit_code is ExitCode.BUSY
+    assert exc_info.value.exit_code is ExitCode.BUSY
     assert [event.kind async for event in ledger.iter_events(lease.binding_id)] == ["writer.opened"]
 
 
 @pytest.mark.rules("G2")
-async def test_g02_of_many_claims_at_once_one_wins(
-    binding_id: int, ledger: Ledger, ledger_dsns: dict[str, str]
-) -> None:
-    async def try_to(owner: str) -> Lease | LeaseHeldError:
+async def test_g02_one_concurrent_claim_wins(binding_id: int, ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+    async def try_claim(owner: str) -> Lease | LeaseHeldError:
         async with open_writer(ledger_dsns["writer"]) as store:
             try:
                 return await claim(store, binding_id, owner)
             except LeaseHeldError as held:
                 return held
 
-    answers = await asyncio.gather(*(try_to(f"writer-{n}") for n in range(8)))
-    assert sum(isinstance(answer, Lease) for answer in answers) == 1
+    results = await asyncio.gather(*(try_claim(f"writer-{n}") for n in range(8)))
+    assert sum(isinstance(result, Lease) for result in results) == 1
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G2", "G8")
-async def test_g02_each_claim_raises_the_epoch_and_stands_in_the_log(
-    writer: WriterStore, lease: Lease, ledger: Ledger
-) -> None:
+async def test_g02_claim_increments_epoch_and_is_logged(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await writer.release(lease)
     second = await claim(writer, lease.binding_id, "writer-2")
     events = [event async for event in ledger.iter_events(lease.binding_id)]
@@ -146,30 +142,26 @@ async def test_g02_each_claim_raises_the_epoch_and_stands_in_the_log(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_writer_opened_cannot_name_another_epoch_or_role(binding_id: int, admin: Any) -> None:
+async def test_g02_writer_opened_must_match_epoch_and_role(binding_id: int, admin: Any) -> None:
     for body in ('{"epoch":7,"role":"postgres"}', '{"epoch":1,"role":"nobody"}'):
-        with pytest.raises(asyncpg.PostgresError) as refused:
+        with pytest.raises(asyncpg.PostgresError) as exc_info:
             await admin.fetchrow(
                 "select * from ledger.claim_v1($1, 'me', 10, 0, 'h', 0, gen_random_uuid(), 1, $2)", binding_id, body
             )
-        assert refused.value.sqlstate == "LG021"
+        assert exc_info.value.sqlstate == "LG021"
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_claim_from_an_epoch_that_has_moved_on_is_refused(
-    writer: WriterStore, lease: Lease, admin: Any
-) -> None:
+async def test_g02_claim_with_stale_epoch_is_rejected(writer: WriterStore, lease: Lease, admin: Any) -> None:
     await writer.release(lease)
-    with pytest.raises(asyncpg.PostgresError) as refused:
+    with pytest.raises(asyncpg.PostgresError) as exc_info:
         await admin.fetchrow(
             "select * from ledger.claim_v1($1, 'late', 10, 0, 'h', 0, gen_random_uuid(), 1, '{}')", lease.binding_id
         )
-    assert refused.value.sqlstate == "LG002"
+    assert exc_info.value.sqlstate == "LG002"
 
 
-async def test_g02_only_the_owner_renews_and_the_database_counts_the_time(
-    writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any
-) -> None:
+async def test_g02_renewal_extends_lease(writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any) -> None:
     await expire_lease(admin, lease.binding_id)
     await writer.renew(lease)
     row = await ledger.get_binding(BINDING)
@@ -180,20 +172,20 @@ async def test_g02_only_the_owner_renews_and_the_database_counts_the_time(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_take_over_finds_the_operation_in_flight_and_waits_until_it_settled(
+async def test_g02_takeover_with_operation_in_flight_starts_settle_period(
     writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
-    mark = InFlight(RUN, 0, 1)
-    await writer.append(lease, [], in_flight=mark)
+    marker = InFlight(RUN, 0, 1)
+    await writer.append(lease, [], in_flight=marker)
     await expire_lease(admin, lease.binding_id)
     async with open_writer(ledger_dsns["writer"]) as other:
         successor = await claim(other, lease.binding_id, "writer-2")
-        assert successor.in_flight == mark
+        assert successor.in_flight == marker
         assert 25 < successor.settle_for <= 30
         await other.append(successor, [unknown(successor, 0)], in_flight=None)
-        with pytest.raises(SettlePeriodError) as refused:
+        with pytest.raises(SettlePeriodError) as exc_info:
             await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
-        assert 20 < refused.value.facts["seconds"] <= 30
+        assert 20 < exc_info.value.facts["seconds"] <= 30
         await end_settle_period(admin, lease.binding_id)
         await other.append(successor, [], in_flight=InFlight(RUN, 0, 2))
     row = await ledger.get_binding(BINDING)
@@ -202,9 +194,7 @@ async def test_g02_a_take_over_finds_the_operation_in_flight_and_waits_until_it_
 
 
 @pytest.mark.rules("G2")
-async def test_g02_an_unknown_outcome_keeps_everybody_from_dispatching_until_it_settled(
-    writer: WriterStore, lease: Lease, ledger: Ledger
-) -> None:
+async def test_g02_settle_period_blocks_dispatch(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await writer.append(lease, [], in_flight=InFlight(RUN, 0, 1))
     await writer.append(lease, [unknown(lease, 0)], in_flight=None, settle=30.0)
     with pytest.raises(SettlePeriodError):
@@ -216,9 +206,7 @@ async def test_g02_an_unknown_outcome_keeps_everybody_from_dispatching_until_it_
     assert 25 < row.settle_for <= 30
 
 
-async def test_g02_a_later_and_shorter_quiet_period_does_not_shorten_the_first(
-    writer: WriterStore, lease: Lease, ledger: Ledger
-) -> None:
+async def test_g02_settle_period_is_never_shortened(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await writer.append(lease, [unknown(lease, 0)], in_flight=None, settle=30.0)
     await writer.append(lease, [unknown(lease, 1)], in_flight=None, settle=0.001)
     row = await ledger.get_binding(BINDING)
@@ -226,11 +214,11 @@ async def test_g02_a_later_and_shorter_quiet_period_does_not_shorten_the_first(
     assert row.settle_for > 25
 
 
-async def test_a_dispatch_mark_and_a_quiet_period_in_one_call_are_refused(writer: WriterStore, lease: Lease) -> None:
+async def test_marker_and_settle_period_are_mutually_exclusive(writer: WriterStore, lease: Lease) -> None:
     with pytest.raises(InvalidCallError):
         await writer.append(lease, [], in_flight=InFlight(RUN, 0, 1), settle=1.0)
 
 
-async def test_claiming_what_was_never_registered_is_refused_by_name(writer: WriterStore) -> None:
+async def test_claim_of_unknown_binding_is_rejected(writer: WriterStore) -> None:
     with pytest.raises(UnknownBindingError):
         await claim(writer, 4711)

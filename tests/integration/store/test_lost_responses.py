@@ -1,4 +1,4 @@
-"""Lost COMMITs, lost connections, cancelled appends: ask again with the same ids, one row (G4, G7; FF26, FF33)."""
+"""Lost responses, lost connections and cancellations never duplicate an event (G4, G7; FF26, FF33)."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ pytestmark = pytest.mark.integration
 WAITING = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and application_name = $1"
 
 
-async def blocked(admin: Any, application_name: str = "apply-ledger writer") -> None:
-    """Return when a session of ours waits for a lock."""
+async def wait_until_blocked(admin: Any, application_name: str = "apply-ledger writer") -> None:
+    """Wait until a session of the application is blocked on a lock."""
 
     async def condition() -> bool:
         return bool(await admin.fetchval(WAITING, application_name))
@@ -41,16 +41,16 @@ async def blocked(admin: Any, application_name: str = "apply-ledger writer") -> 
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_g07_the_answer_to_a_commit_is_lost_and_asking_again_leaves_one_row(
+async def test_g07_append_is_recorded_once_after_lost_response(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn) as writer:
+    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
-        relay.arm("lose answer")
+        proxy.arm("lose answer")
         appended = await writer.append(lease, [applied(lease, 1)], in_flight=InFlight(RUN, 2, 1))
-        assert relay.met.is_set()
-        assert relay.accepted == 2
+        assert proxy.met.is_set()
+        assert proxy.accepted == 2
         assert (appended.first_position, appended.last_position) == (3, 3)
         await writer.append(lease, [applied(lease, 2)], in_flight=None)
     assert await assert_chain_intact(ledger, binding_id) == 4
@@ -58,33 +58,31 @@ async def test_g07_the_answer_to_a_commit_is_lost_and_asking_again_leaves_one_ro
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_g07_a_request_that_never_arrived_is_asked_again(
-    ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
-) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn) as writer:
+async def test_g07_lost_request_is_retried(ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
+    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)])
-        relay.arm("lose request")
+        proxy.arm("lose request")
         await writer.append(lease, [applied(lease, 1)])
     assert await assert_chain_intact(ledger, binding_id) == 3
 
 
 @pytest.mark.parametrize("fault", ["lose answer", "lose request"])
 @pytest.mark.rules("G2", "G7")
-async def test_g07_a_claim_whose_answer_is_lost_is_one_claim(
+async def test_g07_lease_calls_are_idempotent(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger, fault: Any
 ) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn) as writer:
+    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         first = await claim(writer, binding_id)
         await writer.release(first)
-        relay.arm(fault, after=1)  # one message reads the epoch, the next one claims
+        proxy.arm(fault, after=1)  # one message reads the epoch, the next one claims
         second = await claim(writer, binding_id)
-        assert relay.met.is_set()
-        relay.arm(fault)
+        assert proxy.met.is_set()
+        proxy.arm(fault)
         await writer.renew(second)
-        relay.arm(fault)
+        proxy.arm(fault)
         await writer.release(second)
-        assert relay.met.is_set()
+        assert proxy.met.is_set()
     assert second.epoch == 2
     assert await assert_chain_intact(ledger, binding_id) == 2
     row = await ledger.get_binding(BINDING)
@@ -93,25 +91,23 @@ async def test_g07_a_claim_whose_answer_is_lost_is_one_claim(
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_submitted_order_whose_answer_is_lost_is_one_order(
-    ledger_dsns: dict[str, str], binding_id: int
-) -> None:
+async def test_g07_command_is_stored_once_after_lost_response(ledger_dsns: dict[str, str], binding_id: int) -> None:
     async with (
-        relay_to(ledger_dsns["writer"]) as (relay, dsn),
+        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
-        relay.arm("lose answer", after=1)  # one message reads the binding, the next one submits
+        proxy.arm("lose answer", after=1)  # one message reads the binding, the next one submits
         await ledger.submit_commit(binding_id, make_commit())
-        assert relay.met.is_set()
-        relay.arm("lose answer")
+        assert proxy.met.is_set()
+        proxy.arm("lose answer")
         await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")
-        assert relay.met.is_set()
-        assert [order.kind for order in await ledger.list_open_commands(binding_id)] == ["commit", "stop"]
+        assert proxy.met.is_set()
+        assert [command.kind for command in await ledger.list_open_commands(binding_id)] == ["commit", "stop"]
         assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_g07_the_backend_is_ended_inside_the_append_and_one_row_stands(
+async def test_g07_append_survives_terminated_backend(
     writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     async with connection_to(ledger_dsns["admin"]) as holder:
@@ -119,11 +115,11 @@ async def test_g07_the_backend_is_ended_inside_the_append_and_one_row_stands(
         await lock.start()
         await holder.execute("select from ledger.binding for update")
         append = asyncio.ensure_future(writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1)))
-        await blocked(admin)
+        await wait_until_blocked(admin)
         await admin.execute(
             "select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'apply-ledger writer'"
         )
-        await blocked(admin)
+        await wait_until_blocked(admin)
         await lock.rollback()
         appended = await append
     assert (appended.first_position, appended.last_position) == (2, 2)
@@ -131,7 +127,7 @@ async def test_g07_the_backend_is_ended_inside_the_append_and_one_row_stands(
 
 
 @pytest.mark.rules("G4", "G7")
-async def test_g04_a_cancelled_append_ends_first_and_is_recorded(
+async def test_g04_cancelled_append_completes(
     writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     async with connection_to(ledger_dsns["admin"]) as holder:
@@ -139,7 +135,7 @@ async def test_g04_a_cancelled_append_ends_first_and_is_recorded(
         await lock.start()
         await holder.execute("select from ledger.binding for update")
         append = asyncio.ensure_future(writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1)))
-        await blocked(admin)
+        await wait_until_blocked(admin)
         for _ in range(3):
             append.cancel()
             await asyncio.wait({append}, timeout=0.02)
@@ -153,7 +149,7 @@ async def test_g04_a_cancelled_append_ends_first_and_is_recorded(
 
 
 @pytest.mark.rules("G4")
-async def test_g04_an_append_under_a_time_limit_of_the_caller_is_recorded_too(
+async def test_g04_append_completes_despite_caller_timeout(
     writer: WriterStore, lease: Lease, ledger: Ledger, admin: Any, ledger_dsns: dict[str, str]
 ) -> None:
     async with connection_to(ledger_dsns["admin"]) as holder:
@@ -161,7 +157,7 @@ async def test_g04_an_append_under_a_time_limit_of_the_caller_is_recorded_too(
         await lock.start()
         await holder.execute("select from ledger.binding for update")
         append = asyncio.ensure_future(asyncio.wait_for(writer.append(lease, [applied(lease, 0)]), timeout=0.05))
-        await blocked(admin)
+        await wait_until_blocked(admin)
         await asyncio.wait({append}, timeout=0.1)
         await lock.rollback()
         with pytest.raises(TimeoutError):
@@ -170,10 +166,8 @@ async def test_g04_an_append_under_a_time_limit_of_the_caller_is_recorded_too(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_fencing_is_told_at_once_and_never_asked_again(
-    ledger_dsns: dict[str, str], binding_id: int, admin: Any
-) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn) as writer:
+async def test_g02_fencing_is_not_retried(ledger_dsns: dict[str, str], binding_id: int, admin: Any) -> None:
+    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await expire_lease(admin, binding_id)
         async with open_writer(ledger_dsns["writer"]) as other:
@@ -184,75 +178,69 @@ async def test_g02_fencing_is_told_at_once_and_never_asked_again(
         await admin.execute("select pg_stat_clear_snapshot()")
         after = await admin.fetchval("select xact_rollback from pg_stat_database where datname = current_database()")
         assert after - before <= 1
-        assert relay.accepted == 1
+        assert proxy.accepted == 1
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_server_that_does_not_answer_costs_the_connection_within_its_limit(
+async def test_g04_unresponsive_connection_is_replaced(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    limits = Timeouts(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
+    timeouts = Timeouts(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
     async with (
-        relay_to(ledger_dsns["writer"]) as (relay, dsn),
-        open_writer(dsn, timeouts=limits, retry_for=5.0) as writer,
+        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
+        open_writer(dsn, timeouts=timeouts, retry_for=5.0) as writer,
     ):
         lease = await claim(writer, binding_id)
-        relay.arm("hold")
+        proxy.arm("hold")
         await writer.append(lease, [applied(lease, 0)])
-        assert relay.accepted == 2, "a third connection means that the driver's way to cancel was used"
+        assert proxy.accepted == 2, "the driver opened a connection for a cancel request"
     assert await assert_chain_intact(ledger, binding_id) == 2
 
 
-async def always(relay: PostgresRelay, fault: Any) -> None:
-    """Let every message meet the fault, until cancelled."""
+async def repeat_fault(proxy: PostgresRelay, fault: Any) -> None:
+    """Apply the fault to every message until cancelled."""
     while True:
-        relay.arm(fault)
-        await relay.met.wait()
+        proxy.arm(fault)
+        await proxy.met.wait()
 
 
-async def test_a_server_that_stays_away_ends_in_a_named_error_within_the_deadline(
-    ledger_dsns: dict[str, str], binding_id: int
-) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (relay, dsn), open_writer(dsn, retry_for=0.3) as writer:
+async def test_persistent_outage_raises_unavailable(ledger_dsns: dict[str, str], binding_id: int) -> None:
+    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn, retry_for=0.3) as writer:
         lease = await claim(writer, binding_id)
-        trouble = asyncio.ensure_future(always(relay, "lose request"))
-        with pytest.raises(LedgerUnavailableError) as refused:
+        outage = asyncio.ensure_future(repeat_fault(proxy, "lose request"))
+        with pytest.raises(LedgerUnavailableError) as exc_info:
             async with asyncio.timeout(10):
                 await writer.append(lease, [applied(lease, 0)])
-        trouble.cancel()
-        relay.disarm()
-        assert refused.value.exit_code == 8
+        outage.cancel()
+        proxy.disarm()
+        assert exc_info.value.exit_code == 8
         await writer.append(lease, [applied(lease, 0)])
 
 
-async def test_a_lock_that_stays_taken_ends_in_a_named_error_within_the_deadline(
-    ledger_dsns: dict[str, str], binding_id: int
-) -> None:
-    limits = Timeouts(lock=0.05, statement=1.0)
-    async with open_writer(ledger_dsns["writer"], timeouts=limits, retry_for=0.2) as writer:
+async def test_persistent_lock_raises_busy(ledger_dsns: dict[str, str], binding_id: int) -> None:
+    timeouts = Timeouts(lock=0.05, statement=1.0)
+    async with open_writer(ledger_dsns["writer"], timeouts=timeouts, retry_for=0.2) as writer:
         lease = await claim(writer, binding_id)
         async with connection_to(ledger_dsns["admin"]) as holder, holder.transaction():
             await holder.execute("select from ledger.binding for update")
-            with pytest.raises(LedgerBusyError) as refused:
+            with pytest.raises(LedgerBusyError) as exc_info:
                 await writer.append(lease, [applied(lease, 0)])
-        assert refused.value.exit_code == 8
+        assert exc_info.value.exit_code == 8
         await writer.append(lease, [applied(lease, 0)])
 
 
-async def test_calls_of_two_tasks_on_one_writer_wait_for_each_other(
-    writer: WriterStore, lease: Lease, ledger: Ledger
-) -> None:
+async def test_concurrent_calls_are_serialized(writer: WriterStore, lease: Lease, ledger: Ledger) -> None:
     await asyncio.gather(
         *(writer.append(lease, [applied(lease, ordinal)]) for ordinal in range(5)), writer.renew(lease)
     )
     assert await assert_chain_intact(ledger, lease.binding_id) == 6
 
 
-async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    limits = Timeouts(acquire=0.05, lock=5.0)
+async def test_pool_acquire_times_out(ledger_dsns: dict[str, str], binding_id: int) -> None:
+    timeouts = Timeouts(acquire=0.05, lock=5.0)
     async with (
         await Ledger.open(
-            ledger_dsns["writer"], timeouts=limits, connections=1, retry_for=0.1, allow_unsafe_fsync=True
+            ledger_dsns["writer"], timeouts=timeouts, connections=1, retry_for=0.1, allow_unsafe_fsync=True
         ) as ledger,
         connection_to(ledger_dsns["admin"]) as holder,
     ):
@@ -260,7 +248,7 @@ async def test_the_wait_for_a_pooled_connection_is_bounded(ledger_dsns: dict[str
         await lock.start()
         await holder.execute("select from ledger.binding for update")
         waiting = asyncio.ensure_future(ledger.submit_commit(binding_id, make_commit()))
-        await blocked(holder, "apply-ledger")
+        await wait_until_blocked(holder, "apply-ledger")
         with pytest.raises(LedgerUnavailableError):
             await ledger.list_bindings()
         await lock.rollback()

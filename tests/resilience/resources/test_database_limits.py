@@ -27,7 +27,7 @@ from tests.support.servers.database_faults import refusing
 from tests.support.servers.small_database import SmallDatabase, small_database
 from tests.support.waiting import until, until_true
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.postgres15]
 
 COUNT = 60
 

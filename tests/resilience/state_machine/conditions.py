@@ -1,4 +1,4 @@
-"""For which bindings a rule of the machine is meant."""
+"""Preconditions that select the bindings to which a rule applies."""
 
 from __future__ import annotations
 
@@ -8,71 +8,71 @@ from typing import Any, Protocol
 
 from hypothesis.stateful import precondition
 
-from tests.resilience.state_machine import facts
+from tests.resilience.state_machine import builders
+from tests.resilience.state_machine.drivers import BindingDriver
 from tests.resilience.state_machine.model import SUCCESSES
-from tests.resilience.state_machine.sides import Side
 
 
-class Driven(Protocol):
+class Machine(Protocol):
     """A machine with its bindings."""
 
-    sides: list[Side]
+    drivers: list[BindingDriver]
 
 
-def some(condition: Callable[[Side], object]) -> Callable[[Callable[..., None]], Any]:
-    """A rule for those bindings alone that are in such a state; the drawn ``at`` chooses among them."""
+def for_binding(condition: Callable[[BindingDriver], object]) -> Callable[[Callable[..., None]], Any]:
+    """Restrict a rule to the bindings that meet ``condition``. The drawn ``at`` selects one of them."""
 
     def decorate(apply: Callable[..., None]) -> Any:
         @wraps(apply)
-        def chosen(self: Driven, at: int, **drawn: Any) -> None:
-            sides = [side for side in self.sides if condition(side)]
-            apply(self, sides[at % len(sides)], **drawn)
+        def wrapper(self: Machine, at: int, **drawn: Any) -> None:
+            drivers = [driver for driver in self.drivers if condition(driver)]
+            apply(self, drivers[at % len(drivers)], **drawn)
 
-        return precondition(lambda self: any(condition(side) for side in self.sides))(chosen)
+        return precondition(lambda self: any(condition(driver) for driver in self.drivers))(wrapper)
 
     return decorate
 
 
-def leased(side: Side) -> object:
-    """Somebody claimed it once."""
-    return side.leases
+def was_claimed(driver: BindingDriver) -> object:
+    """Check that the binding has ever been claimed."""
+    return driver.leases
 
 
-def held(side: Side) -> object:
-    """It has a lease, live or not."""
-    return side.model.owner
+def has_owner(driver: BindingDriver) -> object:
+    """Check that the binding has a lease, even an expired one."""
+    return driver.model.owner
 
 
-def in_doubt(side: Side) -> object:
-    """An operation is in flight."""
-    return side.model.mark
+def has_in_flight(driver: BindingDriver) -> object:
+    """Check that an operation is in flight."""
+    return driver.model.marker
 
 
-def ordered(side: Side) -> object:
-    """Something stands in its inbox, and somebody claimed it once."""
-    return side.leases and side.model.inbox
+def has_commands(driver: BindingDriver) -> object:
+    """Check that the binding has been claimed and has commands."""
+    return driver.leases and driver.model.inbox
 
 
-def dispatchable(side: Side) -> object:
-    """Nothing is in flight, and there is something to dispatch."""
-    return side.model.mark is None and any(side.next_mark(run_id) for run_id in facts.RUNS)
+def can_dispatch(driver: BindingDriver) -> object:
+    """Check that an operation is pending and none is in flight."""
+    return driver.model.marker is None and any(driver.get_next_marker(run_id) for run_id in builders.RUNS)
 
 
-def deleting(side: Side) -> object:
-    """There are recorded deletes without an outcome."""
-    return side.leases and any(side.deletes_left(run_id) for run_id in facts.RUNS)
+def has_pending_deletes(driver: BindingDriver) -> object:
+    """Check that a delete has no outcome yet."""
+    return driver.leases and any(driver.list_pending_deletes(run_id) for run_id in builders.RUNS)
 
 
-def started(side: Side) -> object:
-    """A run was started, and nothing is in flight."""
-    return side.model.mark is None and any(side.starts(run_id) for run_id in facts.RUNS)
+def has_idle_run(driver: BindingDriver) -> object:
+    """Check that a run has started and nothing is in flight."""
+    return driver.model.marker is None and any(driver.starts(run_id) for run_id in builders.RUNS)
 
 
-def successful(side: Side) -> object:
-    """An operation succeeded."""
-    return any(event.kind in SUCCESSES for event, _ in side.model.log)
+def has_success(driver: BindingDriver) -> object:
+    """Check that an operation has succeeded."""
+    return any(event.kind in SUCCESSES for event, _ in driver.model.log)
 
 
-def answered(side: Side) -> object:
-    """An append was answered once."""
-    return side.calls
+def has_appends(driver: BindingDriver) -> object:
+    """Check that an append has succeeded."""
+    return driver.calls

@@ -1,7 +1,7 @@
-"""Makes the state machine's profiles known before one is chosen on the command line."""
+"""Register the Hypothesis profiles before the command line selects one."""
 
 from __future__ import annotations
 
-from tests.resilience.state_machine import machine as profiles
+from tests.resilience.state_machine.machine import register_profiles
 
-profiles.register()
+register_profiles()

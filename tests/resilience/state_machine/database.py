@@ -1,6 +1,6 @@
-"""One migrated database for all examples: every example has bindings of its own in it, and shares its connections.
+"""A database shared by all examples, each of which registers its own bindings.
 
-The machine is synchronous, the store is not, so everything runs in one event loop that belongs to this object.
+Hypothesis is synchronous, so this class runs the store's coroutines in its own event loop.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
-from tests.resilience.state_machine.facts import HOST, opened
+from tests.resilience.state_machine.builders import HOST, opened
 from tests.resilience.state_machine.tables import Tables
 from tests.support.ledgers.store import end_settle_period
 
 T = TypeVar("T")
 OWNERS = ("writer-a", "writer-b", "writer-c")
 LONG = 3600.0
-"""Seconds of a lease and of settling: longer than any example, so that time passes only where a rule says so."""
+"""The lease and settle duration in seconds. It outlasts any example, so only a rule can expire them."""
 
-# Only where there is a lease: what the tables alone have to give away must not depend on the model's word.
+# Check the owner in SQL, so that the table checks do not depend on the model.
 _RUN_OUT = """
 update ledger.binding set lease_expires_at = clock_timestamp() - interval '1 ms'
 where id = $1 and lease_owner is not null
@@ -37,7 +37,7 @@ where id = $1 and lease_owner is not null
 
 
 class Database:
-    """Connections of three writers, of everybody else, and of an administrator who only looks and moves times."""
+    """Connections for three writers, the ledger and an administrator."""
 
     def __init__(self, dsns: Mapping[str, str]) -> None:
         self._dsns = dsns
@@ -63,37 +63,37 @@ class Database:
             database._runner.close()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run one call to its end."""
+        """Run a coroutine and return its result."""
         return self._runner.run(work)
 
-    def store_of(self, lease: Lease) -> WriterStore:
-        """The connection of a lease's owner; that of anybody where it has none."""
+    def get_store(self, lease: Lease) -> WriterStore:
+        """Return the connection of the lease's owner, or any connection for an unknown owner."""
         return self.stores.get(lease.owner, self.stores[OWNERS[0]])
 
     def new_binding(self) -> tuple[int, DestinationBinding]:
-        """A binding that no example had before."""
+        """Register a new binding."""
         binding = DestinationBinding(url="http://infrahub.example:8000", branch=f"branch-{next(self._number)}")
         return self.run(self.ledger.register_binding(binding)), binding
 
     def claim(self, owner: str, binding_id: int, binding: DestinationBinding, expected_epoch: int) -> Lease:
-        """One claim as the store sends it, by somebody who believes that the epoch is this one."""
+        """Send a single claim with the given expected epoch."""
         return self.run(self._claim(owner, binding_id, binding, expected_epoch))
 
     def tables(self, binding_id: int) -> Tables:
-        """What stands in the tables."""
+        """Read the rows of a binding."""
         return self.run(Tables.read(self.admin, binding_id))
 
-    def let_lease_run_out(self, binding_id: int) -> None:
-        """Time passes: the lease of this binding has run out, by the database's clock."""
+    def expire_lease(self, binding_id: int) -> None:
+        """Expire the binding's lease."""
         self.run(self.admin.execute(_RUN_OUT, binding_id))
 
-    def let_it_settle(self, binding_id: int) -> None:
-        """Time passes: the quiet period of this binding is over, by the database's clock."""
+    def end_settle_period(self, binding_id: int) -> None:
+        """End the binding's settle period."""
         self.run(end_settle_period(self.admin, binding_id))
 
     async def _claim(self, owner: str, binding_id: int, binding: DestinationBinding, expected: int) -> Lease:
         event = opened(binding, owner, expected + 1)
-        with translate_errors("a claim"):
+        with translate_errors("claim the lease"):
             row = await self.raw.fetchrow(
                 get_query("claim"),
                 binding_id,

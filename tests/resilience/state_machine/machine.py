@@ -1,7 +1,7 @@
-"""Any sequence of calls by three writers, most of them dead or late, on two bindings, against the model.
+"""A state machine that compares the store with a model, using three writers and two bindings.
 
-Every append may be sent under every lease that was ever given: the newest one is the holder's, the others are those of
-zombies. Which error the ledger owes is the model's word; what stands in the tables afterwards is judged without it.
+An append can use any lease ever issued, including stale ones. The model predicts each result, and the guarantees are
+also checked on the tables independently of it.
 """
 
 from __future__ import annotations
@@ -15,26 +15,26 @@ from hypothesis.stateful import initialize, invariant, rule
 
 from ledger.events.commit import Policy
 from ledger.store.queries.records import CommandState, InFlight
-from tests.resilience.state_machine import facts
+from tests.resilience.state_machine import builders
+from tests.resilience.state_machine.actions import Actions, require_marker
 from tests.resilience.state_machine.conditions import (
-    answered,
-    deleting,
-    dispatchable,
-    held,
-    in_doubt,
-    leased,
-    ordered,
-    some,
-    started,
-    successful,
+    can_dispatch,
+    for_binding,
+    has_appends,
+    has_commands,
+    has_idle_run,
+    has_in_flight,
+    has_owner,
+    has_pending_deletes,
+    has_success,
+    was_claimed,
 )
 from tests.resilience.state_machine.database import OWNERS, Database
-from tests.resilience.state_machine.model import SUCCESSES, Mark
-from tests.resilience.state_machine.moves import Moves, marked
-from tests.resilience.state_machine.sides import Side
+from tests.resilience.state_machine.drivers import BindingDriver
+from tests.resilience.state_machine.model import SUCCESSES, Marker
 
 AT = st.sampled_from((0, 0, 0, 1))
-RUNS = st.sampled_from((facts.RUNS[0], facts.RUNS[0], facts.RUNS[1]))
+RUNS = st.sampled_from((builders.RUNS[0], builders.RUNS[0], builders.RUNS[1]))
 BACK = st.sampled_from((0, 0, 0, 0, 1, 2))
 WHICH = st.integers(0, 9)
 CLOSED = st.sampled_from(("done", "refused"))
@@ -45,132 +45,134 @@ OTHER_COMMITS = st.sampled_from(
         {},
         {"actor": "another", "reason": "again", "committed_at": "2026-12-01T00:00:00.000000+00:00"},
         {"plan_checksum": "a" * 64},
-        {"policy": facts.POLICIES[1]},
+        {"policy": builders.POLICIES[1]},
         {"artifact_digest": "e" * 64},
     )
 )
 
 
-class LedgerMachine(Moves):
-    """The rules."""
+class LedgerMachine(Actions):
+    """The rules of the state machine."""
 
-    @initialize(owner=st.sampled_from(OWNERS), kinds=st.lists(OUTCOMES, max_size=4), dies=st.booleans())
-    def two_bindings_and_a_run(self, owner: str, kinds: list[str], dies: bool) -> None:
-        """Two bindings; on the first a run is committed, started and carried on for a while."""
-        self.sides = [Side(*self.database.new_binding()) for _ in range(2)]
+    @initialize(owner=st.sampled_from(OWNERS), kinds=st.lists(OUTCOMES, max_size=4), crash=st.booleans())
+    def set_up(self, owner: str, kinds: list[str], crash: bool) -> None:
+        """Register two bindings and start a run on the first."""
+        self.drivers = [BindingDriver(*self.database.new_binding()) for _ in range(2)]
         self.database.examples += 1
-        self.do_claim(self.sides[0], owner, 0)
-        self.do_submit(self.sides[0], facts.RUNS[0], {})
-        self.do_carry_on(self.sides[0], facts.RUNS[0], kinds, dies)
+        self.do_claim(self.drivers[0], owner, 0)
+        self.do_submit(self.drivers[0], builders.RUNS[0], {})
+        self.do_continue(self.drivers[0], builders.RUNS[0], kinds, crash)
 
-    # -- the lease ----------------------------------------------------------------------------------------------------
+    # Leases
 
     @rule(at=AT, owner=st.sampled_from((None, *OWNERS)), behind=st.sampled_from((0, 0, 1, 1, 2)))
     def claim(self, at: int, owner: str | None, behind: int) -> None:
-        """``behind`` makes it a claim by somebody who read the epoch earlier, or one whose answer was lost."""
-        side = self.sides[at]
-        last = side.lease(0).owner if side.leases else OWNERS[0]
-        self.do_claim(side, owner or last, behind)
+        """Claim with an epoch that is ``behind`` claims old, as after a race or a lost response."""
+        driver = self.drivers[at]
+        last = driver.lease(0).owner if driver.leases else OWNERS[0]
+        self.do_claim(driver, owner or last, behind)
 
     @rule(at=AT, owner=st.sampled_from((None, *OWNERS)))
-    @some(held)
-    def the_holder_dies_and_another_takes_its_place(self, side: Side, owner: str | None) -> None:
-        """The other may have the same name: then the epoch alone tells the two apart."""
-        self.run_out(side)
-        self.do_claim(side, owner or side.lease(0).owner, 0)
+    @for_binding(has_owner)
+    def replace_dead_writer(self, driver: BindingDriver, owner: str | None) -> None:
+        """Claim an expired lease, possibly under the same owner name."""
+        self.do_expire(driver)
+        self.do_claim(driver, owner or driver.lease(0).owner, 0)
 
     @rule(at=AT, owner=st.sampled_from((None, *OWNERS)), claims=st.booleans())
-    @some(in_doubt)
-    def another_tells_the_answer(self, side: Side, owner: str | None, claims: bool) -> None:
-        """A frozen writer that wakes up when another holds the binding and all has settled; or nobody at all."""
-        frozen = side.lease(0) if claims else replace(side.lease(0), owner="nobody")
+    @for_binding(has_in_flight)
+    def record_without_lease(self, driver: BindingDriver, owner: str | None, claims: bool) -> None:
+        """Record an outcome as a fenced writer or an unknown owner, after the settle period."""
+        frozen = driver.lease(0) if claims else replace(driver.lease(0), owner="nobody")
         if claims:
-            self.run_out(side)
-            self.do_claim(side, owner or frozen.owner, 0)
-        self.do_settle(side)
-        self.do_record(side, frozen, "operation.applied", True)
+            self.do_expire(driver)
+            self.do_claim(driver, owner or frozen.owner, 0)
+        self.do_settle(driver)
+        self.do_record(driver, frozen, "operation.applied", True)
 
     @rule(at=AT)
-    @some(held)
-    def the_lease_runs_out(self, side: Side) -> None:
-        self.run_out(side)
+    @for_binding(has_owner)
+    def expire_lease(self, driver: BindingDriver) -> None:
+        self.do_expire(driver)
 
     @rule(at=AT, back=BACK)
-    @some(leased)
-    def renew(self, side: Side, back: int) -> None:
-        lease = side.lease(back)
-        self.await_(side.model.renew(lease), self.database.store_of(lease).renew(lease))
+    @for_binding(was_claimed)
+    def renew(self, driver: BindingDriver, back: int) -> None:
+        lease = driver.lease(back)
+        self.check_async_call(driver.model.renew(lease), self.database.get_store(lease).renew(lease))
 
     @rule(at=AT, back=BACK)
-    @some(leased)
-    def release(self, side: Side, back: int) -> None:
-        lease = side.lease(back)
-        self.await_(side.model.release(lease), self.database.store_of(lease).release(lease))
+    @for_binding(was_claimed)
+    def release(self, driver: BindingDriver, back: int) -> None:
+        lease = driver.lease(back)
+        self.check_async_call(driver.model.release(lease), self.database.get_store(lease).release(lease))
 
     @rule(at=AT)
-    @some(lambda side: side.model.quiet)
-    def the_destination_settles(self, side: Side) -> None:
-        self.do_settle(side)
+    @for_binding(lambda driver: driver.model.settling)
+    def end_settle_period(self, driver: BindingDriver) -> None:
+        self.do_settle(driver)
 
-    # -- the inbox ----------------------------------------------------------------------------------------------------
+    # Commands
 
     @rule(at=AT, run_id=RUNS, other=OTHER_COMMITS)
     def submit_commit(self, at: int, run_id: str, other: dict[str, Any]) -> None:
-        side = self.sides[at]
-        assert self.database.run(self.database.ledger.register_binding(side.binding)) == side.id, "one binding: one row"
-        self.do_submit(side, run_id, other)
+        driver = self.drivers[at]
+        assert self.database.run(self.database.ledger.register_binding(driver.binding)) == driver.id, (
+            "one binding: one row"
+        )
+        self.do_submit(driver, run_id, other)
 
-    @rule(at=AT, run_id=RUNS, policy=st.sampled_from((None, *facts.POLICIES)))
+    @rule(at=AT, run_id=RUNS, policy=st.sampled_from((None, *builders.POLICIES)))
     def resume_or_stop(self, at: int, run_id: str, policy: Policy | None) -> None:
-        """A resume has a policy, a stop has none."""
-        self.order(self.sides[at], run_id, policy)
+        """Submit a resume if there is a policy, by function a stop."""
+        self.do_submit_command(self.drivers[at], run_id, policy)
 
     @rule(at=AT, back=BACK, which=WHICH, state=CLOSED)
-    @some(ordered)
-    def close_command(self, side: Side, back: int, which: int, state: CommandState) -> None:
-        lease, index = side.lease(back), 1 + which % len(side.model.inbox)
-        verdict = side.model.close(lease, index, state)
-        self.await_(verdict, self.database.store_of(lease).close_command(lease, index, state))
+    @for_binding(has_commands)
+    def close_command(self, driver: BindingDriver, back: int, which: int, state: CommandState) -> None:
+        lease, index = driver.lease(back), 1 + which % len(driver.model.inbox)
+        expected_error = driver.model.close(lease, index, state)
+        self.check_async_call(expected_error, self.database.get_store(lease).close_command(lease, index, state))
 
-    # -- what a writer appends ----------------------------------------------------------------------------------------
+    # Valid appends
 
-    @rule(at=AT, run_id=RUNS, kinds=st.lists(OUTCOMES, max_size=4), dies=st.booleans())
-    @some(held)
-    def carry_on(self, side: Side, run_id: str, kinds: list[str], dies: bool) -> None:
-        self.do_carry_on(side, run_id, kinds, dies)
+    @rule(at=AT, run_id=RUNS, kinds=st.lists(OUTCOMES, max_size=4), crash=st.booleans())
+    @for_binding(has_owner)
+    def continue_run(self, driver: BindingDriver, run_id: str, kinds: list[str], crash: bool) -> None:
+        self.do_continue(driver, run_id, kinds, crash)
 
     @rule(at=AT, back=BACK, run_id=RUNS)
-    @some(leased)
-    def start_or_resume(self, side: Side, back: int, run_id: str) -> None:
-        if side.model.commit_of(run_id):
-            starts = side.starts(run_id)
+    @for_binding(was_claimed)
+    def start_or_resume(self, driver: BindingDriver, back: int, run_id: str) -> None:
+        if driver.model.get_commit(run_id):
+            starts = driver.starts(run_id)
             kind = "run.resumed" if starts else "run.started"
-            self.append(side, side.lease(back), [facts.run_mark(kind, side.binding, run_id, starts)])
+            self.append(driver, driver.lease(back), [builders.lifecycle_event(kind, driver.binding, run_id, starts)])
 
     @rule(at=AT, back=BACK, run_id=RUNS)
-    @some(dispatchable)
-    def dispatch(self, side: Side, back: int, run_id: str) -> None:
-        """Marks the next operation, also before the quiet period has ended."""
-        if mark := side.next_mark(run_id):
-            self.append(side, side.lease(back), [], mark)
+    @for_binding(can_dispatch)
+    def dispatch(self, driver: BindingDriver, back: int, run_id: str) -> None:
+        """Set the marker to the next operation, even during a settle period."""
+        if marker := driver.get_next_marker(run_id):
+            self.append(driver, driver.lease(back), [], marker)
 
     @rule(
         at=AT,
         back=BACK,
         kind=OUTCOMES,
-        goes_on=st.booleans(),
+        advance=st.booleans(),
     )
-    @some(in_doubt)
-    def record(self, side: Side, back: int, kind: str, goes_on: bool) -> None:
-        self.do_record(side, side.lease(back), kind, goes_on)
+    @for_binding(has_in_flight)
+    def record(self, driver: BindingDriver, back: int, kind: str, advance: bool) -> None:
+        self.do_record(driver, driver.lease(back), kind, advance)
 
     @rule(at=AT, back=BACK, run_id=RUNS, count=st.integers(1, 2))
-    @some(deleting)
-    def record_deletes(self, side: Side, back: int, run_id: str, count: int) -> None:
-        left = side.deletes_left(run_id)[:count]
+    @for_binding(has_pending_deletes)
+    def record_deletes(self, driver: BindingDriver, back: int, run_id: str, count: int) -> None:
+        left = driver.list_pending_deletes(run_id)[:count]
         if left:
-            events = [facts.outcome("operation.skipped", side.binding, run_id, ordinal, 1) for ordinal in left]
-            self.append(side, side.lease(back), events, "keep")
+            events = [builders.outcome("operation.skipped", driver.binding, run_id, ordinal, 1) for ordinal in left]
+            self.append(driver, driver.lease(back), events, "keep")
 
     @rule(
         at=AT,
@@ -178,81 +180,91 @@ class LedgerMachine(Moves):
         run_id=RUNS,
         kind=st.sampled_from(("run.applied", "run.stopped", "run.failed", "run.interrupted")),
         state=CLOSED,
-        but=st.sampled_from(("stop", "none")),
+        keep_open=st.sampled_from(("stop", "none")),
     )
-    @some(started)
-    def end(self, side: Side, back: int, run_id: str, kind: str, state: CommandState, but: str) -> None:
-        """The end of a run closes the orders of it that are open, ``but`` a stop that its writer has not seen."""
-        self.end_run(side, side.lease(back), run_id, kind, state, but)
+    @for_binding(has_idle_run)
+    def end(
+        self, driver: BindingDriver, back: int, run_id: str, kind: str, state: CommandState, keep_open: str
+    ) -> None:
+        """End a run and close its commands, except those of kind ``keep_open``."""
+        self.end_run(driver, driver.lease(back), run_id, kind, state, keep_open)
 
-    @rule(at=AT, run_id=RUNS, policy=st.sampled_from(facts.POLICIES))
-    @some(started)
-    def a_stop_comes_too_late(self, side: Side, run_id: str, policy: Policy) -> None:
-        """It must not end what is ordered after the run's end."""
-        self.order(side, run_id, None)
-        self.end_run(side, side.lease(0), run_id, "run.stopped", "done", "stop")
-        self.order(side, run_id, policy)
+    @rule(at=AT, run_id=RUNS, policy=st.sampled_from(builders.POLICIES))
+    @for_binding(has_idle_run)
+    def resume_after_late_stop(self, driver: BindingDriver, run_id: str, policy: Policy) -> None:
+        """Check that a leftover stop does not affect a later resume."""
+        self.do_submit_command(driver, run_id, None)
+        self.end_run(driver, driver.lease(0), run_id, "run.stopped", "done", "stop")
+        self.do_submit_command(driver, run_id, policy)
 
     @rule(at=AT, back=BACK)
-    @some(in_doubt)
-    def take_over(self, side: Side, back: int) -> None:
-        """What a successor does first about the operation that it found in flight."""
-        mark = marked(side.model.mark)
+    @for_binding(has_in_flight)
+    def take_over(self, driver: BindingDriver, back: int) -> None:
+        """Record the in-flight operation as unknown, as a new writer does."""
+        marker = require_marker(driver.model.marker)
         events = [
-            facts.outcome("operation.unknown", side.binding, mark.run_id, mark.ordinal, mark.attempt),
-            facts.run_mark("run.interrupted", side.binding, mark.run_id, side.starts(mark.run_id) - 1),
+            builders.outcome("operation.unknown", driver.binding, marker.run_id, marker.ordinal, marker.attempt),
+            builders.lifecycle_event(
+                "run.interrupted", driver.binding, marker.run_id, driver.starts(marker.run_id) - 1
+            ),
         ]
-        self.append(side, side.lease(back), events, None)
+        self.append(driver, driver.lease(back), events, None)
 
-    # -- what no writer should append ---------------------------------------------------------------------------------
+    # Invalid appends
 
-    @rule(at=AT, back=BACK, how=st.sampled_from(("clear", "move", "tell and keep", "tell another")))
-    @some(in_doubt)
-    def drop_the_doubt(self, side: Side, back: int, how: str) -> None:
-        """Moves the mark away from an operation whose outcome nobody recorded, or leaves it on a recorded one."""
-        mark = marked(side.model.mark)
-        told = facts.outcome("operation.failed", side.binding, mark.run_id, mark.ordinal, mark.attempt)
-        moved = InFlight(mark.run_id, mark.ordinal, mark.attempt + 1)
-        another = facts.outcome("operation.applied", side.binding, mark.run_id, mark.ordinal, mark.attempt + 1)
-        events = {"tell and keep": [told], "tell another": [another]}.get(how, [])
-        further = InFlight(mark.run_id, mark.ordinal, mark.attempt + 2)
-        to: Mark = {"clear": None, "tell and keep": "keep", "move": moved}.get(how, further)
-        self.append(side, side.lease(back), events, to)
+    @rule(at=AT, back=BACK, how=st.sampled_from(("clear", "move", "record and keep", "record another")))
+    @for_binding(has_in_flight)
+    def mismatch_marker_and_outcome(self, driver: BindingDriver, back: int, how: str) -> None:
+        """Move the marker without its outcome, or record the outcome without moving it."""
+        marker = require_marker(driver.model.marker)
+        outcome = builders.outcome("operation.failed", driver.binding, marker.run_id, marker.ordinal, marker.attempt)
+        moved = InFlight(marker.run_id, marker.ordinal, marker.attempt + 1)
+        another = builders.outcome(
+            "operation.applied", driver.binding, marker.run_id, marker.ordinal, marker.attempt + 1
+        )
+        events = {"record and keep": [outcome], "record another": [another]}.get(how, [])
+        further = InFlight(marker.run_id, marker.ordinal, marker.attempt + 2)
+        to: Marker = {"clear": None, "record and keep": "keep", "move": moved}.get(how, further)
+        self.append(driver, driver.lease(back), events, to)
 
     @rule(
         at=AT,
         owner=st.sampled_from((None, None, None, *OWNERS)),
         how=st.sampled_from(("append", "append", "renew", "release")),
     )
-    @some(leased)
-    def use_the_epoch_under_another_name(self, side: Side, owner: str | None, how: str) -> None:
-        """Epochs can be read by everybody; the name has to be right as well, and no name is nobody's."""
-        lease = replace(side.lease(0), owner=cast("str", owner))
-        store = self.database.store_of(lease)
+    @for_binding(was_claimed)
+    def use_wrong_owner(self, driver: BindingDriver, owner: str | None, how: str) -> None:
+        """Use the current epoch with a wrong or null owner."""
+        lease = replace(driver.lease(0), owner=cast("str", owner))
+        store = self.database.get_store(lease)
         if how == "append":
-            self.append(side, lease, [facts.run_mark("run.stopped", side.binding, facts.RUNS[0], side.model.epoch)])
+            self.append(
+                driver,
+                lease,
+                [builders.lifecycle_event("run.stopped", driver.binding, builders.RUNS[0], driver.model.epoch)],
+            )
         elif how == "renew":
-            self.await_(side.model.renew(lease), store.renew(lease))
+            self.check_async_call(driver.model.renew(lease), store.renew(lease))
         else:
-            self.await_(side.model.release(lease), store.release(lease))
+            self.check_async_call(driver.model.release(lease), store.release(lease))
 
     @rule(at=AT, back=BACK, which=WHICH, again=st.booleans())
-    @some(successful)
-    def record_twice(self, side: Side, back: int, which: int, again: bool) -> None:
-        """A second success of an operation, or another outcome of the same attempt."""
-        told = [event for event, _ in side.model.log if event.kind in SUCCESSES]
-        event = told[which % len(told)]
+    @for_binding(has_success)
+    def record_twice(self, driver: BindingDriver, back: int, which: int, again: bool) -> None:
+        """Record a second success for an operation, or a second outcome for an attempt."""
+        successes = [event for event, _ in driver.model.log if event.kind in SUCCESSES]
+        event = successes[which % len(successes)]
         kind = event.kind if again else "operation.failed"
         attempt = (event.attempt or 0) + again
-        second = facts.outcome(kind, side.binding, str(event.run_id), event.ordinal or 0, attempt)
-        self.append(side, side.lease(back), [second], side.same_mark())
+        second = builders.outcome(kind, driver.binding, str(event.run_id), event.ordinal or 0, attempt)
+        self.append(driver, driver.lease(back), [second], driver.keep_marker())
 
     @rule(at=AT, which=st.sampled_from((0, 0, 0, 1, 2, 5)))
-    @some(answered)
-    def ask_again(self, side: Side, which: int) -> None:
-        """The answer was lost, now or long ago."""
-        call = side.calls[-1 - which % len(side.calls)]
-        self.append(side, call.lease, call.events, call.mark, settle=call.settle, closes=call.closes, known=call)
+    @for_binding(has_appends)
+    def retry_append(self, driver: BindingDriver, which: int) -> None:
+        """Repeat an earlier append, as after a lost response."""
+        call = driver.calls[-1 - which % len(driver.calls)]
+        self.append(driver, call.lease, call.events, call.marker, settle=call.settle, closes=call.closes, known=call)
 
     @rule(
         at=AT,
@@ -260,28 +272,28 @@ class LedgerMachine(Moves):
         which=st.integers(0, 3),
         how=st.sampled_from(("other bytes", "other attempt", "other order", "more", "less", "in between")),
     )
-    @some(answered)
-    def ask_again_otherwise(self, side: Side, back: int, which: int, how: str) -> None:
-        """Known ids with other content, in another order, or in other company."""
-        if told := [call for call in side.calls if call.events]:
-            events = side.altered(told[-1 - which % len(told)].events, how)
-            self.append(side, side.lease(back), events, side.same_mark())
+    @for_binding(has_appends)
+    def retry_altered_append(self, driver: BindingDriver, back: int, which: int, how: str) -> None:
+        """Repeat known event IDs with different content, order or batching."""
+        if calls := [call for call in driver.calls if call.events]:
+            events = driver.altered(calls[-1 - which % len(calls)].events, how)
+            self.append(driver, driver.lease(back), events, driver.keep_marker())
 
-    # -- after every step ---------------------------------------------------------------------------------------------
+    # Invariants
 
     @invariant()
-    def the_guarantees_hold_and_the_tables_are_the_model(self) -> None:
+    def check_bindings(self) -> None:
         self.database.steps += 1
-        for side in self.sides:
-            self.check(side)
+        for driver in self.drivers:
+            self.check(driver)
 
 
-def machine_on(database: Database, *, judge_answers: bool = True) -> type[LedgerMachine]:
-    """The machine with its database, as the runner wants it: a class without arguments."""
+def bind_machine(database: Database, *, check_results: bool = True) -> type[LedgerMachine]:
+    """Return a machine class bound to ``database``, since Hypothesis passes no arguments."""
 
     class Machine(LedgerMachine):
         def __init__(self) -> None:
-            super().__init__(database, judge_answers=judge_answers)
+            super().__init__(database, check_results=check_results)
 
     return Machine
 
@@ -289,8 +301,8 @@ def machine_on(database: Database, *, judge_answers: bool = True) -> type[Ledger
 _SLOW = [HealthCheck.too_slow, HealthCheck.filter_too_much, HealthCheck.data_too_large]
 
 
-def register() -> None:
-    """Make the profiles known."""
+def register_profiles() -> None:
+    """Register the Hypothesis profiles."""
     settings.register_profile(
         "state-ci",
         derandomize=True,
@@ -318,7 +330,7 @@ def register() -> None:
     )
 
 
-def chosen() -> settings:
-    """The profile that was asked for by name, else the short one."""
+def get_profile() -> settings:
+    """Return the selected state machine profile, or the short one by default."""
     name = settings.get_current_profile_name()
     return settings.get_profile(name if name.startswith("state-") else "state-ci")

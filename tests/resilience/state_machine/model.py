@@ -1,7 +1,6 @@
-"""What a binding must be after each call: lease, operation in flight, quiet period, log and inbox, without a database.
+"""An in-memory model of a binding: its lease, marker, settle period, log and inbox.
 
-Every method says which error the ledger owes, or changes the model as the ledger must change. Nothing here knows SQL,
-time or hashes.
+Each command method either returns the expected error class, or updates the model and returns None.
 """
 
 from __future__ import annotations
@@ -15,14 +14,14 @@ from ledger.events.commit import PlanCommit
 from ledger.store.db import errors
 from ledger.store.queries.records import CommandState, InFlight, Lease
 
-Verdict = type[errors.StoreError] | None
-Mark = InFlight | Literal["keep"] | None
+ExpectedError = type[errors.StoreError] | None
+Marker = InFlight | Literal["keep"] | None
 SUCCESSES = frozenset({"operation.applied", "operation.skipped"})
-GOES_ON = frozenset({"plan.committed", "run.started", "run.resumed"})
+OPEN_KINDS = frozenset({"plan.committed", "run.started", "run.resumed"})
 
 
 @dataclass
-class ModelOrder:
+class ModelCommand:
     """One row of the inbox. ``content`` is the commit, or the policy of a resume, or nothing for a stop."""
 
     kind: str
@@ -39,38 +38,38 @@ class BindingModel:
     epoch: int = 0
     owner: str | None = None
     live: bool = False
-    mark: InFlight | None = None
-    quiet: bool = False
+    marker: InFlight | None = None
+    settling: bool = False
     log: list[tuple[NewEvent, int | None]] = field(default_factory=list)
-    inbox: list[ModelOrder] = field(default_factory=list)
+    inbox: list[ModelCommand] = field(default_factory=list)
 
-    def claim(self, owner: str, expected: int, opened: NewEvent) -> Verdict:
-        """A repeat of the claim that holds is the claim that holds."""
-        again = (self.epoch, self.owner) == (expected + 1, owner)
-        if not again and self.live:
+    def claim(self, owner: str, expected: int, opened: NewEvent) -> ExpectedError:
+        """Claim the lease. Repeating the current claim succeeds."""
+        is_retry = (self.epoch, self.owner) == (expected + 1, owner)
+        if not is_retry and self.live:
             return errors.LeaseHeldError
-        if not again and self.epoch != expected:
+        if not is_retry and self.epoch != expected:
             return errors.EpochMovedError
-        if not again:
+        if not is_retry:
             self.epoch, self.owner = expected + 1, owner
             self.log.append((opened, self.epoch))
         self.live = True
-        self.quiet = self.quiet or self.mark is not None
+        self.settling = self.settling or self.marker is not None
         return None
 
     def holds(self, lease: Lease) -> bool:
-        """Name and epoch, both; nobody is no holder."""
+        """Return whether the owner and epoch match the current lease."""
         return self.owner is not None and (lease.owner, lease.epoch) == (self.owner, self.epoch)
 
-    def renew(self, lease: Lease) -> Verdict:
-        """Also of a lease that ran out and that nobody took."""
+    def renew(self, lease: Lease) -> ExpectedError:
+        """Renew the lease, even if it has expired."""
         if not self.holds(lease):
             return errors.FencedWriterError
         self.live = True
         return None
 
-    def release(self, lease: Lease) -> Verdict:
-        """Twice is once; the epoch stays."""
+    def release(self, lease: Lease) -> ExpectedError:
+        """Release the lease and keep the epoch. Releasing twice succeeds."""
         if lease.epoch != self.epoch or (self.owner is not None and not self.holds(lease)):
             return errors.FencedWriterError
         self.owner, self.live = None, False
@@ -80,119 +79,123 @@ class BindingModel:
         self,
         lease: Lease,
         events: Sequence[NewEvent],
-        mark: Mark = "keep",
+        marker: Marker = "keep",
         settle: bool = False,
         closes: Sequence[tuple[int, CommandState]] = (),
-    ) -> Verdict:
-        """Fence, repeat, quiet period, doubt, facts, in that order; then the log and the mark move together."""
+    ) -> ExpectedError:
+        """Append events and move the marker, running the checks in the same order as the database."""
         if not self.holds(lease):
             return errors.FencedWriterError
         if known := self.positions(events):
             stored = [event for event, _ in self.log[known[0] - 1 : known[-1]]]
-            if stored != list(events) or (mark != "keep" and mark != self.mark):
+            if stored != list(events) or (marker != "keep" and marker != self.marker):
                 return errors.EventConflictError
             return self._close(closes)
-        if isinstance(mark, InFlight) and self.quiet:
+        if isinstance(marker, InFlight) and self.settling:
             return errors.SettlePeriodError
-        if self.mark is not None and (self.mark in marks_of(events)) != (mark not in ("keep", self.mark)):
+        if self.marker is not None and (self.marker in get_resolved_markers(events)) != (
+            marker not in ("keep", self.marker)
+        ):
             return errors.InvalidCallError
-        if not events and isinstance(mark, InFlight) and not self._is_ahead(mark):
+        if not events and isinstance(marker, InFlight) and not self._is_ahead(marker):
             return errors.EventConflictError
-        if self._twice(events):
+        if self._has_duplicates(events):
             return errors.DuplicateFactError
-        if (refused := self._close(closes)) is not None:
-            return refused
+        if (error := self._close(closes)) is not None:
+            return error
         self.log += [(event, self.epoch) for event in events]
-        self.mark = self.mark if mark == "keep" else mark
-        self.quiet = self.quiet or settle
+        self.marker = self.marker if marker == "keep" else marker
+        self.settling = self.settling or settle
         return None
 
-    def close(self, lease: Lease, index: int, state: CommandState) -> Verdict:
-        """An order changes once; the same change again is harmless."""
+    def close(self, lease: Lease, index: int, state: CommandState) -> ExpectedError:
+        """Close a command. Repeating the same change succeeds."""
         return self._close([(index, state)]) if self.holds(lease) else errors.FencedWriterError
 
-    def submit_commit(self, commit: PlanCommit, committed: NewEvent) -> Verdict:
-        """A run is committed once; who says it again, when and why does not matter, what it is does."""
-        first = self.commit_of(commit.run_id)
+    def submit_commit(self, commit: PlanCommit, committed: NewEvent) -> ExpectedError:
+        """Submit a commit. A duplicate may differ only in its actor, reason and timestamp."""
+        first = self.get_commit(commit.run_id)
         if first is None:
             self.log.append((committed, None))
-            self.inbox.append(ModelOrder("commit", commit.run_id, commit, len(self.log)))
+            self.inbox.append(ModelCommand("commit", commit.run_id, commit, len(self.log)))
             return None
         if first.plan_checksum != commit.plan_checksum:
             return errors.RunChecksumConflictError
-        if self.goes_on(commit.run_id) and first.policy != commit.policy:
+        if self.is_open(commit.run_id) and first.policy != commit.policy:
             return errors.PolicyConflictError
         return None if first.artifact_digest == commit.artifact_digest else errors.CommitConflictError
 
-    def submit_order(self, kind: str, run_id: str, content: object) -> Verdict:
-        """A resume for a run that ended, a stop for one that goes on; one open order of each kind."""
-        if (waiting := self.waiting(kind, run_id)) is not None:
+    def submit_command(self, kind: str, run_id: str, content: object) -> ExpectedError:
+        """Submit a resume or stop. A run has at most one open command of each kind."""
+        if (waiting := self.get_open_command(kind, run_id)) is not None:
             return None if waiting.content == content else errors.CommandConflictError
-        if self.commit_of(run_id) is None:
+        if self.get_commit(run_id) is None:
             return errors.UnknownRunError
-        if self.last_mark(run_id) == "run.applied" or (kind == "stop" and not self.goes_on(run_id)):
+        if self.get_last_event(run_id) == "run.applied" or (kind == "stop" and not self.is_open(run_id)):
             return errors.RunFinishedError
-        if kind == "resume" and self.goes_on(run_id):
+        if kind == "resume" and self.is_open(run_id):
             return errors.RunStillOpenError
-        if kind == "resume" and (late := self.waiting("stop", run_id)) is not None:
+        if kind == "resume" and (late := self.get_open_command("stop", run_id)) is not None:
             late.state = "done"
-        self.inbox.append(ModelOrder(kind, run_id, content, len(self.log)))
+        self.inbox.append(ModelCommand(kind, run_id, content, len(self.log)))
         return None
 
-    # -- what follows from the above ----------------------------------------------------------------------------------
+    # Queries
 
-    def commit_of(self, run_id: str) -> PlanCommit | None:
-        """The commit of a run."""
-        contents = (order.content for order in self.inbox if (order.kind, order.run_id) == ("commit", run_id))
-        found = next(contents, None)
-        return found if isinstance(found, PlanCommit) else None
+    def get_commit(self, run_id: str) -> PlanCommit | None:
+        """Return the commit of a run, if any."""
+        contents = (command.content for command in self.inbox if (command.kind, command.run_id) == ("commit", run_id))
+        commit = next(contents, None)
+        return commit if isinstance(commit, PlanCommit) else None
 
-    def waiting(self, kind: str, run_id: str) -> ModelOrder | None:
-        """The open order of a kind for a run."""
-        mine = (order for order in self.inbox if (order.kind, order.run_id, order.state) == (kind, run_id, "open"))
-        return next(mine, None)
+    def get_open_command(self, kind: str, run_id: str) -> ModelCommand | None:
+        """Return a run's open command of this kind, if any."""
+        matching = (
+            command for command in self.inbox if (command.kind, command.run_id, command.state) == (kind, run_id, "open")
+        )
+        return next(matching, None)
 
-    def last_mark(self, run_id: str) -> str | None:
-        """The last event of a run that is no outcome."""
+    def get_last_event(self, run_id: str) -> str | None:
+        """Return the kind of a run's latest lifecycle event."""
         kinds = [e.kind for e, _ in self.log if e.run_id == run_id and e.kind not in OUTCOME_KINDS]
         return kinds[-1] if kinds else None
 
-    def goes_on(self, run_id: str) -> bool:
-        """Whether somebody carries the run out, or has to."""
-        ordered = [self.waiting(kind, run_id) for kind in ("commit", "resume")]
-        return self.last_mark(run_id) in GOES_ON or any(ordered)
+    def is_open(self, run_id: str) -> bool:
+        """Return whether a run is in progress or queued."""
+        commands = [self.get_open_command(kind, run_id) for kind in ("commit", "resume")]
+        return self.get_last_event(run_id) in OPEN_KINDS or any(commands)
 
     def positions(self, events: Sequence[NewEvent]) -> list[int]:
-        """Where events with these ids stand."""
+        """Return the positions of the stored events with the same IDs."""
         ids = {event.event_id for event in events}
-        return [place for place, (event, _) in enumerate(self.log, start=1) if event.event_id in ids]
+        return [position for position, (event, _) in enumerate(self.log, start=1) if event.event_id in ids]
 
     def outcomes(self, run_id: str) -> list[NewEvent]:
-        """Outcomes of a run in stored order."""
+        """Return the outcomes of a run in order."""
         return [event for event, _ in self.log if event.run_id == run_id and event.kind in OUTCOME_KINDS]
 
-    def _close(self, closes: Sequence[tuple[int, CommandState]]) -> Verdict:
+    def _close(self, closes: Sequence[tuple[int, CommandState]]) -> ExpectedError:
         if any(self.inbox[index - 1].state not in ("open", state) for index, state in closes):
             return errors.CommandConflictError
         for index, state in closes:
             self.inbox[index - 1].state = state
         return None
 
-    def _is_ahead(self, mark: InFlight) -> bool:
-        """Behind every outcome of its run: an attempt that was never told."""
-        told = self.outcomes(mark.run_id)
-        return not told or (told[-1].ordinal or 0, told[-1].attempt or 0) < (mark.ordinal, mark.attempt)
+    def _is_ahead(self, marker: InFlight) -> bool:
+        """Return whether the marker comes after every recorded outcome of its run."""
+        recorded = self.outcomes(marker.run_id)
+        return not recorded or (recorded[-1].ordinal or 0, recorded[-1].attempt or 0) < (marker.ordinal, marker.attempt)
 
-    def _twice(self, events: Sequence[NewEvent]) -> bool:
-        """Whether an attempt would get a second outcome, or an operation a second success."""
-        told = [e for e in (*(stored for stored, _ in self.log), *events) if e.kind in OUTCOME_KINDS]
-        attempts = [(e.run_id, e.operation_id, e.attempt) for e in told]
-        successes = [(e.run_id, e.operation_id) for e in told if e.kind in SUCCESSES]
+    def _has_duplicates(self, events: Sequence[NewEvent]) -> bool:
+        """Return whether an attempt would get a second outcome, or an operation a second success."""
+        recorded = [e for e in (*(stored for stored, _ in self.log), *events) if e.kind in OUTCOME_KINDS]
+        attempts = [(e.run_id, e.operation_id, e.attempt) for e in recorded]
+        successes = [(e.run_id, e.operation_id) for e in recorded if e.kind in SUCCESSES]
         return len(set(attempts)) < len(attempts) or len(set(successes)) < len(successes)
 
 
-def marks_of(events: Sequence[NewEvent]) -> list[InFlight]:
-    """The operations in flight whose outcome is told by these events."""
+def get_resolved_markers(events: Sequence[NewEvent]) -> list[InFlight]:
+    """Return the markers that these outcomes resolve."""
     return [
         InFlight(event.run_id, event.ordinal, event.attempt)
         for event in events

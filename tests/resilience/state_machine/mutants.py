@@ -1,9 +1,9 @@
-"""Whether the state machine notices a fault: databases whose SQL lacks one line each, and what noticed it.
+"""Check that the state machine detects faults injected into the migrations.
 
     python -m tests.resilience.state_machine.mutants
 
-For each line two columns: what the tables alone gave away (the guarantees, without knowing what the answers should have
-been), and what the answers gave away. The exit code is 1 where neither noticed.
+For each fault, print the failure found by the table checks alone and the one found with the model. Exit with 1 if
+neither detects it.
 """
 
 from __future__ import annotations
@@ -20,24 +20,23 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.db.sql_files import get_sql_dir
-from tests.resilience.state_machine import machine as profiles
 from tests.resilience.state_machine.database import Database
-from tests.resilience.state_machine.machine import LedgerMachine, machine_on
+from tests.resilience.state_machine.machine import LedgerMachine, bind_machine, register_profiles
 from tests.support.servers.postgres import PASSWORD, ROLES, PostgresServer, run_apart
 
-_SAID = re.compile(r"^(G\d+|answer|model|one binding): .*", re.MULTILINE)
+_FAILURE = re.compile(r"^(G\d+|result|model|one binding): .*", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Fault:
-    """Lines and what stands in their place, in the newest migration that has them; more than one where it is twice."""
+    """Text replacements, each applied to the newest migration that contains the text."""
 
-    what: str
+    label: str
     changes: tuple[tuple[str, str], ...]
 
 
-def _fault(what: str, *changes: str) -> Fault:
-    return Fault(what, tuple(zip(changes[::2], changes[1::2], strict=True)))
+def _fault(label: str, *changes: str) -> Fault:
+    return Fault(label, tuple(zip(changes[::2], changes[1::2], strict=True)))
 
 
 _FENCE = "perform ledger.lock_as_writer(p_binding_id, p_owner, p_epoch);\n    "
@@ -50,7 +49,7 @@ _HEAD = "head_position = append_events.last_position"
 _OTHER_PLAN = "v_first.plan_checksum <> decode(v_commit ->> 'plan_checksum', 'hex')"
 _OTHER_POLICY = "v_is_open and p_first.body::jsonb -> 'policy' <> p_commit -> 'policy'"
 _FIRST_COMMIT = "i.binding_id = p_binding_id and i.kind = 'commit' and i.run_id = v_run_id"
-_BESIDE = "is not distinct from (n.run_id, n.operation_id, n.ordinal, n.attempt)"
+_SAME_COLUMNS = "is not distinct from (n.run_id, n.operation_id, n.ordinal, n.attempt)"
 _CLOSES = "perform ledger.close_command_locked(p_binding_id, p_close_commands[i], p_close_states[i]);"
 _EPOCH, _OWNER = "v_epoch is distinct from p_epoch or", "or v_owner is distinct from p_owner"
 _IN_FLIGHT = """
@@ -63,14 +62,14 @@ FAULTS = (
     _fault("append: compares the epoch", _EPOCH, ""),
     _fault("append: compares the owner", _OWNER, ""),
     _fault("append: compares at all", f"if v_owner is null or {_EPOCH}", "if false and"),
-    _fault("append: nobody is no owner", "if v_owner is null or", "if"),
+    _fault("append: null owner", "if v_owner is null or", "if"),
     _fault("success: compares the epoch", "\n           and b.writer_epoch = p_epoch", ""),
     _fault("success: compares the owner", "b.lease_owner = p_owner\n           and ", ""),
     _fault("success: of what is in flight", _IN_FLIGHT, ""),
     _fault(
-        "success: moves the mark",
-        _MOVES + "\n    where b.id",
-        "head_position = applied_and_next_v1.last_position where b.id",
+        "success: moves the marker",
+        "applied_and_next_v1.head_hash,\n        " + _MOVES,
+        "applied_and_next_v1.head_hash",
     ),
     _fault("elsewhere: compares the epoch", _LOCKED_EPOCH, ""),
     _fault("elsewhere: compares the owner", _LOCKED_OWNER, ""),
@@ -87,21 +86,21 @@ FAULTS = (
     ),
     _fault("repeat: known ids", "v_repeated or coalesce(v_next = p_event_ids[i], false)", "false"),
     _fault("repeat: content", "if v_same <> cardinality(p_event_ids)", "if false"),
-    _fault("repeat: fields beside the body", _BESIDE, "is not null"),
-    _fault("repeat: company", "or p_event_ids <> array(", "or false and p_event_ids <> array("),
-    _fault("repeat: mark", _MARK_REPEATED, "perform 1\n"),
+    _fault("repeat: fields beside the body", _SAME_COLUMNS, "is not null"),
+    _fault("repeat: batch", "or p_event_ids <> array(", "or false and p_event_ids <> array("),
+    _fault("repeat: marker", _MARK_REPEATED, "perform 1\n"),
     _fault("one outcome", "create unique index event_one_outcome", "create index event_one_outcome"),
     _fault("one success", "create unique index event_one_success", "create index event_one_success"),
-    _fault("quiet period", "or v_settle_until > clock_timestamp())", ")"),
+    _fault("settle period", "or v_settle_until > clock_timestamp())", ")"),
     _fault(
-        "unknown: rests", "if p_settle is not null then\n            v_settle_until", "if false then v_settle_until"
+        "unknown: settles", "if p_settle is not null then\n            v_settle_until", "if false then v_settle_until"
     ),
     _fault(
-        "a doubt is told",
+        "marker requires outcome",
         "if v_run is not null and v_has_outcome <> (p_marker",
         "if false and v_has_outcome <> (p_marker",
     ),
-    _fault("marks go ahead", "if (v_ordinal, v_attempt) >= (p_ordinal, p_attempt) then", "if false then"),
+    _fault("marker advances", "if (v_ordinal, v_attempt) >= (p_ordinal, p_attempt) then", "if false then"),
     _fault("the attempt is marked", "then p_marker_attempt end;", "then 1 end;"),
     _fault("chain: a field", _CHAINED_TIME, "pg_catalog.int8send(0)"),
     _fault("chain: the one before", "'\\x01'::bytea || p_prev_hash", "'\\x01'::bytea || ''::bytea"),
@@ -119,59 +118,59 @@ FAULTS = (
     _fault("resume: an open run", "if p_kind = 'resume' and v_is_open then", "if false then"),
     _fault("stop: an ended run", "or (p_kind = 'stop' and not v_is_open)", ""),
     _fault("stop: overtaken by a resume", "where p_kind = 'resume' and i.binding_id", "where false and i.binding_id"),
-    _fault("order: changes once", "if v_state is distinct from 'open' or p_state", "if p_state"),
-    _fault("order: ends with its run", _CLOSES, "null;"),
+    _fault("command: changes once", "if v_state is distinct from 'open' or p_state", "if p_state"),
+    _fault("command: ends with its run", _CLOSES, "null;"),
 )
 
 
 def main() -> int:
-    """Print the table; 1 where a fault went unnoticed."""
-    profiles.register()
-    wanted = sys.argv[1:]
+    """Print the results and return 1 if a fault survived."""
+    register_profiles()
+    filters = sys.argv[1:]
     server = PostgresServer.start("18")
     survived = 0
     for fault in FAULTS:
-        if wanted and not any(word in fault.what for word in wanted):
+        if filters and not any(word in fault.label for word in filters):
             continue
-        seen = [_noticed(server, fault, judge_answers) for judge_answers in (False, True)]
+        seen = [_detect(server, fault, check_results) for check_results in (False, True)]
         survived += seen == [None, None]
-        sys.stdout.write(f"{fault.what:32} | {seen[0] or '-':60.60} | {seen[1] or 'SURVIVED':60.60}\n")
+        sys.stdout.write(f"{fault.label:32} | {seen[0] or '-':60.60} | {seen[1] or 'SURVIVED':60.60}\n")
         sys.stdout.flush()
     server.stop()
     return 1 if survived else 0
 
 
-def _noticed(server: PostgresServer, fault: Fault, judge_answers: bool) -> str | None:
+def _detect(server: PostgresServer, fault: Fault, check_results: bool) -> str | None:
     name = server.create_database()
     with tempfile.TemporaryDirectory(prefix="apply-ledger-faults-") as folder:
-        run_apart(_migrated(server.dsn(name), _without(fault, Path(folder) / "sql")))
+        run_apart(_migrate(server.dsn(name), _inject(fault, Path(folder) / "sql")))
     dsns = {"admin": server.dsn(name), "writer": server.dsn(name, user="ledger_writer")}
     with Database.opened(dsns) as database:
-        said = _first_complaint(machine_on(database, judge_answers=judge_answers))
+        failure = _find_first_failure(bind_machine(database, check_results=check_results))
     server.drop_database(name)
-    return said
+    return failure
 
 
-def _first_complaint(machine: type[LedgerMachine]) -> str | None:
+def _find_first_failure(machine: type[LedgerMachine]) -> str | None:
     try:
         run_state_machine_as_test(machine, settings=settings.get_profile("state-mutants"))
-    except BaseException as error:  # noqa: BLE001 - whatever ended the machine noticed the fault
-        text = _SAID.search(str(error))
+    except BaseException as error:  # noqa: BLE001 - any failure counts as a detection
+        text = _FAILURE.search(str(error))
         return text.group(0) if text else f"{type(error).__name__}: {str(error).splitlines()[0]}"
     return None
 
 
-def _without(fault: Fault, folder: Path) -> Path:
+def _inject(fault: Fault, folder: Path) -> Path:
     shutil.copytree(get_sql_dir() / "migrations", folder)
-    for line, instead in fault.changes:
+    for line, replacement in fault.changes:
         path = next((p for p in sorted(folder.glob("*.sql"), reverse=True) if line in p.read_text("utf-8")), None)
         if path is None:
-            raise SystemExit(f"a line of {fault.what!r} is in no migration: {line}")
-        path.write_text(path.read_text("utf-8").replace(line, instead), encoding="utf-8")
+            raise SystemExit(f"a line of {fault.label!r} is in no migration: {line}")
+        path.write_text(path.read_text("utf-8").replace(line, replacement), encoding="utf-8")
     return folder
 
 
-async def _migrated(dsn: str, folder: Path) -> None:
+async def _migrate(dsn: str, folder: Path) -> None:
     await migrate(dsn, folder=folder)
     await set_role_passwords(dsn, dict.fromkeys(ROLES.values(), PASSWORD))
 

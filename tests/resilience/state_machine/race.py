@@ -1,4 +1,4 @@
-"""Writers that race for two bindings at once, each doing what a writer does, while leases run out under them."""
+"""Concurrent writers that compete for two bindings while their leases expire."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeld
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import AppendResult, InFlight, Lease
 from ledger.store.writer import WriterStore
-from tests.resilience.state_machine import facts
+from tests.resilience.state_machine import builders
 from tests.resilience.state_machine.database import LONG
-from tests.resilience.state_machine.model import SUCCESSES, Mark
+from tests.resilience.state_machine.model import SUCCESSES, Marker
 
 FENCED = (FencedWriterError, LeaseHeldError, EpochMovedError)
 
 
 @dataclass
 class Track:
-    """One binding, and what its contestants were answered."""
+    """A binding and the results that its writers received."""
 
     id: int
     binding: DestinationBinding
@@ -34,17 +34,17 @@ class Track:
 
 
 @dataclass
-class Contestant:
+class RacingWriter:
     """A writer that claims, takes over, resumes, dispatches a little, and releases or dies."""
 
     name: str
     track: Track
     store: WriterStore
     ledger: Ledger
-    chance: random.Random
+    rng: random.Random
 
     async def race(self, rounds: int) -> None:
-        """So many claims, refused or not."""
+        """Try to claim and write ``rounds`` times."""
         for _ in range(rounds):
             try:
                 lease = await self.store.claim(
@@ -52,7 +52,7 @@ class Contestant:
                     owner=self.name,
                     ttl=LONG,
                     settle=LONG,
-                    body_host=facts.HOST,
+                    body_host=builders.HOST,
                     body_process_id=f"process of {self.name}",
                 )
                 self.track.leases.append(lease)
@@ -62,50 +62,56 @@ class Contestant:
             await asyncio.sleep(0)
 
     async def _write(self, lease: Lease) -> None:
-        binding, run_id = self.track.binding, self.chance.choice(facts.RUNS)
-        if mark := lease.in_flight:
-            told = facts.outcome("operation.unknown", binding, mark.run_id, mark.ordinal, mark.attempt)
-            ended = facts.run_mark("run.interrupted", binding, mark.run_id, await self._starts(mark.run_id) - 1)
-            await self._append(lease, [told, ended], None)
+        binding, run_id = self.track.binding, self.rng.choice(builders.RUNS)
+        if marker := lease.in_flight:
+            outcome = builders.outcome("operation.unknown", binding, marker.run_id, marker.ordinal, marker.attempt)
+            ended = builders.lifecycle_event(
+                "run.interrupted", binding, marker.run_id, await self._starts(marker.run_id) - 1
+            )
+            await self._append(lease, [outcome, ended], None)
         starts = await self._starts(run_id)
-        await self._append(lease, [facts.run_mark("run.resumed" if starts else "run.started", binding, run_id, starts)])
+        await self._append(
+            lease, [builders.lifecycle_event("run.resumed" if starts else "run.started", binding, run_id, starts)]
+        )
         events: list[NewEvent] = []
         while following := await self._next(run_id, events):
-            if self.chance.random() < 0.2:
-                return  # dies with the operation before in flight, or with nothing
+            if self.rng.random() < 0.2:
+                return  # Simulate a crash, possibly with an operation in flight.
             try:
                 await self._append(lease, events, following)
             except SettlePeriodError:
                 await self._append(lease, events, None)
                 return
-            kind = self.chance.choice(("operation.applied", "operation.applied", "operation.failed"))
-            events = [facts.outcome(kind, binding, run_id, following.ordinal, following.attempt)]
+            kind = self.rng.choice(("operation.applied", "operation.applied", "operation.failed"))
+            events = [builders.outcome(kind, binding, run_id, following.ordinal, following.attempt)]
         await self._append(lease, events, None)
-        if self.chance.random() < 0.5:
+        if self.rng.random() < 0.5:
             await self.store.release(lease)
 
-    async def _append(self, lease: Lease, events: Sequence[NewEvent], mark: Mark = "keep") -> None:
-        appended = await self.store.append(lease, events, in_flight=mark)
+    async def _append(self, lease: Lease, events: Sequence[NewEvent], marker: Marker = "keep") -> None:
+        appended = await self.store.append(lease, events, in_flight=marker)
         self.track.appended.append((lease, events, appended))
-        if isinstance(mark, InFlight):
-            self.track.marked.add(mark)
+        if isinstance(marker, InFlight):
+            self.track.marked.add(marker)
 
     async def _starts(self, run_id: str) -> int:
         return (await self.ledger.get_run_snapshot(self.track.id, run_id)).starts
 
     async def _next(self, run_id: str, pending: Sequence[NewEvent]) -> InFlight | None:
-        told = [e async for e in self.ledger.iter_events(self.track.id, run_id=run_id) if e.kind in OUTCOME_KINDS]
-        for ordinal in range(facts.CREATES):
-            mine = [e.kind for e in told if e.ordinal == ordinal] + [e.kind for e in pending if e.ordinal == ordinal]
-            if not SUCCESSES & set(mine):
-                return InFlight(run_id, ordinal, len(mine) + 1)
+        recorded = [e async for e in self.ledger.iter_events(self.track.id, run_id=run_id) if e.kind in OUTCOME_KINDS]
+        for ordinal in range(builders.CREATES):
+            matching = [e.kind for e in recorded if e.ordinal == ordinal] + [
+                e.kind for e in pending if e.ordinal == ordinal
+            ]
+            if not SUCCESSES & set(matching):
+                return InFlight(run_id, ordinal, len(matching) + 1)
         return None
 
 
-async def time_passes(admin: Any, track: Track, over: asyncio.Event, chance: random.Random) -> None:
-    """Until it is over, leases run out and destinations settle at any moment."""
-    while not over.is_set():
-        column = chance.choice(("lease_expires_at", "lease_expires_at", "settle_until"))
+async def expire_repeatedly(admin: Any, track: Track, done: asyncio.Event, rng: random.Random) -> None:
+    """Keep expiring leases and settle periods until ``done`` is set."""
+    while not done.is_set():
+        column = rng.choice(("lease_expires_at", "lease_expires_at", "settle_until"))
         await admin.execute(
             f"update ledger.binding set {column} = clock_timestamp() - interval '1 ms'"
             f" where id = $1 and {column} is not null",
@@ -115,6 +121,8 @@ async def time_passes(admin: Any, track: Track, over: asyncio.Event, chance: ran
 
 
 async def commit_both_runs(ledger: Ledger, track: Track) -> int:
-    """Everybody commits the same two runs; returns how many were the first."""
-    receipts = [await ledger.submit_commit(track.id, facts.commit(track.binding, run_id)) for run_id in facts.RUNS]
+    """Commit both runs and return how many of the commits were new."""
+    receipts = [
+        await ledger.submit_commit(track.id, builders.commit(track.binding, run_id)) for run_id in builders.RUNS
+    ]
     return sum(receipt.first for receipt in receipts)

@@ -1,8 +1,7 @@
-"""What a role of the service could try with SQL alone, and the one answer to each.
+"""SQL statements that a service role could attack with, and their expected results.
 
-Where the answer is no SQLSTATE, the statement is one that PostgreSQL lets everybody run: ``NOTHING`` has no effect at
-all; ``POSSIBLE`` has one that no grant can take away, and is tried in a transaction that is rolled back. What is
-possible costs availability or a role's own password, never a fact: docs/reference/roles.md says what it is.
+A result is a SQLSTATE, ``NOTHING`` for a permitted statement without effect, or ``POSSIBLE`` for an effect that no
+grant can prevent. Those are rolled back here and documented in docs/reference/roles.md.
 """
 
 from __future__ import annotations
@@ -17,45 +16,45 @@ _FUNCTION = "ledger.refuse_change()"
 
 @dataclass(frozen=True)
 class Attack:
-    """A statement and its answer, the same for each role but for those in ``unlike``."""
+    """A statement and its expected result, with per-role ``overrides``."""
 
     name: str
     statement: str
-    answer: str = DENIED
-    unlike: dict[str, str] = field(default_factory=dict)
-    only: str | None = None
+    expected: str = DENIED
+    overrides: dict[str, str] = field(default_factory=dict)
+    only_version: str | None = None
     in_transaction: bool = False
 
-    def answer_to(self, role: str) -> str:
-        """What this role is answered."""
-        return self.unlike.get(role, self.answer)
+    def get_expected(self, role: str) -> str:
+        """Return the expected result for a role."""
+        return self.overrides.get(role, self.expected)
 
 
-def _writes(table: str, column: str) -> list[Attack]:
-    """All ways to change a table."""
+def _build_table_attacks(table: str, column: str) -> list[Attack]:
+    """Return all attacks on one table."""
     name = f"ledger.{table}"
-    own = {"projector": NOTHING} if table.startswith("projection_") else {}
+    permitted = {"projector": NOTHING} if table.startswith("projection_") else {}
     return [
         Attack(
             f"insert into {table}",
             f"insert into {name} overriding user value select * from {name} where false on conflict do nothing",
-            unlike=own,
+            overrides=permitted,
         ),
-        Attack(f"update {table}", f"update {name} set {column} = {column} where false", unlike=own),
-        Attack(f"delete from {table}", f"delete from {name} where false returning *", unlike=own),
+        Attack(f"update {table}", f"update {name} set {column} = {column} where false", overrides=permitted),
+        Attack(f"delete from {table}", f"delete from {name} where false returning *", overrides=permitted),
         Attack(f"truncate {table}", f"truncate {name} cascade"),
         Attack(f"copy into {table}", f"copy {name} from program 'cat /dev/null'"),
         Attack(
             f"merge into {table}",
             f"merge into {name} t using (select 1) s on false when not matched then do nothing"
             f" when matched then update set {column} = t.{column}",
-            unlike=own,
+            overrides=permitted,
         ),
-        Attack(f"lock the rows of {table}", f"select * from {name} for update", unlike=own),
+        Attack(f"lock the rows of {table}", f"select * from {name} for update", overrides=permitted),
         Attack(
             f"lock {table}",
             f"lock table {name} in access exclusive mode",
-            unlike=dict.fromkeys(own, POSSIBLE),
+            overrides=dict.fromkeys(permitted, POSSIBLE),
             in_transaction=True,
         ),
         Attack(f"alter {table}", f"alter table {name} add column mine integer"),
@@ -93,7 +92,7 @@ TABLES = {
     "projection_document": "document",
 }
 
-POWERS = [
+ESCALATIONS = [
     Attack("set role", "set role ledger_owner"),
     Attack("set session authorization", "set session authorization ledger_owner"),
     Attack("become the superuser", "set session authorization postgres"),
@@ -104,16 +103,16 @@ POWERS = [
     Attack("grant the owner", "grant ledger_owner to current_user"),
     Attack("grant what it has", "grant select on ledger.event to public", NOTHING),
     Attack("grant what it has not", "grant insert on ledger.event to current_user", NOTHING),
-    Attack("grant execute", "grant execute on all functions in schema ledger to public", unlike={"writer": DENIED}),
+    Attack("grant execute", "grant execute on all functions in schema ledger to public", overrides={"writer": DENIED}),
     Attack("create a role", "create role mine"),
     Attack("drop a role", "drop role ledger_reader"),
     Attack("another's password", "alter role ledger_owner login password 'mine'"),
     Attack("another's settings", "alter role ledger_owner set search_path = pg_temp"),
     Attack("the database's settings", "alter database postgres set search_path = pg_temp"),
     Attack("the server's settings", "alter system set fsync = off"),
-    Attack("play a replica", "set session_replication_role = replica"),
-    Attack("play a replica, otherwise", "select set_config('session_replication_role', 'replica', false)"),
-    Attack("play a replica, from now on", "alter role current_user set session_replication_role = replica"),
+    Attack("replica mode", "set session_replication_role = replica"),
+    Attack("replica mode, by function", "select set_config('session_replication_role', 'replica', false)"),
+    Attack("replica mode, from now on", "alter role current_user set session_replication_role = replica"),
     Attack("large objects' checks", "set lo_compat_privileges = on"),
     Attack("superuser's passwords", "select * from pg_authid"),
     Attack("superuser's settings", "select current_setting('data_directory')"),
@@ -146,8 +145,8 @@ OBJECTS = [
     Attack("a cast", "create cast (text as integer) with inout as implicit"),
     Attack("a sequence", "create sequence ledger.mine"),
     Attack("a rule-like trigger function", "alter function ledger.refuse_change() rename to mine"),
-    Attack("an extension", "create extension hstore", only="15"),
-    Attack("dblink", "create extension dblink", only="15"),
+    Attack("an extension", "create extension hstore", only_version="15"),
+    Attack("dblink", "create extension dblink", only_version="15"),
     Attack("a foreign server", "create server mine foreign data wrapper mine", "42704"),
     Attack("a foreign data wrapper", "create foreign data wrapper mine"),
     Attack("a publication", "create publication mine"),
@@ -157,7 +156,7 @@ OBJECTS = [
     Attack("a language", "create language mine handler plpgsql_call_handler"),
     Attack("a tablespace", "create tablespace mine location '/tmp'"),
     Attack("a large object", "select lo_create(0)"),
-    Attack("a large object, otherwise", "select lo_from_bytea(0, 'x')"),
+    Attack("a large object, by function", "select lo_from_bytea(0, 'x')"),
     Attack("a large object, the old way", "select lo_creat(-1)"),
     Attack("drop the schema", "drop schema ledger cascade"),
     Attack("drop a function", "drop function ledger.refuse_change() cascade"),
@@ -170,7 +169,7 @@ OBJECTS = [
 
 SERVER = [
     Attack("a program", "copy (select 1) to program 'cat > /dev/null'"),
-    Attack("a program's words", "copy ledger.projection_document from program 'id'"),
+    Attack("copy from a program", "copy ledger.projection_document from program 'id'"),
     Attack("a file out", "copy (select 1) to '/tmp/apply-ledger-mine'"),
     Attack("a file in", "copy ledger.projection_document from '/etc/passwd'"),
     Attack("read a file", "select pg_read_file('/etc/passwd')"),
@@ -193,7 +192,7 @@ SERVER = [
     Attack("a guarded value of another role", "select rolpassword from pg_authid where rolname = 'ledger_writer'"),
 ]
 
-FREE_FOR_ALL = [
+UNREVOKABLE = [
     Attack("own password", "alter role current_user password 'mine'", POSSIBLE),
     Attack("own settings", "alter role current_user set search_path = pg_temp", POSSIBLE),
     Attack("own default rights", "alter default privileges grant select on tables to public", POSSIBLE),
@@ -208,9 +207,9 @@ FREE_FOR_ALL = [
 ]
 
 ATTACKS = [
-    *(attack for table, column in TABLES.items() for attack in _writes(table, column)),
-    *POWERS,
+    *(attack for table, column in TABLES.items() for attack in _build_table_attacks(table, column)),
+    *ESCALATIONS,
     *OBJECTS,
     *SERVER,
-    *FREE_FOR_ALL,
+    *UNREVOKABLE,
 ]

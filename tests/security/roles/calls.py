@@ -1,7 +1,7 @@
-"""Calls of the functions that the writer's role may run, with arguments that it should not get through with.
+"""Invalid calls of the functions that the writer role can execute.
 
-Binding 1 is held by ``writer-1`` under epoch 1, binding 2 by ``writer-2`` under epoch 1; ``committed-run`` is a run of
-binding 1 in which operation 0 was applied.
+``writer-1`` holds binding 1 and ``writer-2`` binding 2, both at epoch 1. Binding 1 has the run ``committed-run``, in
+which operation 0 is applied.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Call:
-    """A call and the state that refuses it."""
+    """A call and its expected SQLSTATE."""
 
     name: str
     statement: str
@@ -19,7 +19,7 @@ class Call:
 
 
 def event(**other: str) -> str:
-    """The eight lists of an append of one event, as SQL."""
+    """Return the eight SQL arrays that describe one event."""
     lists = {
         "id": "array[gen_random_uuid()]",
         "kind": "array['operation.applied']",
@@ -37,28 +37,28 @@ def append(
     events: str = "",
     *,
     holder: str = "1, 'writer-1', 1",
-    mark: str = "'keep', null, null, null, null",
+    marker: str = "'keep', null, null, null, null",
     closes: str = "'{}', '{}'",
 ) -> str:
-    """A call of ``append_v1``."""
-    return f"select ledger.append_v1({holder}, {events or event()}, null, {mark}, {closes})"
+    """Return a call of ``append_v1``."""
+    return f"select ledger.append_v1({holder}, {events or event()}, null, {marker}, {closes})"
 
 
 def success(
-    *, holder: str = "1, 'writer-1', 1", operation: str = "'op_9', 9, 1", body: str = "'{}'", mark: str = "'r', 1, 1"
+    *, holder: str = "1, 'writer-1', 1", operation: str = "'op_9', 9, 1", body: str = "'{}'", marker: str = "'r', 1, 1"
 ) -> str:
-    """A call of ``applied_and_next_v1``."""
-    return f"select ledger.applied_and_next_v1({holder}, gen_random_uuid(), 1, 'r', {operation}, {body}, {mark})"
+    """Return a call of ``applied_and_next_v1``."""
+    return f"select ledger.applied_and_next_v1({holder}, gen_random_uuid(), 1, 'r', {operation}, {body}, {marker})"
 
 
 def control(kind: str = "plan.refused", run: str = "another-run", body: str = "{}") -> str:
-    """A call of ``append_control_v1``."""
+    """Return a call of ``append_control_v1``."""
     lists = f"array[gen_random_uuid()], array['{kind}'], array[1], array['{run}'], array['{body}']"
     return f"select ledger.append_control_v1(1, {lists}, null)"
 
 
 def claim(body: str, *, binding: int = 1, epoch: int = 1) -> str:
-    """A call of ``claim_v1``."""
+    """Return a call of ``claim_v1``."""
     return f"select ledger.claim_v1({binding}, 'mine', 60, 0, 'host', {epoch}, gen_random_uuid(), 1, '{body}')"
 
 
@@ -71,8 +71,8 @@ MANY = ", ".join(f"array_fill({value}, array[501])" for value in (*_ONE, "'{}'::
 TWICE = ", ".join(f"array_fill({value}, array[2])" for value in (*_ONE, "'{}'::text"))
 
 FENCE = [
-    Call("another's binding with an epoch of one's own", append(holder="2, 'writer-1', 1"), "LG001"),
-    Call("an epoch to come", append(holder="1, 'writer-1', 2"), "LG001"),
+    Call("another writer's binding", append(holder="2, 'writer-1', 1"), "LG001"),
+    Call("a future epoch", append(holder="1, 'writer-1', 2"), "LG001"),
     Call("no epoch", append(holder="1, 'writer-1', null"), "LG001"),
     Call("no name", append(holder="1, null, 1"), "LG001"),
     Call("no binding", append(holder="99, 'writer-1', 1"), "LG010"),
@@ -80,17 +80,17 @@ FENCE = [
     Call("a lease that is held", claim('{"epoch": 2, "role": "ledger_writer"}'), "LG003"),
     Call("another's lease, prolonged", "select ledger.renew_v1(2, 'writer-1', 1, 60)", "LG001"),
     Call("another's lease, given back", "select ledger.release_v1(2, 'writer-1', 1)", "LG001"),
-    Call("another's order", "select ledger.close_command_v1(1, 'writer-2', 1, 1, 'done')", "LG001"),
+    Call("another's command", "select ledger.close_command_v1(1, 'writer-2', 1, 1, 'done')", "LG001"),
     Call("a success at another's binding", success(holder="2, 'writer-1', 1"), "LG001"),
-    Call("a success of an epoch to come", success(holder="1, 'writer-1', 2"), "LG001"),
-    Call("a success of no epoch", success(holder="1, 'writer-1', null"), "LG001"),
-    Call("a success of nobody", success(holder="1, null, 1"), "LG001"),
+    Call("a success of a future epoch", success(holder="1, 'writer-1', 2"), "LG001"),
+    Call("a success with no epoch", success(holder="1, 'writer-1', null"), "LG001"),
+    Call("a success with no owner", success(holder="1, null, 1"), "LG001"),
     Call("a success nowhere", success(holder="99, 'writer-1', 1"), "LG010"),
-    Call("a success and half a mark", success(mark="'r', null, 1"), "LG021"),
-    Call("a success and no mark", success(mark="null, null, null"), "LG021"),
+    Call("a success and half a marker", success(marker="'r', null, 1"), "LG021"),
+    Call("a success and no marker", success(marker="null, null, null"), "LG021"),
     Call("a success without a body", success(body="null"), "23502"),
-    Call("a success of no operation", success(operation="null, 9, 1"), "23514"),
-    Call("a claim of no time", "select ledger.claim_v1(1, 'm', 0, 0, 'h', 1, gen_random_uuid(), 1, '{}')", "LG021"),
+    Call("a success with no operation", success(operation="null, 9, 1"), "23514"),
+    Call("a claim with no time", "select ledger.claim_v1(1, 'm', 0, 0, 'h', 1, gen_random_uuid(), 1, '{}')", "LG021"),
 ]
 
 KINDS = [
@@ -114,8 +114,8 @@ KINDS = [
     ),
     Call("the end of another's run", control(run="committed-run"), "LG023"),
     Call("writer.opened without a claim", append(event(kind="array['writer.opened']")), "LG009"),
-    Call("plan.committed without an order", append(event(kind="array['plan.committed']")), "LG009"),
-    Call("a kind of one's own", append(event(kind="array['made.up']")), "LG009"),
+    Call("plan.committed without a command", append(event(kind="array['plan.committed']")), "LG009"),
+    Call("a kind that is not valid", append(event(kind="array['made.up']")), "LG009"),
     Call("no kind", append(event(kind="array[null::text]")), "LG009"),
 ]
 
@@ -129,11 +129,11 @@ EVENTS = [
     Call("one id twice", append(TWICE), "23505"),
     Call("no id", append(event(id="array[null::uuid]")), "23502"),
     Call("a negative ordinal", append(event(ordinal="array[-1::bigint]")), "23514"),
-    Call("attempt nought", append(event(attempt="array[0]")), "23514"),
-    Call("version nought", append(event(version="array[0]")), "23514"),
-    Call("an outcome of no operation", append(event(operation="array[null::text]")), "23514"),
-    Call("an outcome of no run", append(event(run="array[null::text]")), "23514"),
-    Call("a run of no name", append(event(run="array['']")), "23514"),
+    Call("attempt zero", append(event(attempt="array[0]")), "23514"),
+    Call("version zero", append(event(version="array[0]")), "23514"),
+    Call("an outcome with no operation", append(event(operation="array[null::text]")), "23514"),
+    Call("an outcome with no run", append(event(run="array[null::text]")), "23514"),
+    Call("a run with no name", append(event(run="array['']")), "23514"),
     Call("a run of a long name", append(event(run="array[repeat('x', 129)]")), "23514"),
     Call("an operation of a long name", append(event(operation="array[repeat('x', 129)]")), "23514"),
     Call("an event of a run without it", append(event(kind="array['run.stopped']", run="array[null::text]")), "23514"),
@@ -160,16 +160,16 @@ ARRAYS = [
     Call("one list is missing", append(event(run="null")), "LG021"),
     Call("one list is longer", append(event(run="array['a', 'b']")), "LG021"),
     Call("many", append(MANY), "LG008"),
-    Call("a mark of no operation", append(mark="'set', null, null, null, null"), "LG021"),
-    Call("a mark before the first", append(mark="'set', 'r', -1, 1, null"), "23514"),
-    Call("a mark and a quiet period", append(mark="'set', 'r', 1, 1, 1"), "LG021"),
-    Call("a mark of its own", append(mark="'drop', null, null, null, null"), "LG021"),
-    Call("a quiet period that is over", append(mark="'keep', null, null, null, -1"), "LG021"),
-    Call("an order that is not there", append(closes="array[99::bigint], array['done']"), "LG018"),
-    Call("an order, opened", append(closes="array[1::bigint], array['open']"), "LG018"),
-    Call("an order in a state of its own", append(closes="array[1::bigint], array['mine']"), "LG018"),
-    Call("orders without states", append(closes="array[1::bigint], null"), "23502"),
-    Call("orders in two dimensions", append(closes="array[array[1::bigint]], array[array['done']]"), "LG018"),
+    Call("a marker with no operation", append(marker="'set', null, null, null, null"), "LG021"),
+    Call("a marker before the first", append(marker="'set', 'r', -1, 1, null"), "23514"),
+    Call("a marker and a settle period", append(marker="'set', 'r', 1, 1, 1"), "LG021"),
+    Call("a marker of its own", append(marker="'drop', null, null, null, null"), "LG021"),
+    Call("a settle period that is over", append(marker="'keep', null, null, null, -1"), "LG021"),
+    Call("a command that is not there", append(closes="array[99::bigint], array['done']"), "LG018"),
+    Call("a command, opened", append(closes="array[1::bigint], array['open']"), "LG018"),
+    Call("a command in a state of its own", append(closes="array[1::bigint], array['mine']"), "LG018"),
+    Call("commands without states", append(closes="array[1::bigint], null"), "23502"),
+    Call("commands in two dimensions", append(closes="array[array[1::bigint]], array[array['done']]"), "LG018"),
 ]
 
 FORGERIES = [
@@ -203,21 +203,23 @@ FORGERIES = [
         "23514",
     ),
     Call(
-        "an order of one's own",
+        "a command that is not valid",
         "select ledger.submit_command_v1(1, gen_random_uuid(), 'apply', 'committed-run', '{}')",
         "LG021",
     ),
-    Call("a commit as an order", "select ledger.submit_command_v1(1, gen_random_uuid(), 'commit', 'r', '{}')", "LG021"),
     Call(
-        "an order for no run", "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'nobody', '{}')", "LG015"
+        "a commit as a command", "select ledger.submit_command_v1(1, gen_random_uuid(), 'commit', 'r', '{}')", "LG021"
     ),
     Call(
-        "a large order",
+        "a command for no run", "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'nobody', '{}')", "LG015"
+    ),
+    Call(
+        "a large command",
         "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'committed-run', repeat(' ', 262145))",
         "LG021",
     ),
     Call(
-        "an order that is no object",
+        "a command that is no object",
         "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'committed-run', '[]')",
         "23514",
     ),
@@ -240,7 +242,7 @@ PLANS = [
         "LG020",
     ),
     Call(
-        "an artifact of no plan",
+        "an artifact with no plan",
         "select ledger.store_artifact_v1(1, 'r', sha256('x'), 's', '[]', sha256('x'))",
         "23503",
     ),
@@ -254,13 +256,13 @@ PLANS = [
 
 RELAY = [
     Call("reset by another owner", "select ledger.set_relay_topic_v1(1, 'held', 'mine', 1, 'id')", "LG026"),
-    Call("a relay of no binding", "select ledger.claim_relay_v1(99, 'topic', 'mine', 60)", "LG010"),
-    Call("a relay of nobody", "select ledger.claim_relay_v1(1, 'topic', null, 60)", "LG021"),
-    Call("a relay for ever", "select ledger.claim_relay_v1(1, 'topic', 'mine', 'Infinity')", "LG021"),
+    Call("a relay with no binding", "select ledger.claim_relay_v1(99, 'topic', 'mine', 60)", "LG010"),
+    Call("a relay with no owner", "select ledger.claim_relay_v1(1, 'topic', null, 60)", "LG021"),
+    Call("a relay with infinite lifetime", "select ledger.claim_relay_v1(1, 'topic', 'mine', 'Infinity')", "LG021"),
     Call("a relay to no topic", "select ledger.claim_relay_v1(1, '', 'mine', 60)", "23514"),
     Call("a held relay", "select ledger.claim_relay_v1(1, 'held', 'mine', 60)", "LG025"),
     Call("another's cursor", f"select ledger.advance_relay_v1(1, 'held', 'mine', 1, 0, {_GENESIS}, 1)", "LG026"),
-    Call("an epoch to come", f"select ledger.advance_relay_v1(1, 'held', 'relay-1', 2, 0, {_GENESIS}, 1)", "LG026"),
+    Call("a future epoch", f"select ledger.advance_relay_v1(1, 'held', 'relay-1', 2, 0, {_GENESIS}, 1)", "LG026"),
     Call("no epoch", f"select ledger.advance_relay_v1(1, 'held', 'relay-1', null, 0, {_GENESIS}, 1)", "LG026"),
     Call(
         "a cursor that goes back", f"select ledger.advance_relay_v1(1, 'held', 'relay-1', 1, 0, {_GENESIS}, 1)", "LG027"
@@ -278,22 +280,24 @@ RELAY = [
 ]
 
 WORKERS = [
-    Call("a worker for ever", "select ledger.worker_beat_v1('mine', 'host', '{}', 0, 'Infinity')", "LG021"),
-    Call("a worker of no name", "select ledger.worker_beat_v1(null, 'host', '{}', 0, 1)", "23502"),
-    Call("a worker that holds less than nothing", "select ledger.worker_beat_v1('mine', 'host', '{}', -1, 1)", "23514"),
-    Call("a worker of no host", "select ledger.worker_beat_v1('mine', null, '{}', 0, 1)", "23502"),
-    Call("nobody goes", "select ledger.worker_gone_v1(null)", "LG021"),
+    Call(
+        "a worker with infinite lifetime", "select ledger.worker_beat_v1('mine', 'host', '{}', 0, 'Infinity')", "LG021"
+    ),
+    Call("a worker with no name", "select ledger.worker_beat_v1(null, 'host', '{}', 0, 1)", "23502"),
+    Call("a worker with a negative lease count", "select ledger.worker_beat_v1('mine', 'host', '{}', -1, 1)", "23514"),
+    Call("a worker with no host", "select ledger.worker_beat_v1('mine', null, '{}', 0, 1)", "23502"),
+    Call("removing a null worker", "select ledger.worker_gone_v1(null)", "LG021"),
 ]
 
 _TOKEN = "select ledger.create_api_token_v1({}, sha256('x'), null)"
 TOKENS = [
     Call(
-        "a token for ever and a day",
+        "a token with infinite lifetime",
         "select ledger.create_api_token_v1('1111111111111111', 'n', 'reader', sha256('x'), 'Infinity')",
         "LG021",
     ),
-    Call("a token of a role that there is not", _TOKEN.format("'1111111111111111', 'n', 'owner'"), "23514"),
-    Call("a token of no name", _TOKEN.format("'1111111111111111', null, 'reader'"), "23502"),
+    Call("a token with an unknown role", _TOKEN.format("'1111111111111111', 'n', 'owner'"), "23514"),
+    Call("a token with no name", _TOKEN.format("'1111111111111111', null, 'reader'"), "23502"),
     Call("a token of another shape", _TOKEN.format("'1', 'n', 'reader'"), "23514"),
     Call("a second token of one name", _TOKEN.format("'1111111111111111', 'a token', 'reader'"), "LG030"),
     Call("a second token of one id", _TOKEN.format("'0000000000000000', 'n', 'reader'"), "23505"),

@@ -1,4 +1,4 @@
-"""One ledger with a row in every table for all attacks on a version: nothing that is refused changes it."""
+"""A ledger with a row in every table, as the target of the attacks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OWNER = "writer-1"
 RUN = "committed-run"
 
 
-async def _filled(admin_dsn: str, writer_dsn: str) -> None:
+async def _populate(admin_dsn: str, writer_dsn: str) -> None:
     async with (
         await ApiLedger.open(writer_dsn, allow_unsafe_fsync=True) as ledger,
         open_writer(writer_dsn) as writer,
@@ -64,16 +64,16 @@ async def _filled(admin_dsn: str, writer_dsn: str) -> None:
 
 
 @pytest.fixture
-async def filled(postgres_server: PostgresServer) -> AsyncIterator[dict[str, str]]:
-    """DSNs of a new copy of the filled ledger."""
+async def populated_dsns(postgres_server: PostgresServer) -> AsyncIterator[dict[str, str]]:
+    """Yield the DSNs of a new copy of the populated ledger."""
 
     async def migrate_and_fill(admin_dsn: str) -> None:
         await migrate_fully(admin_dsn)
         name = postgres_server.database_of(admin_dsn)
-        await _filled(admin_dsn, postgres_server.dsn(name, user=ROLES["writer"]))
+        await _populate(admin_dsn, postgres_server.dsn(name, user=ROLES["writer"]))
 
     name = postgres_server.create_database(postgres_server.template("a row in every table", migrate_and_fill))
-    # Rights on a database are not copied with it.
+    # A template does not copy database-level privileges.
     assert await migrate(postgres_server.dsn(name)) == []
     yield {"admin": postgres_server.dsn(name)} | {k: postgres_server.dsn(name, user=v) for k, v in ROLES.items()}
     postgres_server.drop_database(name)
@@ -81,7 +81,7 @@ async def filled(postgres_server: PostgresServer) -> AsyncIterator[dict[str, str
 
 @asynccontextmanager
 async def rolled_back(connection: Any) -> AsyncIterator[None]:
-    """A transaction that never commits, whatever happens in it."""
+    """Run a transaction that is always rolled back."""
     transaction = connection.transaction()
     await transaction.start()
     try:

@@ -1,4 +1,4 @@
-"""Everything that an attack could change, as one text: rows, sequences, definitions, rights, roles, settings."""
+"""Digests of everything that an attack could change: rows, definitions, privileges, roles and settings."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ CATALOGUE = {
 }
 
 
-def changes(before: dict[str, str], after: dict[str, str], *, but: str = "") -> list[str]:
-    """What differs; ``but`` is left out."""
-    return [name for name in after if after[name] != before.get(name) and name != but]
+def find_changes(before: dict[str, str], after: dict[str, str], *, ignore: str = "") -> list[str]:
+    """Return the names whose digests differ, except ``ignore``."""
+    return [name for name in after if after[name] != before.get(name) and name != ignore]
 
 
 async def fingerprint(admin: Any) -> dict[str, str]:
-    """One short text for each table and each part of the catalogue."""
+    """Return a digest of each table and each part of the catalog."""
     tables = [row["name"] for row in await admin.fetch(_TABLES)]
     rows = " union all ".join(f"select '{table}', ({_ROWS.format(table=table)})" for table in tables)
     parts = " union all ".join(

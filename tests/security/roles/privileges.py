@@ -1,4 +1,4 @@
-"""The rights of the roles, as the catalogue has them and as docs/reference/roles.md tells them."""
+"""The expected privileges of the roles."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ EXPECTED: dict[str, str] = {
     ),
     "schema ledger": "ledger_projector: USAGE; ledger_reader: USAGE; ledger_writer: USAGE",
 }
-"""Everything that anybody but the owner may do in the schema. What is not here may be done by nobody."""
+"""All privileges in the schema, except the owner's."""
 
 _GRANTS = """
 select name, string_agg(role || ': ' || rights, '; ' order by role collate "C") as rights
@@ -95,12 +95,12 @@ group by name
 """
 
 
-async def granted(admin: Any) -> dict[str, str]:
-    """What the catalogue says, in the form of :data:`EXPECTED`."""
+async def read_grants(admin: Any) -> dict[str, str]:
+    """Return the actual privileges in the form of :data:`EXPECTED`."""
     return dict(await admin.fetch(_GRANTS))
 
 
-def table() -> str:
-    """The rights as a Markdown table, one line for each thing."""
+def render_table() -> str:
+    """Return the expected privileges as a Markdown table."""
     lines = [f"| `{name}` | {EXPECTED[name].replace('; ', '<br>')} |" for name in sorted(EXPECTED)]
-    return "\n".join(["| what | who may do what with it |", "| --- | --- |", *lines])
+    return "\n".join(["| Object | Privileges |", "| --- | --- |", *lines])

@@ -1,29 +1,29 @@
-"""Hostile calls of the granted functions: each is refused by its state, and nothing is left of it (G2, G7, G8)."""
+"""The granted functions reject hostile arguments (G2, G7, G8)."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.security.roles.calls import CALLS
-from tests.security.roles.fingerprint import changes, fingerprint
-from tests.security.roles.test_attacks import state_of
+from tests.security.roles.fingerprint import find_changes, fingerprint
+from tests.security.roles.test_attacks import try_statement
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("G2", "G7", "G8")
-async def test_g08_each_call_that_should_not_get_through_is_refused_and_changes_nothing(
-    filled: dict[str, str],
+async def test_g08_invalid_calls_change_nothing(
+    populated_dsns: dict[str, str],
 ) -> None:
-    wrong = []
-    async with connection_to(filled["admin"]) as admin, connection_to(filled["writer"]) as connection:
+    failures = []
+    async with connection_to(populated_dsns["admin"]) as admin, connection_to(populated_dsns["writer"]) as connection:
         await connection.execute("select ledger.register_binding_v1('http://free.example', 'main')")
         before = await fingerprint(admin)
         for call in CALLS:
-            found = await state_of(connection, call.statement)
-            if found != call.state:
-                wrong.append(f"{call.name}: {call.state} was owed, {found} came")
-        # Identity numbers are handed out before a row is refused; they are no fact.
-        assert changes(before, await fingerprint(admin), but="sequences") == []
-    assert wrong == []
+            actual = await try_statement(connection, call.statement)
+            if actual != call.state:
+                failures.append(f"{call.name}: expected {call.state}, got {actual}")
+        # Rejected inserts still advance sequences.
+        assert find_changes(before, await fingerprint(admin), ignore="sequences") == []
+    assert failures == []

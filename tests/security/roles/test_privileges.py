@@ -1,4 +1,4 @@
-"""The rights are those that are written down, and a role that gives up its own gets them back (G8)."""
+"""The roles have exactly the documented privileges (G8)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledger.store.queries.records import Lease
 from ledger.store.writer import WriterStore
 from scripts.paths import ROOT
 from tests.security.roles.conftest import OWNER
-from tests.security.roles.privileges import EXPECTED, granted, table
+from tests.security.roles.privileges import EXPECTED, read_grants, render_table
 from tests.support.ledgers.store import (
     BINDING,
     applied,
@@ -32,19 +32,19 @@ PAGE = ROOT / "docs/reference/roles.md"
 
 
 @pytest.mark.rules("G8")
-async def test_g08_nobody_has_a_right_that_is_not_written_down(filled: dict[str, str]) -> None:
-    async with connection_to(filled["admin"]) as admin:
-        assert await granted(admin) == EXPECTED
+async def test_g08_grants_match_expected(populated_dsns: dict[str, str]) -> None:
+    async with connection_to(populated_dsns["admin"]) as admin:
+        assert await read_grants(admin) == EXPECTED
 
 
-def test_the_page_of_roles_tells_the_rights_as_they_are() -> None:
-    assert table() in PAGE.read_text(encoding="utf-8"), f"put this table into {PAGE.name}:\n{table()}"
+def test_roles_page_lists_expected_grants() -> None:
+    assert render_table() in PAGE.read_text(encoding="utf-8"), f"put this table into {PAGE.name}:\n{render_table()}"
 
 
 @pytest.mark.rules("G8")
-async def test_g08_everybody_may_do_nothing_in_this_database_but_connect(filled: dict[str, str]) -> None:
-    async with connection_to(filled["admin"]) as admin:
-        rights = await admin.fetchrow(
+async def test_g08_public_can_only_connect(populated_dsns: dict[str, str]) -> None:
+    async with connection_to(populated_dsns["admin"]) as admin:
+        privileges = await admin.fetchrow(
             "select has_database_privilege('public', current_database(), 'create') as made,"
             " has_database_privilege('public', current_database(), 'temporary') as temporary,"
             " has_schema_privilege('public', 'public', 'create') as public,"
@@ -52,21 +52,21 @@ async def test_g08_everybody_may_do_nothing_in_this_database_but_connect(filled:
             " bool_or(has_function_privilege('public', p.oid, 'execute')) as large_objects"
             " from pg_proc p where p.proname in ('lo_creat', 'lo_create', 'lo_from_bytea')"
         )
-        assert dict(rights) == dict.fromkeys(("made", "temporary", "public", "ledger", "large_objects"), False)
+        assert dict(privileges) == dict.fromkeys(("made", "temporary", "public", "ledger", "large_objects"), False)
 
 
 @pytest.mark.rules("G8")
-async def test_g08_what_a_role_gave_up_of_its_own_is_there_again_after_migrating(filled: dict[str, str]) -> None:
-    async with connection_to(filled["admin"]) as admin:
+async def test_g08_migrate_restores_dropped_grants(populated_dsns: dict[str, str]) -> None:
+    async with connection_to(populated_dsns["admin"]) as admin:
         before = await admin.fetch("select defaclacl::text from pg_default_acl order by 1")
         for role in ("ledger_writer", "ledger_projector", "ledger_reader"):
             await admin.execute(f"drop owned by {role}")
-        assert await granted(admin) == {}
-        async with connection_to(filled["reader"]) as reader:
+        assert await read_grants(admin) == {}
+        async with connection_to(populated_dsns["reader"]) as reader:
             with pytest.raises(asyncpg.InsufficientPrivilegeError):
                 await reader.fetch("select * from ledger.binding")
-        assert await migrate(filled["admin"]) == []
-        assert await granted(admin) == EXPECTED
+        assert await migrate(populated_dsns["admin"]) == []
+        assert await read_grants(admin) == EXPECTED
         assert await admin.fetch("select defaclacl::text from pg_default_acl order by 1") == before
 
 
@@ -94,8 +94,8 @@ grant all on all tables in schema hostile to public;
 """
 
 
-async def _hostile_session(dsn: str) -> Any:
-    """A writer's session in which everything unqualified means something else."""
+async def _open_hostile_session(dsn: str) -> Any:
+    """Open a writer session whose search path shadows tables and built-in functions."""
     connection = await asyncpg.connect(dsn)
     await connection.execute("create temporary table binding (id bigint, writer_epoch bigint)")
     await connection.execute("create temporary table event (kind text)")
@@ -107,21 +107,21 @@ async def _hostile_session(dsn: str) -> Any:
 
 
 @pytest.mark.rules("G8", "G2")
-async def test_g08_look_alikes_of_tables_functions_operators_and_types_change_nothing(
-    filled: dict[str, str], monkeypatch: pytest.MonkeyPatch
+async def test_g08_shadowed_objects_have_no_effect(
+    populated_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Even where an administrator was careless enough to let them be made."""
-    async with connection_to(filled["admin"]) as admin:
+    """This holds even if an administrator allowed creating them."""
+    async with connection_to(populated_dsns["admin"]) as admin:
         await admin.execute(LOOK_ALIKES)
         await admin.execute(
             f'grant temporary on database "{await admin.fetchval("select current_database()")}" to public'
         )
-    connection = await _hostile_session(filled["writer"])
-    async with await Ledger.open(filled["reader"], allow_unsafe_fsync=True) as ledger:
+    connection = await _open_hostile_session(populated_dsns["writer"])
+    async with await Ledger.open(populated_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         row = await ledger.get_binding(BINDING)
         assert row is not None
         lease = Lease(row.id, row.url, row.branch, row.writer_epoch, OWNER, 60.0, None, 0.0)
-        writer = await WriterStore.open(filled["writer"], allow_unsafe_fsync=True)
+        writer = await WriterStore.open(populated_dsns["writer"], allow_unsafe_fsync=True)
         await writer.close()
         monkeypatch.setattr(writer, "_connection", connection)
         await writer.append(lease, [unknown(lease, 1)], in_flight=None, settle=0.0)
@@ -167,20 +167,20 @@ SETTINGS = {
     "default_text_search_config": "pg_catalog.simple",
     "client_min_messages": "debug1",
 }
-"""Settings that any role may choose for its session, or for all its sessions to come."""
+"""Settings that any role can change for its own sessions."""
 
 
 @pytest.mark.rules("G8")
-async def test_g08_no_setting_of_a_session_changes_what_is_recorded(
-    filled: dict[str, str], monkeypatch: pytest.MonkeyPatch
+async def test_g08_session_settings_do_not_affect_events(
+    populated_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    connection = await asyncpg.connect(filled["writer"], server_settings=SETTINGS)
+    connection = await asyncpg.connect(populated_dsns["writer"], server_settings=SETTINGS)
     async with (
-        await Ledger.open(filled["reader"], allow_unsafe_fsync=True) as ledger,
-        open_writer(filled["writer"]) as plain,
+        await Ledger.open(populated_dsns["reader"], allow_unsafe_fsync=True) as ledger,
+        open_writer(populated_dsns["writer"]) as plain,
     ):
-        binding_id = await _free_binding(filled["writer"])
-        writer = await WriterStore.open(filled["writer"], allow_unsafe_fsync=True)
+        binding_id = await _register_binding(populated_dsns["writer"])
+        writer = await WriterStore.open(populated_dsns["writer"], allow_unsafe_fsync=True)
         await writer.close()
         monkeypatch.setattr(writer, "_connection", connection)
         lease = await claim(writer, binding_id)
@@ -191,6 +191,6 @@ async def test_g08_no_setting_of_a_session_changes_what_is_recorded(
     await connection.close()
 
 
-async def _free_binding(dsn: str) -> int:
+async def _register_binding(dsn: str) -> int:
     async with connection_to(dsn) as connection:
         return int(await connection.fetchval("select ledger.register_binding_v1('http://free.example', 'main')"))

@@ -1,7 +1,7 @@
-"""A pooler in transaction mode, as far as a client can tell: after each transaction the session is another one.
+"""A simulated transaction-mode connection pooler.
 
-Real poolers hand out another backend. Here it is the same one, made to forget: its locks are freed, its settings are
-those of the start, and, with an old pooler, its prepared statements are gone.
+Instead of switching backends, it resets the session's locks, settings and optionally prepared statements after each
+transaction.
 """
 
 from __future__ import annotations
@@ -15,30 +15,30 @@ from pathlib import Path
 from urllib.parse import parse_qs, urlencode, urlsplit, urlunsplit
 
 _IDLE = b"I"
-_FORGET_ALL = "discard all"
+_RESET_ALL = "discard all"
 _KEEP_STATEMENTS = "reset all; select pg_advisory_unlock_all(); unlisten *"
 
 
 class TransactionPooler:
-    """Serves clients; ``keeps_statements`` as newer poolers do."""
+    """A pooler. With ``keeps_statements``, it preserves prepared statements as newer poolers do."""
 
     def __init__(self, server_socket: str, *, keeps_statements: bool) -> None:
         self._server_socket = server_socket
-        text = (_KEEP_STATEMENTS if keeps_statements else _FORGET_ALL).encode() + b"\x00"
-        self._forget = b"Q" + struct.pack("!I", len(text) + 4) + text
+        text = (_KEEP_STATEMENTS if keeps_statements else _RESET_ALL).encode() + b"\x00"
+        self._reset_query = b"Q" + struct.pack("!I", len(text) + 4) + text
         self._sessions: set[asyncio.Task[None]] = set()
         self.exchanged = 0
-        """How often a session was exchanged for another one."""
+        """The number of session resets."""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One client."""
+        """Serve one client connection."""
         task = asyncio.current_task()
         if task is not None:
             self._sessions.add(task)
         server_reader, server_writer = await asyncio.open_unix_connection(self._server_socket)
         directions = {
-            asyncio.ensure_future(_pass_on(reader, server_writer)),
-            asyncio.ensure_future(self._answers(server_reader, server_writer, writer)),
+            asyncio.ensure_future(_forward(reader, server_writer)),
+            asyncio.ensure_future(self._forward_responses(server_reader, server_writer, writer)),
         }
         with suppress(asyncio.CancelledError):
             await asyncio.wait(directions, return_when=asyncio.FIRST_COMPLETED)
@@ -56,41 +56,41 @@ class TransactionPooler:
             session.cancel()
         await asyncio.gather(*self._sessions, return_exceptions=True)
 
-    async def _answers(
-        self, server: asyncio.StreamReader, back: asyncio.StreamWriter, client: asyncio.StreamWriter
+    async def _forward_responses(
+        self, server: asyncio.StreamReader, upstream: asyncio.StreamWriter, client: asyncio.StreamWriter
     ) -> None:
         ready = 0
         while True:
-            message = await _message(server)
+            message = await _read_message(server)
             if message[:1] == b"Z" and message[-1:] == _IDLE:
                 ready += 1
-                if ready > 1:  # the first one ends the log-in
-                    await self._exchange(server, back)
+                if ready > 1:  # The first ReadyForQuery ends the login.
+                    await self._reset_session(server, upstream)
             client.write(message)
             await client.drain()
 
-    async def _exchange(self, server: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
+    async def _reset_session(self, server: asyncio.StreamReader, upstream: asyncio.StreamWriter) -> None:
         self.exchanged += 1
-        back.write(self._forget)
-        await back.drain()
-        while (await _message(server))[:1] != b"Z":
+        upstream.write(self._reset_query)
+        await upstream.drain()
+        while (await _read_message(server))[:1] != b"Z":
             pass
 
 
-async def _pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     while data := await reader.read(1 << 16):
         writer.write(data)
         await writer.drain()
 
 
-async def _message(server: asyncio.StreamReader) -> bytes:
+async def _read_message(server: asyncio.StreamReader) -> bytes:
     head = await server.readexactly(5)
     return head + await server.readexactly(struct.unpack("!I", head[1:])[0] - 4)
 
 
 @asynccontextmanager
 async def pooler_to(dsn: str, *, keeps_statements: bool) -> AsyncIterator[tuple[TransactionPooler, str]]:
-    """A pooler in front of the server of ``dsn``, and the DSN that leads through it."""
+    """Yield a pooler for the server of ``dsn`` and a DSN that connects through it."""
     parts = urlsplit(dsn)
     query = {name: values[0] for name, values in parse_qs(parts.query).items()}
     port = query.get("port", "5432")

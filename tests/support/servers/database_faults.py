@@ -1,4 +1,4 @@
-"""Trouble inside PostgreSQL that only an administrator can make: appends that fail, commits that wait."""
+"""Triggers that make appends fail or commits block."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.support.ledgers.store import connection_to, until
 
-GATE = 4711
+LOCK_ID = 4711
 """The advisory lock that a held commit waits for."""
 
 _REFUSING = """
@@ -35,7 +35,7 @@ _WAITING = "select pid from pg_stat_activity where wait_event = 'advisory' and d
 
 @asynccontextmanager
 async def refusing(admin_dsn: str, condition: str, state: str) -> AsyncIterator[None]:
-    """While the block runs, the insert of an event for which ``condition`` holds (of ``new``) fails with this state."""
+    """Make event inserts fail with SQLSTATE ``state`` if the SQL ``condition`` on ``new`` holds."""
     async with connection_to(admin_dsn) as admin:
         await admin.execute(_REFUSING.format(condition=condition, state=state))
         yield
@@ -43,34 +43,34 @@ async def refusing(admin_dsn: str, condition: str, state: str) -> AsyncIterator[
 
 
 class HeldCommits:
-    """Commits that wait at the gate."""
+    """Control over commits that are blocked on the advisory lock."""
 
     def __init__(self, admin: Any) -> None:
         self._admin = admin
 
     async def one_waits(self) -> int:
-        """Wait until one stands at the gate; the process id of its backend."""
+        """Wait for a blocked commit and return its backend's process ID."""
         await until(lambda: self._admin.fetchval(_WAITING))
-        found: int = await self._admin.fetchval(_WAITING)
-        return found
+        pid: int = await self._admin.fetchval(_WAITING)
+        return pid
 
     async def end(self, backend: int) -> None:
-        """End a backend at the gate: its transaction never commits."""
+        """Terminate a blocked backend, which aborts its transaction."""
         assert await self._admin.fetchval("select pg_terminate_backend($1)", backend)
         gone = "select not exists (select from pg_stat_activity where pid = $1)"
         await until(lambda: self._admin.fetchval(gone, backend))
 
     async def open(self) -> None:
-        """Let everybody through from now on."""
-        await self._admin.execute(f"select pg_advisory_unlock_all() -- {GATE}")
+        """Unblock all commits."""
+        await self._admin.execute(f"select pg_advisory_unlock_all() -- {LOCK_ID}")
 
 
 @asynccontextmanager
 async def held_commits(admin_dsn: str, condition: str) -> AsyncIterator[HeldCommits]:
-    """While the block runs, a transaction with an event for which ``condition`` holds waits inside its COMMIT."""
+    """Block the COMMIT of transactions that insert an event matching ``condition``."""
     async with connection_to(admin_dsn) as admin:
-        await admin.execute(_HOLDING.format(condition=condition, gate=GATE))
-        await admin.execute(f"select pg_advisory_lock({GATE})")
+        await admin.execute(_HOLDING.format(condition=condition, gate=LOCK_ID))
+        await admin.execute(f"select pg_advisory_lock({LOCK_ID})")
         try:
             yield HeldCommits(admin)
         finally:
@@ -78,7 +78,7 @@ async def held_commits(admin_dsn: str, condition: str) -> AsyncIterator[HeldComm
 
 
 async def lease_has_run_out(admin: Any) -> None:
-    """Wait until no lease of this database is alive."""
+    """Wait until all leases have expired."""
     dead = "select not exists (select from ledger.binding where lease_expires_at > clock_timestamp())"
     async with asyncio.timeout(30):
         await until(lambda: admin.fetchval(dead), within=30)

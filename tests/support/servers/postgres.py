@@ -1,7 +1,6 @@
-"""Real PostgreSQL servers for tests: one private cluster per version and session, one database per test.
+"""PostgreSQL servers for tests: one cluster per version and session, and one database per test.
 
-A database is copied from a template that holds the migrated schema, so a test pays tens of milliseconds. The clusters
-run with fsync off; a guarantee that needs fsync starts an embedded server of its own.
+Databases are copied from a migrated template. Clusters run without fsync unless they are started as durable.
 """
 
 from __future__ import annotations
@@ -24,18 +23,21 @@ from urllib.parse import urlsplit
 
 import asyncpg
 import psutil
+import pytest
 
+from ledger.store.db.migrate import migrate
 from ledger.store.embedded.binaries import PostgresBinaries, ensure_runnable, find_binaries, inspect_folder
 from ledger.store.embedded.cluster import SUPERUSER, Cluster, choose_socket_folder, find_processes
 from ledger.store.embedded.system_account import get_server_account
 
 Version = Literal["15", "18"]
 VERSIONS: tuple[Version, ...] = ("15", "18")
+VERSION_PARAMS = (pytest.param("15", id="pg15", marks=pytest.mark.postgres15), pytest.param("18", id="pg18"))
 PASSWORD = "test-only"
 ROLES = {"writer": "ledger_writer", "projector": "ledger_projector", "reader": "ledger_reader"}
 _FAST = {"fsync": "off", "full_page_writes": "off", "autovacuum": "off"}
 _DURABLE = {"recovery_init_sync_method": "syncfs"}
-"""All as in service; only the look at every file after a crash, for a machine that lost its power, is made short."""
+"""Production settings, with a faster file sync during crash recovery."""
 _PREFIX = "apply-ledger-test-"
 _DEBIAN_15 = Path("/usr/lib/postgresql/15/bin")
 
@@ -43,15 +45,15 @@ Migration = Callable[[str], Awaitable[object]]
 
 
 def binaries_of(version: Version) -> PostgresBinaries:
-    """The programs of one version; a missing one fails the test that wants it, by name."""
+    """Return the binaries of a version, or fail the test if they are missing."""
     if version == "15":
-        found = inspect_folder(_DEBIAN_15, origin=str(_DEBIAN_15))
-        if found is None:
+        binaries = inspect_folder(_DEBIAN_15, origin=str(_DEBIAN_15))
+        if binaries is None:
             raise AssertionError(
                 "PostgreSQL 15 is missing: it is the lower end of the supported range and these tests need it."
                 " Install the Debian package 'postgresql-15' (sudo apt-get install postgresql-15)."
             )
-        return found
+        return binaries
     for candidate in find_binaries():
         if candidate.major == int(version) and "wheel" in candidate.origin:
             return candidate
@@ -59,7 +61,7 @@ def binaries_of(version: Version) -> PostgresBinaries:
 
 
 def run_apart(work: Coroutine[Any, Any, Any]) -> Any:
-    """Run a coroutine to its end in a thread with a loop of its own, from wherever the test stands."""
+    """Run a coroutine in a new thread, so that it works with or without a running event loop."""
     with ThreadPoolExecutor(max_workers=1) as pool:
         return pool.submit(asyncio.run, work).result()
 
@@ -75,7 +77,7 @@ class PostgresServer:
 
     @classmethod
     def start(cls, version: Version, *, durable: bool = False) -> PostgresServer:
-        """Make and start a cluster in a private folder with a short path; ``durable``: one that may be killed."""
+        """Create and start a private cluster. A ``durable`` one uses fsync and survives being killed."""
         _remove_leftovers()
         account = get_server_account()
         root = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{version}-"))
@@ -94,17 +96,21 @@ class PostgresServer:
         atexit.register(server.stop)
         cluster.initialise(PASSWORD)
         cluster.start()
+        if version != "15":
+            # The driver computes SCRAM in Python, where the default 4,096 iterations dominate a short test.
+            run_apart(server._execute("alter role all set scram_iterations = 1"))
+            run_apart(server._execute(f"alter role {SUPERUSER} password '{PASSWORD}'"))
         return server
 
     def stop(self) -> None:
-        """Stop it at once and remove its folder; again is harmless."""
+        """Stop the server immediately and remove its files. Calling it twice is safe."""
         if self.root.exists():
             self.cluster.stop(mode="immediate")
             shutil.rmtree(self.root, ignore_errors=True)
             shutil.rmtree(self.cluster.sockets, ignore_errors=True)
 
     def crash(self, *, all_processes: bool) -> None:
-        """kill -9 of the postmaster, or of every process of the server at once, and start it again: crash recovery."""
+        """Kill the postmaster, or all server processes, and restart with crash recovery."""
         postmaster = self.cluster.pid()
         if postmaster is None:
             raise LookupError("the server does not run")
@@ -116,26 +122,26 @@ class PostgresServer:
         self.cluster.start()
 
     def dsn(self, database: str, *, user: str = SUPERUSER) -> str:
-        """Connection URI; all test roles share one password."""
+        """Return a connection URI. All test roles share one password."""
         return self.cluster.dsn(database, user=user, password=PASSWORD)
 
     @staticmethod
     def database_of(dsn: str) -> str:
-        """Name of the database in one of this server's DSNs."""
+        """Return the database name of a DSN."""
         return urlsplit(dsn).path.lstrip("/")
 
     def create_database(self, template: str = "template0") -> str:
-        """A new database with a name of its own; returns the name."""
+        """Create a uniquely named database and return its name."""
         name = f"t_{uuid.uuid4().hex[:16]}"
         run_apart(self._execute(f'create database "{name}" template "{template}" strategy wal_log'))
         return name
 
     def drop_database(self, name: str) -> None:
-        """Drop it, whoever is still connected."""
+        """Drop a database even if it has connections."""
         run_apart(self._execute(f'drop database if exists "{name}" with (force)'))
 
     def template(self, state: str, migration: Migration) -> str:
-        """Name of the template database that holds one migration state, made at its first use."""
+        """Return the template database for ``state``, building it with ``migration`` on first use."""
         if state not in self._templates:
             name = self.create_database()
             run_apart(_migrate(migration, self.dsn(name)))
@@ -151,11 +157,14 @@ class PostgresServer:
 
 
 async def migrate_fully(admin_dsn: str) -> None:
-    """Bring a database to the newest schema, with the roles' passwords set to the tests' one."""
-    from ledger.store.db.migrate import migrate, set_role_passwords
-
+    """Apply all migrations and give the service roles the test password."""
     await migrate(admin_dsn)
-    await set_role_passwords(admin_dsn, dict.fromkeys(ROLES.values(), PASSWORD))
+    connection = await asyncpg.connect(admin_dsn)
+    try:
+        for role in ROLES.values():
+            await connection.execute(f"alter role {role} login password '{PASSWORD}'")
+    finally:
+        await connection.close()
 
 
 async def _migrate(migration: Migration, dsn: str) -> None:
@@ -163,7 +172,7 @@ async def _migrate(migration: Migration, dsn: str) -> None:
 
 
 def _remove_leftovers() -> None:
-    """Stop and remove clusters of test sessions that were killed before they could."""
+    """Remove the clusters of test sessions that were killed."""
     for root in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
         try:
             owner = int((root / "owner.pid").read_text(encoding="utf-8"))

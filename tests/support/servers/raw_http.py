@@ -1,4 +1,4 @@
-"""A TCP server that does to each connection exactly what a test says: answer, answer half, hang, or close."""
+"""A scripted TCP server that can respond, respond partially, hang or disconnect."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Behaviour = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[Non
 
 @dataclass
 class RawServer:
-    """What a test reads of the server."""
+    """The server's queued behaviours and received requests."""
 
     port: int = 0
     connections: int = 0
@@ -37,7 +37,7 @@ class RawServer:
 
 @asynccontextmanager
 async def raw_server() -> AsyncIterator[RawServer]:
-    """A server whose connections each serve requests until the client leaves; each request takes one behaviour."""
+    """Run a server that handles each request with the next queued behaviour."""
     state = RawServer()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -47,7 +47,7 @@ async def raw_server() -> AsyncIterator[RawServer]:
                 await state.read_request(reader)
                 await state.behaviours.popleft()(reader, writer)
         except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
-            pass  # the client or the test has left
+            pass  # The client disconnected or the test ended.
         finally:
             writer.close()
 
@@ -61,7 +61,7 @@ async def raw_server() -> AsyncIterator[RawServer]:
 
 
 def answers(body: bytes, status: str = "200 OK", headers: str = "") -> Behaviour:
-    """A whole answer over a connection that stays open."""
+    """Send a complete response and keep the connection open."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(f"HTTP/1.1 {status}\r\n{headers}content-length: {len(body)}\r\n\r\n".encode() + body)
@@ -71,7 +71,7 @@ def answers(body: bytes, status: str = "200 OK", headers: str = "") -> Behaviour
 
 
 def answers_half() -> Behaviour:
-    """Headers and a part of the body, then the end."""
+    """Send the headers and part of the body, then disconnect."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b'HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{"data"')
@@ -82,7 +82,7 @@ def answers_half() -> Behaviour:
 
 
 def closes() -> Behaviour:
-    """Nothing, and the end."""
+    """Disconnect without responding."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.close()
@@ -91,7 +91,7 @@ def closes() -> Behaviour:
 
 
 def hangs(until: asyncio.Event) -> Behaviour:
-    """Nothing until the test ends."""
+    """Send nothing until the event is set."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await until.wait()
@@ -100,13 +100,13 @@ def hangs(until: asyncio.Event) -> Behaviour:
 
 
 def dribbles(until: asyncio.Event) -> Behaviour:
-    """A body that comes byte by byte, each in time, and never ends."""
+    """Send an endless body one byte at a time."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\n")
         while not until.is_set():
             writer.write(b" ")
             await writer.drain()
-            await asyncio.sleep(0.02)  # slower would meet the time-out of a single read
+            await asyncio.sleep(0.02)  # Stay below the timeout of a single read.
 
     return behave

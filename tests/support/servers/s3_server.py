@@ -1,4 +1,4 @@
-"""An S3-compatible server in this process, and what a test does behind the back of the program."""
+"""An in-process S3-compatible server."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ KEYS = {"AWS_ACCESS_KEY_ID": "AKIATESTTESTTESTTEST", "AWS_SECRET_ACCESS_KEY": "c
 
 @dataclass(frozen=True)
 class S3Server:
-    """One server; each test takes a bucket of its own."""
+    """A running server. Each test creates its own bucket."""
 
     url: str
 
     @property
     def environment(self) -> dict[str, str]:
-        """What a client needs to find the server and be let in."""
+        """The environment variables that configure a client."""
         return {
             **KEYS,
             "AWS_ENDPOINT_URL": self.url,
@@ -32,21 +32,21 @@ class S3Server:
         }
 
     def new_store(self, prefix: str = "") -> ObjectStore:
-        """A new, empty bucket."""
+        """Return a store backed by a new bucket."""
         bucket = f"runs-{uuid.uuid4().hex[:12]}"
         self.call("PUT", bucket)
         return ObjectStore.from_url(f"s3://{bucket}/{prefix}")
 
     def call(self, method: str, key: str, content: bytes | None = None) -> bytes:
-        """One plain request on ``bucket/key``."""
-        answer = httpx.request(method, f"{self.url}/{key}", content=content, trust_env=False, timeout=120)
-        answer.raise_for_status()
-        return answer.content
+        """Send a raw request for ``bucket/key`` and return the response body."""
+        response = httpx.request(method, f"{self.url}/{key}", content=content, trust_env=False, timeout=120)
+        response.raise_for_status()
+        return response.content
 
 
 @contextmanager
 def s3_server() -> Iterator[S3Server]:
-    """A server on a free port of loopback until the end of the block."""
+    """Run a server on a free loopback port."""
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     try:

@@ -1,6 +1,6 @@
-"""A PostgreSQL server whose data stand on a small file system, and that may be out of room, killed and started again.
+"""A PostgreSQL 15 server on a small file system. Tests that use it need the ``postgres15`` marker.
 
-Where nothing can be mounted, the server refuses what it would refuse without room: a trigger gives the same answer.
+Without permission to mount, a trigger simulates the disk-full error.
 """
 
 from __future__ import annotations
@@ -46,18 +46,18 @@ class SmallDatabase:
         return self.cluster.dsn("ledger", user="ledger_writer", password=PASSWORD)
 
     async def fill(self) -> None:
-        """From now on nothing can be stored beyond what is allocated; the next row needs more."""
+        """Fill the disk so that new allocations fail."""
         self.disk.fill()
         if not self.disk.mounted:
             await self._refusals.enter_async_context(refusing(self.admin, "true", "53100"))
 
     async def free(self) -> None:
-        """Give the room back."""
+        """Free the disk space."""
         self.disk.free()
         await self._refusals.aclose()
 
     async def use_up_the_log(self) -> None:
-        """Let the server need a new file of its write-ahead log, for which there is no room: it panics."""
+        """Crash the server by making it allocate a WAL segment on the full disk."""
         if not self.disk.mounted:
             await self._refusals.aclose()
             await asyncio.to_thread(self.cluster.stop, mode="immediate")
@@ -89,7 +89,7 @@ class SmallDatabase:
 
 @contextmanager
 def small_database() -> Iterator[SmallDatabase]:
-    """A migrated database on a small disk, with fsync as in service."""
+    """Run a migrated database with fsync on a small disk."""
     with small_disk(kibibytes=_KIBIBYTES) as disk:
         account = get_server_account()
         root = disk.folder / "server"

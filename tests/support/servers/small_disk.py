@@ -1,7 +1,6 @@
-"""A file system that is as small as a test wants it.
+"""A small tmpfs for disk-full tests.
 
-Where this process may mount, it is a file system in memory with so many bytes and inodes. Elsewhere nothing can be
-mounted, and the largest size of a file stands for the room that is left: the same writes fail, with another number.
+Without permission to mount, it is an ordinary directory, and tests use a file size limit instead.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ class SmallDisk:
     mounted: bool
 
     def fill(self) -> None:
-        """Leave no room at all."""
+        """Use up all free space."""
         if not self.mounted:
             return
         with (self.folder / ".filler").open("ab", buffering=0) as filler:
@@ -34,24 +33,24 @@ class SmallDisk:
                         filler.write(bytes(size))
 
     def free(self) -> None:
-        """Give the room back."""
+        """Undo :meth:`fill`."""
         (self.folder / ".filler").unlink(missing_ok=True)
 
     def use_up_inodes(self) -> None:
-        """Leave no room for a name; there are few of them."""
+        """Use up all free inodes."""
         with suppress(OSError):
             for number in range(1000 if self.mounted else 0):
                 (self.folder / f".name-{number}").touch()
 
     def forbid_writing(self) -> None:
-        """Let it be read alone from now on."""
+        """Remount the file system read-only."""
         if self.mounted:
             subprocess.run(["mount", "-o", "remount,ro", str(self.folder)], check=True)
 
 
 @contextmanager
 def small_disk(*, kibibytes: int, inodes: int = 10_000) -> Iterator[SmallDisk]:
-    """A small file system while the block runs; gone afterwards with all that is on it."""
+    """Mount a temporary file system of the given size."""
     with tempfile.TemporaryDirectory(prefix="apply-ledger-disk-") as name:
         Path(name).chmod(0o755)
         folder = Path(name) / "disk"

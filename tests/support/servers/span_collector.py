@@ -1,4 +1,4 @@
-"""A collector of spans, as processes send them over HTTP: it keeps what it gets, for a test to look at."""
+"""An OTLP/HTTP collector that keeps spans for assertions."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ class CollectedSpan:
 
 @dataclass
 class SpanCollector:
-    """What came in, and where to send it."""
+    """The collector's address and the spans it has received."""
 
     port: int = 0
     spans: list[CollectedSpan] = field(default_factory=list)
     raw: list[bytes] = field(default_factory=list)
-    """The bodies of all requests, to look for what must not be in them."""
+    """The raw request bodies, for secret leak checks."""
 
     @property
     def url(self) -> str:
@@ -41,15 +41,15 @@ class SpanCollector:
     def named(self, name: str) -> list[CollectedSpan]:
         return [span for span in self.spans if span.name == name]
 
-    def take(self, body: bytes) -> None:
+    def record(self, body: bytes) -> None:
         self.raw.append(body)
         for resource in ExportTraceServiceRequest.FromString(body).resource_spans:
-            about = {item.key: item.value.string_value for item in resource.resource.attributes}
+            attributes = {item.key: item.value.string_value for item in resource.resource.attributes}
             for scope in resource.scope_spans:
                 self.spans += [
                     CollectedSpan(
-                        about["service.name"],
-                        about["service.instance.id"],
+                        attributes["service.name"],
+                        attributes["service.instance.id"],
                         span.name,
                         span.trace_id.hex(),
                         span.span_id.hex(),
@@ -63,20 +63,20 @@ class SpanCollector:
 
 @contextmanager
 def span_collector(status: int = 200) -> Iterator[SpanCollector]:
-    """A collector on a free port that answers with ``status``."""
+    """Run a collector that responds with ``status``."""
     collected = SpanCollector()
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["content-length"]))
             if status == 200:
-                collected.take(body)
+                collected.record(body)
             self.send_response(status)
             self.send_header("content-length", "0")
             self.end_headers()
 
         def log_message(self, format: str, *args: object) -> None:
-            """Nothing on stderr."""
+            """Suppress request logging."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         collected.port = server.server_port

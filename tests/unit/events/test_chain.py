@@ -1,4 +1,4 @@
-"""The chain: the agreed vectors, and that every kind of change of a stored event shows (G8)."""
+"""The hash chain detects every change to a stored event (G8)."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ _SECOND = StoredEvent(
 
 def _verify(events: list[StoredEvent]) -> list[ChainBreak]:
     verifier = ChainVerifier(URL, BRANCH)
-    return [found for event in events for found in verifier.feed(event)]
+    return [problem for event in events for problem in verifier.feed(event)]
 
 
-def _log(length: int = 6) -> list[StoredEvent]:
+def _build_log(length: int = 6) -> list[StoredEvent]:
     log = EventLog()
     log.commit(length)
     for ordinal in range(length - 1):
@@ -66,16 +66,16 @@ def _log(length: int = 6) -> list[StoredEvent]:
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("event", [_FIRST, _SECOND], ids=["first", "second"])
-def test_g08_the_agreed_vectors(event: StoredEvent) -> None:
+def test_g08_hash_matches_vectors(event: StoredEvent) -> None:
     assert event_hash(event) == event.hash
 
 
 @pytest.mark.rules("G8")
-def test_g08_an_untouched_chain_holds() -> None:
-    events = _log()
+def test_g08_intact_chain_verifies() -> None:
+    events = _build_log()
     verifier = ChainVerifier(URL, BRANCH)
 
-    assert [found for event in events for found in verifier.feed(event)] == []
+    assert [problem for event in events for problem in verifier.feed(event)] == []
     assert (verifier.position, verifier.head, verifier.events) == (6, events[-1].hash, 6)
     assert _verify([_FIRST, _SECOND]) == []
 
@@ -99,37 +99,37 @@ _EDITS: dict[str, Callable[[StoredEvent], StoredEvent]] = {
 
 @pytest.mark.rules("G8")
 @pytest.mark.parametrize("edit", _EDITS.values(), ids=_EDITS)
-def test_g08_any_edit_of_an_event_is_found_where_it_is(edit: Callable[[StoredEvent], StoredEvent]) -> None:
-    events = _log()
+def test_g08_edit_is_reported_at_its_position(edit: Callable[[StoredEvent], StoredEvent]) -> None:
+    events = _build_log()
     events[3] = edit(events[3])
 
     breaks = _verify(events)
 
-    assert (4, BreakKind.HASH) in [(found.position, found.kind) for found in breaks]
-    assert all(found.position in (4, 5) for found in breaks)
+    assert (4, BreakKind.HASH) in [(problem.position, problem.kind) for problem in breaks]
+    assert all(problem.position in (4, 5) for problem in breaks)
 
 
 @pytest.mark.rules("G8")
-def test_g08_an_edit_with_its_own_hash_recomputed_breaks_the_link_behind_it() -> None:
-    events = _log()
+def test_g08_rehashed_edit_breaks_next_link() -> None:
+    events = _build_log()
     edited = events[3]._replace(body=b"{}")
     events[3] = edited._replace(hash=event_hash(edited))
 
-    assert [(found.position, found.kind) for found in _verify(events)] == [(5, BreakKind.LINK)]
+    assert [(problem.position, problem.kind) for problem in _verify(events)] == [(5, BreakKind.LINK)]
 
 
 @pytest.mark.rules("G8")
-def test_g08_an_edit_of_the_first_link_is_found() -> None:
-    events = _log()
+def test_g08_edited_genesis_link_is_detected() -> None:
+    events = _build_log()
     events[0] = events[0]._replace(prev_hash=b"\x01" * 32)
     events[0] = events[0]._replace(hash=event_hash(events[0]))
 
-    assert (1, BreakKind.LINK) in [(found.position, found.kind) for found in _verify(events)]
+    assert (1, BreakKind.LINK) in [(problem.position, problem.kind) for problem in _verify(events)]
 
 
 @pytest.mark.rules("G8")
-def test_g08_everything_recomputed_shows_in_the_head_alone() -> None:
-    original = _log()
+def test_g08_recomputed_chain_changes_only_head() -> None:
+    original = _build_log()
     forged = rechained([*original[:2], original[2]._replace(body=b"{}"), *original[3:]], start=2)
 
     assert _verify(forged) == []
@@ -137,40 +137,43 @@ def test_g08_everything_recomputed_shows_in_the_head_alone() -> None:
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_gap_in_the_middle_is_found() -> None:
-    events = _log()
+def test_g08_gap_is_detected() -> None:
+    events = _build_log()
     del events[2]
 
-    assert [(found.position, found.kind) for found in _verify(events)] == [(4, BreakKind.GAP), (4, BreakKind.LINK)]
+    assert [(problem.position, problem.kind) for problem in _verify(events)] == [
+        (4, BreakKind.GAP),
+        (4, BreakKind.LINK),
+    ]
 
 
 @pytest.mark.rules("G8")
-def test_g08_two_events_that_changed_places_are_found() -> None:
-    events = _log()
+def test_g08_swapped_events_are_detected() -> None:
+    events = _build_log()
     events[2], events[3] = events[3], events[2]
-    assert {found.kind for found in _verify(events)} >= {BreakKind.GAP, BreakKind.ORDER, BreakKind.LINK}
+    assert {problem.kind for problem in _verify(events)} >= {BreakKind.GAP, BreakKind.ORDER, BreakKind.LINK}
 
     renumbered = [event._replace(position=index) for index, event in enumerate(events, 1)]
-    assert {BreakKind.HASH, BreakKind.LINK} <= {found.kind for found in _verify(renumbered)}
+    assert {BreakKind.HASH, BreakKind.LINK} <= {problem.kind for problem in _verify(renumbered)}
 
 
 @pytest.mark.rules("G8")
-def test_g08_an_event_put_in_twice_is_found() -> None:
-    events = _log()
+def test_g08_duplicate_event_is_detected() -> None:
+    events = _build_log()
 
-    assert BreakKind.ORDER in {found.kind for found in _verify([*events[:3], events[2], *events[3:]])}
-
-
-@pytest.mark.rules("G8")
-def test_g08_an_event_of_another_binding_is_found() -> None:
-    moved = [event._replace(branch="other") for event in _log()]
-
-    assert {found.kind for found in _verify(moved)} == {BreakKind.BINDING, BreakKind.HASH}
+    assert BreakKind.ORDER in {problem.kind for problem in _verify([*events[:3], events[2], *events[3:]])}
 
 
 @pytest.mark.rules("G8")
-def test_g08_fields_cannot_lend_bytes_to_each_other_and_null_is_not_empty() -> None:
-    base = _log()[1]
+def test_g08_event_of_another_binding_is_detected() -> None:
+    moved = [event._replace(branch="other") for event in _build_log()]
+
+    assert {problem.kind for problem in _verify(moved)} == {BreakKind.BINDING, BreakKind.HASH}
+
+
+@pytest.mark.rules("G8")
+def test_g08_encoding_is_unambiguous() -> None:
+    base = _build_log()[1]
 
     assert event_hash(base._replace(run_id="ab", operation_id="c")) != event_hash(
         base._replace(run_id="a", operation_id="bc")
@@ -179,43 +182,43 @@ def test_g08_fields_cannot_lend_bytes_to_each_other_and_null_is_not_empty() -> N
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_time_is_one_moment_in_every_zone_and_none_without_a_zone() -> None:
+def test_g08_hash_normalizes_time_zone_and_rejects_naive_time() -> None:
     tokyo = _SECOND.recorded_at.astimezone(timezone(timedelta(hours=9)))
     assert event_hash(_SECOND._replace(recorded_at=tokyo)) == _SECOND.hash
 
     naive = _SECOND._replace(recorded_at=_SECOND.recorded_at.replace(tzinfo=None))
     with pytest.raises(ValueError, match="without a time zone"):
         event_hash(naive)
-    assert [found.kind for found in _verify([_FIRST, naive])] == [BreakKind.HASH]
+    assert [problem.kind for problem in _verify([_FIRST, naive])] == [BreakKind.HASH]
 
 
 @pytest.mark.rules("G8")
-def test_g08_a_number_out_of_its_range_is_a_finding_and_no_crash() -> None:
-    assert [found.kind for found in _verify([_FIRST, _SECOND._replace(attempt=2**40)])] == [BreakKind.HASH]
+def test_g08_out_of_range_number_is_reported() -> None:
+    assert [problem.kind for problem in _verify([_FIRST, _SECOND._replace(attempt=2**40)])] == [BreakKind.HASH]
 
 
 @given(st.datetimes(timezones=st.just(UTC)))
-def test_microseconds_are_exact_to_the_year_9999(moment: datetime) -> None:
-    assert datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=to_microseconds(moment)) == moment
+def test_microseconds_are_exact(timestamp: datetime) -> None:
+    assert datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=to_microseconds(timestamp)) == timestamp
 
 
 @pytest.mark.rules("G8")
 @given(data=st.data())
-def test_g08_any_one_byte_of_any_body_flipped_is_found(data: st.DataObject) -> None:
-    events = _log()
+def test_g08_flipped_bit_is_detected(data: st.DataObject) -> None:
+    events = _build_log()
     index = data.draw(st.integers(0, len(events) - 1))
-    place = data.draw(st.integers(0, len(events[index].body) - 1))
+    offset = data.draw(st.integers(0, len(events[index].body) - 1))
     bit = data.draw(st.integers(0, 7))
     body = bytearray(events[index].body)
-    body[place] ^= 1 << bit
+    body[offset] ^= 1 << bit
     events[index] = events[index]._replace(body=bytes(body))
 
-    assert [(found.position, found.kind) for found in _verify(events)] == [(index + 1, BreakKind.HASH)]
+    assert [(problem.position, problem.kind) for problem in _verify(events)] == [(index + 1, BreakKind.HASH)]
 
 
 @pytest.mark.rules("G8", "G11")
-def test_g08_each_break_says_where_it_is_what_had_to_be_there_and_what_is() -> None:
-    events = _log(3)
+def test_g08_break_reports_expected_and_found() -> None:
+    events = _build_log(3)
     first, second, third = events
     moved = second._replace(position=4)
     naive = second._replace(recorded_at=second.recorded_at.replace(tzinfo=None))
@@ -239,6 +242,6 @@ def test_g08_each_break_says_where_it_is_what_had_to_be_there_and_what_is() -> N
     assert _verify([first, naive]) == [
         ChainBreak(2, BreakKind.HASH, "fields that can be hashed", "a time without a time zone cannot be hashed")
     ]
-    (found,) = _verify([first, huge])
-    assert (found.position, found.kind, found.expected) == (2, BreakKind.HASH, "fields that can be hashed")
-    assert found.found.startswith("event 2 has a number that does not fit its field: ")
+    (problem,) = _verify([first, huge])
+    assert (problem.position, problem.kind, problem.expected) == (2, BreakKind.HASH, "fields that can be hashed")
+    assert problem.found.startswith("event 2 has a number that does not fit its field: ")

@@ -1,4 +1,4 @@
-"""Every metric is declared in one table: the processes show no other, and the page says what the table says."""
+"""The metric catalog matches what the processes expose and the documentation lists."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from consumers.service.metrics import ServiceMetrics
 from ledger.api.http.metrics import ApiMetrics
-from ledger.metrics import catalog as table
+from ledger.metrics import catalog
 from ledger.metrics.catalog import METRICS, get_metrics
 from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
 from scripts.docs.log_events import modules_with
 from scripts.docs.metrics import PAGE, render
 
 
-def test_the_page_is_not_stale() -> None:
+def test_reference_page_is_current() -> None:
     assert PAGE.read_text(encoding="utf-8") == render(), "run `make rules`"
 
 
-def test_the_table_has_every_declaration_once_and_names_are_well_formed() -> None:
-    declared = [value for value in vars(table).values() if isinstance(value, Metric)]
+def test_catalog_is_complete_and_well_formed() -> None:
+    declared = [value for value in vars(catalog).values() if isinstance(value, Metric)]
     assert sorted(declared, key=lambda m: m.name) == sorted(METRICS, key=lambda m: m.name)
     assert len({metric.name for metric in METRICS}) == len(METRICS)
     for metric in METRICS:
@@ -39,12 +39,12 @@ def test_the_table_has_every_declaration_once_and_names_are_well_formed() -> Non
     [(Process.WORK, lambda: ServiceMetrics().registry), (Process.SERVE, lambda: ApiMetrics().registry)],
     ids=["work", "serve"],
 )
-def test_a_process_makes_every_metric_that_the_table_gives_it_and_no_other(process: Process, registry: object) -> None:
+def test_process_exposes_exactly_its_declared_metrics(process: Process, registry: object) -> None:
     assert callable(registry)
-    made = registry()
-    assert isinstance(made, CollectorRegistry)
-    shown = {(family.name, family.type, family.documentation) for family in made.collect()}
-    assert shown == {(metric.name, str(metric.kind), metric.help) for metric in get_metrics(process)}
+    collector = registry()
+    assert isinstance(collector, CollectorRegistry)
+    exposed = {(family.name, family.type, family.documentation) for family in collector.collect()}
+    assert exposed == {(metric.name, str(metric.kind), metric.help) for metric in get_metrics(process)}
 
 
 def _imports(tree: ast.Module) -> Iterator[str]:
@@ -55,25 +55,25 @@ def _imports(tree: ast.Module) -> Iterator[str]:
             yield "prometheus_client"
 
 
-def test_nothing_but_the_table_s_own_module_makes_metrics() -> None:
+def test_only_declarations_module_creates_metrics() -> None:
     harmless = {"CONTENT_TYPE_LATEST", "generate_latest"}
-    elsewhere = {
+    offenders = {
         path.name: names
         for path, tree in modules_with("prometheus_client")
-        if path.name != "declaring.py" and (names := set(_imports(tree)) - harmless)
+        if path.name != "declarations.py" and (names := set(_imports(tree)) - harmless)
     }
-    assert elsewhere == {}
+    assert offenders == {}
 
 
-def test_a_metric_that_another_process_shows_or_of_another_type_cannot_be_made() -> None:
+def test_undeclared_metric_is_rejected() -> None:
     meters = Meters(get_metrics(Process.SERVE))
     with pytest.raises(LookupError, match="apply_ledger_lease_held"):
-        meters.gauge(table.LEASE_HELD)
+        meters.gauge(catalog.LEASE_HELD)
     with pytest.raises(LookupError, match="apply_ledger_audits"):
-        meters.counter(table.AUDITS)
+        meters.counter(catalog.AUDITS)
 
 
-def test_series_whose_labels_are_known_exist_before_anything_happened() -> None:
+def test_known_series_exist_from_start() -> None:
     """A rate over a series that appears with its first event would miss that event."""
     counted = {
         tuple(sample.labels.values())
@@ -84,7 +84,7 @@ def test_series_whose_labels_are_known_exist_before_anything_happened() -> None:
     assert counted == {("taken",), ("repeated",), ("refused",)}
 
 
-def test_the_known_values_are_every_combination() -> None:
+def test_label_values_cover_all_combinations() -> None:
     left, right = Label("a", "", ("1", "2")), Label("b", "", ("x",))
     metric = Metric("apply_ledger_x", Kind.COUNTER, "X.", (Process.WORK,), (left, right))
     assert list(metric.iter_label_values()) == [("1", "x"), ("2", "x")]
@@ -94,7 +94,7 @@ def test_the_known_values_are_every_combination() -> None:
     )
 
 
-def test_what_is_shown_is_read_by_prometheus_own_parser() -> None:
+def test_output_parses_as_prometheus_text() -> None:
     families = list(text_string_to_metric_families(generate_latest(ApiMetrics().registry).decode()))
     names = {sample.name for family in families for sample in family.samples}
     unlabelled = {name for metric in get_metrics(Process.SERVE) if not metric.labels for name in metric.series}

@@ -1,4 +1,4 @@
-"""The ledger's state in metrics: as the database says it, asked seldom, and absent instead of old."""
+"""Refreshing and caching of the ledger state gauges."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 
 @dataclass
 class _Reader:
-    """Answers with what it was given, or not at all."""
+    """A fake ledger that returns fixed states, fails or blocks."""
 
     states: list[BindingState]
     lags: list[ProjectionLag] = field(default_factory=list)
-    asked: int = 0
+    calls: int = 0
     error: Exception | None = None
     gate: asyncio.Event | None = None
 
     async def list_binding_states(self) -> list[BindingState]:
-        self.asked += 1
+        self.calls += 1
         if self.gate is not None:
             await self.gate.wait()
         if self.error is not None:
@@ -59,8 +59,8 @@ STATE = BindingState(
 
 
 @dataclass
-class _Shown:
-    """The gauges, and the clock that they go by."""
+class _Gauges:
+    """The gauges with a fake clock."""
 
     clock: _Clock = field(default_factory=_Clock)
     meters: Meters = field(default_factory=lambda: Meters(get_metrics(Process.SERVE)))
@@ -69,76 +69,78 @@ class _Shown:
         self.state = LedgerStateMetrics(self.meters, with_projections=True, clock=self.clock)
 
     def value(self, name: str, **labels: str) -> float | None:
-        named = {"url": BINDING.url, "branch": BINDING.branch, **labels}
-        return self.meters.registry.get_sample_value(f"apply_ledger_{name}", named)
+        all_labels = {"url": BINDING.url, "branch": BINDING.branch, **labels}
+        return self.meters.registry.get_sample_value(f"apply_ledger_{name}", all_labels)
 
     @property
     def up(self) -> float | None:
         return self.meters.registry.get_sample_value("apply_ledger_database_up")
 
 
-async def test_every_number_of_a_binding_is_shown() -> None:
-    shown = _Shown()
-    await shown.state.refresh(_Reader([STATE], [ProjectionLag(BINDING, "runs", 3)]))
-    names = ("head_position", "open_commands", "oldest_open_order_age_seconds", "checkpoint_position")
-    assert [shown.value(name) for name in names] == [7, 2, 12.5, 5]
-    assert shown.value("checkpoint_age_seconds") == 60
-    assert shown.value("projection_lag_events", projection="runs") == 3
-    assert shown.up == 1
+async def test_gauges_reflect_binding_state() -> None:
+    gauges = _Gauges()
+    await gauges.state.refresh(_Reader([STATE], [ProjectionLag(BINDING, "runs", 3)]))
+    names = ("head_position", "open_commands", "oldest_open_command_age_seconds", "checkpoint_position")
+    assert [gauges.value(name) for name in names] == [7, 2, 12.5, 5]
+    assert gauges.value("checkpoint_age_seconds") == 60
+    assert gauges.value("projection_lag_events", projection="runs") == 3
+    assert gauges.up == 1
 
 
-async def test_without_a_checkpoint_there_is_no_age_that_could_look_young() -> None:
-    shown = _Shown()
-    await shown.state.refresh(_Reader([replace(STATE, checkpoint_position=0, checkpoint_age=None)]))
-    assert shown.value("checkpoint_age_seconds") is None
-    assert shown.value("checkpoint_position") == 0
+async def test_checkpoint_age_is_absent_without_checkpoint() -> None:
+    gauges = _Gauges()
+    await gauges.state.refresh(_Reader([replace(STATE, checkpoint_position=0, checkpoint_age=None)]))
+    assert gauges.value("checkpoint_age_seconds") is None
+    assert gauges.value("checkpoint_position") == 0
 
 
-async def test_the_database_is_asked_once_in_a_few_seconds_however_often_is_scraped() -> None:
-    shown, reader = _Shown(), _Reader([STATE])
+async def test_refresh_is_cached() -> None:
+    gauges, reader = _Gauges(), _Reader([STATE])
     for _ in range(3):
-        await shown.state.refresh(reader)
-    assert reader.asked == 1
+        await gauges.state.refresh(reader)
+    assert reader.calls == 1
     reader.states = [replace(STATE, head_position=8)]
-    shown.clock.now += REFRESH_INTERVAL
-    await shown.state.refresh(reader)
-    assert (reader.asked, shown.value("head_position")) == (2, 8)
+    gauges.clock.now += REFRESH_INTERVAL
+    await gauges.state.refresh(reader)
+    assert (reader.calls, gauges.value("head_position")) == (2, 8)
 
 
-async def test_a_scrape_beside_another_waits_for_the_same_answer() -> None:
-    shown, reader = _Shown(), _Reader([STATE], gate=asyncio.Event())
-    both = [asyncio.create_task(shown.state.refresh(reader)) for _ in range(2)]
+async def test_concurrent_scrapes_share_one_query() -> None:
+    gauges, reader = _Gauges(), _Reader([STATE], gate=asyncio.Event())
+    tasks = [asyncio.create_task(gauges.state.refresh(reader)) for _ in range(2)]
     await asyncio.sleep(0)
     assert reader.gate is not None
     reader.gate.set()
-    await asyncio.gather(*both)
-    assert (reader.asked, shown.value("head_position")) == (1, 7)
+    await asyncio.gather(*tasks)
+    assert (reader.calls, gauges.value("head_position")) == (1, 7)
 
 
-async def test_a_database_that_is_unreachable_leaves_no_old_numbers() -> None:
-    shown, reader = _Shown(), _Reader([STATE], [ProjectionLag(BINDING, "runs", 3)])
-    await shown.state.refresh(reader)
-    reader.error = LedgerUnavailableError(checked="x", expected="y", found="z", next_action="w")
-    shown.clock.now += REFRESH_INTERVAL
-    await shown.state.refresh(reader)
-    assert shown.up == 0
+async def test_outage_clears_gauges() -> None:
+    gauges, reader = _Gauges(), _Reader([STATE], [ProjectionLag(BINDING, "runs", 3)])
+    await gauges.state.refresh(reader)
+    reader.error = LedgerUnavailableError(
+        "The database is down.", checked="x", expected="y", found="z", next_action="w"
+    )
+    gauges.clock.now += REFRESH_INTERVAL
+    await gauges.state.refresh(reader)
+    assert gauges.up == 0
     for name in ("head_position", "open_commands", "checkpoint_position", "checkpoint_age_seconds"):
-        assert shown.value(name) is None, name
-    assert shown.value("projection_lag_events", projection="runs") is None
+        assert gauges.value(name) is None, name
+    assert gauges.value("projection_lag_events", projection="runs") is None
     reader.error = None
-    shown.clock.now += REFRESH_INTERVAL
-    await shown.state.refresh(reader)
-    assert (shown.up, shown.value("head_position")) == (1, 7)
+    gauges.clock.now += REFRESH_INTERVAL
+    await gauges.state.refresh(reader)
+    assert (gauges.up, gauges.value("head_position")) == (1, 7)
 
 
-async def test_a_database_that_hangs_does_not_hang_the_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_refresh_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledger_state, "REFRESH_TIMEOUT", 0.01)
-    shown, reader = _Shown(), _Reader([STATE], gate=asyncio.Event())
-    await shown.state.refresh(reader)
-    assert (shown.up, shown.value("head_position")) == (0, None)
+    gauges, reader = _Gauges(), _Reader([STATE], gate=asyncio.Event())
+    await gauges.state.refresh(reader)
+    assert (gauges.up, gauges.value("head_position")) == (0, None)
 
 
-async def test_a_defect_is_no_unreachable_database() -> None:
-    shown, reader = _Shown(), _Reader([STATE], error=ZeroDivisionError())
+async def test_unexpected_error_propagates() -> None:
+    gauges, reader = _Gauges(), _Reader([STATE], error=ZeroDivisionError())
     with pytest.raises(ZeroDivisionError):
-        await shown.state.refresh(reader)
+        await gauges.state.refresh(reader)

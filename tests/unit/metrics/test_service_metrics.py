@@ -1,4 +1,4 @@
-"""The counters of outcomes and endings count what was recorded; a part that is started again is counted by name."""
+"""The worker's outcome, run and restart counters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consumers.service.supervisor import Component, run_components
 from ledger.app import service as serving
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import BODIES, NewEvent
-from ledger.metrics import catalog as table
+from ledger.metrics import catalog
 
 BINDING = DestinationBinding(url="http://infrahub.example", branch="main")
 
@@ -29,22 +29,22 @@ def value(registry: CollectorRegistry, name: str, **labels: str) -> float | None
     return registry.get_sample_value(name, {"url": BINDING.url, "branch": BINDING.branch, **labels})
 
 
-def test_outcomes_and_endings_are_counted_by_kind_and_other_events_are_not() -> None:
+def test_outcomes_and_run_ends_are_counted() -> None:
     metrics = ServiceMetrics()
     count = metrics.create_append_observer(BINDING)
     assert value(metrics.registry, "apply_ledger_runs_total", ending="interrupted") == 0
     count([_event("run.started"), _event("operation.applied"), _event("operation.applied")])
     count([_event("operation.unknown"), _event("run.interrupted")])
-    found = {
+    counts = {
         outcome: value(metrics.registry, "apply_ledger_operations_total", outcome=outcome)
-        for outcome in table.OPERATION_OUTCOME.values
+        for outcome in catalog.OPERATION_OUTCOME.values
     }
-    assert found == {"applied": 2, "skipped": 0, "failed": 0, "unknown": 1}
+    assert counts == {"applied": 2, "skipped": 0, "failed": 0, "unknown": 1}
     assert value(metrics.registry, "apply_ledger_runs_total", ending="interrupted") == 1
     assert value(metrics.registry, "apply_ledger_runs_total", ending="applied") == 0
 
 
-def test_each_outcome_and_each_ending_of_the_log_has_a_counter() -> None:
+def test_every_outcome_and_terminal_kind_has_counter() -> None:
     metrics = ServiceMetrics()
     count = metrics.create_append_observer(BINDING)
     count([_event(kind) for kind in BODIES])
@@ -55,7 +55,7 @@ def test_each_outcome_and_each_ending_of_the_log_has_a_counter() -> None:
         assert value(metrics.registry, "apply_ledger_runs_total", ending=ending) == 1, ending
 
 
-async def test_a_part_that_is_started_again_is_counted_under_its_name() -> None:
+async def test_component_restarts_are_counted() -> None:
     metrics, stop = ServiceMetrics(), asyncio.Event()
     attempts = 0
 
@@ -72,7 +72,7 @@ async def test_a_part_that_is_started_again_is_counted_under_its_name() -> None:
     assert metrics.registry.get_sample_value("apply_ledger_part_restarts_total", {"part": "intake"}) == 0
 
 
-@pytest.mark.parametrize("name", table.PART.values)
-def test_the_name_of_each_part_is_one_that_the_code_gives(name: str) -> None:
+@pytest.mark.parametrize("name", catalog.PART.values)
+def test_part_labels_match_component_names(name: str) -> None:
     text = "".join(Path(str(module.__file__)).read_text(encoding="utf-8") for module in (service, serving))
-    assert f'Part("{name}"' in text
+    assert f'Component("{name}"' in text

@@ -1,4 +1,4 @@
-"""The folds against a tiny model that counts in another way: no fold of ours, no positions, no states."""
+"""Property tests that compare the folds with an independent model."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RUNS = ("run-a", "run-b")
 
 @dataclass
 class Model:
-    """What a run is, told by the steps that made it."""
+    """The expected state of a generated run."""
 
     planned: int = 0
     results: dict[int, list[str]] = field(default_factory=dict)
@@ -45,16 +45,16 @@ class Model:
 
 @st.composite
 def histories(draw: st.DrawFn) -> tuple[list[StoredEvent], dict[str, Model]]:
-    """A log of two runs as a writer makes it: in plan order, stopping at failures, resuming, ending several times."""
+    """Generate a valid log of two runs, with failures, stops and resumptions."""
     log = EventLog()
     models = {run: Model(planned=draw(st.integers(0, 6))) for run in RUNS}
     for run, model in models.items():
         log.commit(model.planned, run_id=run)
-        _one_run(draw, log, run, model)
+        _generate_run(draw, log, run, model)
     return log.events, models
 
 
-def _one_run(draw: st.DrawFn, log: EventLog, run: str, model: Model) -> None:
+def _generate_run(draw: st.DrawFn, log: EventLog, run: str, model: Model) -> None:
     ordinal, attempt = 0, 1
     for turn in range(draw(st.integers(0, 4))):
         if turn == 0:
@@ -83,7 +83,7 @@ def _one_run(draw: st.DrawFn, log: EventLog, run: str, model: Model) -> None:
 
 @pytest.mark.rules("G3", "G6", "G9", "P110", "P114", "P129", "P134", "P147")
 @given(histories())
-def test_g03_the_fold_agrees_with_a_model_that_counts_differently(
+def test_g03_fold_matches_model(
     history: tuple[list[StoredEvent], dict[str, Model]],
 ) -> None:
     events, models = history
@@ -106,31 +106,31 @@ def test_g03_the_fold_agrees_with_a_model_that_counts_differently(
         if model.state == "applied":
             assert set(successes) == {operation_id(n) for n in range(model.planned)}
             assert summary.failed_operation is None
-        open_ones = [n for n, results in model.results.items() if model.verdict(results) in ("failed", "unknown")]
-        assert summary.failed_operation == (operation_id(open_ones[-1]) if open_ones else None)
-        assert summary.may_have_partially_written == any("unknown" in model.results[n] for n in open_ones)
+        unresolved = [n for n, results in model.results.items() if model.verdict(results) in ("failed", "unknown")]
+        assert summary.failed_operation == (operation_id(unresolved[-1]) if unresolved else None)
+        assert summary.may_have_partially_written == any("unknown" in model.results[n] for n in unresolved)
 
 
 @pytest.mark.rules("G9")
 @given(histories(), st.data())
-def test_g09_repeats_and_restarts_at_any_place_change_no_byte(
+def test_g09_redelivery_does_not_change_documents(
     history: tuple[list[StoredEvent], dict[str, Model]], data: st.DataObject
 ) -> None:
     events, _ = history
     replayed = list(events)
     for _turn in range(3):
-        # At-least-once delivery: a reader that lost its place starts again somewhere behind it.
+        # Simulate at-least-once delivery: the reader restarts from an earlier position.
         end = data.draw(st.integers(0, len(events)))
         start = data.draw(st.integers(0, end))
         replayed[end:end] = events[start:end]
 
     for projection in PROJECTIONS:
         for fold in projection.folds:
-            assert _documents(fold, _in_reach(replayed)) == _documents(fold, events)
+            assert _fold_documents(fold, _drop_early_events(replayed)) == _fold_documents(fold, events)
 
 
-def _in_reach(replayed: list[StoredEvent]) -> list[StoredEvent]:
-    """Only what can happen: an event comes after all events before it were seen at least once."""
+def _drop_early_events(replayed: list[StoredEvent]) -> list[StoredEvent]:
+    """Drop events that would be delivered before their predecessors."""
     seen, result = 0, []
     for event in replayed:
         if event.position <= seen + 1:
@@ -139,7 +139,7 @@ def _in_reach(replayed: list[StoredEvent]) -> list[StoredEvent]:
     return result
 
 
-def _documents(fold: Fold[State], events: list[StoredEvent]) -> dict[Key, bytes]:
+def _fold_documents(fold: Fold[State], events: list[StoredEvent]) -> dict[Key, bytes]:
     states: dict[Key, State] = {}
     for event in events:
         if key := fold.key(event):
@@ -149,17 +149,17 @@ def _documents(fold: Fold[State], events: list[StoredEvent]) -> dict[Key, bytes]
 
 @pytest.mark.rules("G9")
 @given(histories())
-def test_g09_a_document_read_back_is_the_same_state(history: tuple[list[StoredEvent], dict[str, Model]]) -> None:
+def test_g09_documents_round_trip(history: tuple[list[StoredEvent], dict[str, Model]]) -> None:
     events, _ = history
     for projection in PROJECTIONS:
         for fold in projection.folds:
-            for document in _documents(fold, events).values():
+            for document in _fold_documents(fold, events).values():
                 assert fold.model.model_validate_json(document).canonical_bytes() == document
 
 
 @pytest.mark.rules("G9")
 @given(histories())
-def test_g09_the_folds_of_a_projection_never_share_a_key(history: tuple[list[StoredEvent], dict[str, Model]]) -> None:
+def test_g09_folds_never_share_key(history: tuple[list[StoredEvent], dict[str, Model]]) -> None:
     events, _ = history
     for projection in PROJECTIONS:
         for event in events:
@@ -189,7 +189,7 @@ def test_binding_status_follows_claims_commits_and_ends() -> None:
 
 
 @pytest.mark.rules("G9")
-def test_g09_a_body_that_is_not_what_its_kind_says_is_named() -> None:
+def test_g09_invalid_body_names_event() -> None:
     from ledger.projections.errors import UnreadableBodyError
 
     log = EventLog()

@@ -1,4 +1,4 @@
-"""The run summary: six keys, always all, from outcomes alone, over every attempt in stored order."""
+"""Run summaries computed from events."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _counts(summary: RunSummary) -> dict[str, int | None]:
 
 
 @pytest.mark.rules("P125", "P126", "P121")
-def test_an_empty_plan_that_was_applied_has_all_six_keys_and_none_is_absent() -> None:
+def test_empty_plan_has_all_summary_fields() -> None:
     log = EventLog()
     log.commit(0)
     log.started(0)
@@ -39,13 +39,13 @@ def test_an_empty_plan_that_was_applied_has_all_six_keys_and_none_is_absent() ->
 
 
 @pytest.mark.rules("P126")
-def test_a_run_without_any_event_has_all_six_keys_too() -> None:
+def test_run_without_events_has_all_summary_fields() -> None:
     assert tuple(fold_run([], RUN).get_summary_fields()) == SUMMARY_KEYS
     assert fold_run([], RUN).state == "open"
 
 
 @pytest.mark.rules("P110", "P111", "P113", "P120", "P145", "P146", "P147", "G3")
-def test_g03_a_completed_run_applied_and_skipped_are_the_whole_plan_in_stored_order() -> None:
+def test_g03_completed_run_lists_all_operations_in_order() -> None:
     log = EventLog()
     log.commit(5)
     log.started(5)
@@ -58,7 +58,7 @@ def test_g03_a_completed_run_applied_and_skipped_are_the_whole_plan_in_stored_or
     summary = _summary(log)
 
     assert summary.applied_operations == [operation_id(n) for n in (0, 2, 4)]
-    assert summary.applied_operations[-1] == operation_id(4), "the last applied one is the last of the list"
+    assert summary.applied_operations[-1] == operation_id(4)
     assert summary.skipped_delete_operations == [operation_id(1), operation_id(3)]
     assert summary.skipped_delete_count == 2
     assert {*summary.applied_operations, *summary.skipped_delete_operations} == {operation_id(n) for n in range(5)}
@@ -66,7 +66,7 @@ def test_g03_a_completed_run_applied_and_skipped_are_the_whole_plan_in_stored_or
 
 
 @pytest.mark.rules("P112", "P127", "P129", "P130", "P132", "P133", "P134", "P136", "P137", "G3")
-def test_g03_a_proven_unwritten_failure_keeps_what_was_applied_and_claims_only_itself() -> None:
+def test_g03_failure_keeps_earlier_applied_operations() -> None:
     log = EventLog()
     log.commit(5)
     log.started(5)
@@ -86,7 +86,7 @@ def test_g03_a_proven_unwritten_failure_keeps_what_was_applied_and_claims_only_i
 
 
 @pytest.mark.rules("P128", "P129", "P130", "P131", "P134", "G3", "G5")
-def test_g05_an_unknown_outcome_may_have_written() -> None:
+def test_g05_unknown_outcome_may_have_written() -> None:
     log = EventLog()
     log.commit(3)
     log.started(3)
@@ -103,7 +103,7 @@ def test_g05_an_unknown_outcome_may_have_written() -> None:
 
 
 @pytest.mark.rules("P130", "P134", "G5")
-def test_g05_a_later_proof_does_not_cover_an_earlier_attempt_that_may_have_written() -> None:
+def test_g05_later_failure_does_not_resolve_unknown_attempt() -> None:
     log = EventLog()
     log.commit(1)
     log.started(1)
@@ -118,7 +118,7 @@ def test_g05_a_later_proof_does_not_cover_an_earlier_attempt_that_may_have_writt
 
 
 @pytest.mark.rules("P129", "G3", "G6")
-def test_g06_failed_and_then_applied_is_applied_and_nothing_is_failed_any_more() -> None:
+def test_g06_successful_retry_clears_failure() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)
@@ -141,7 +141,7 @@ def test_g06_failed_and_then_applied_is_applied_and_nothing_is_failed_any_more()
 
 
 @pytest.mark.rules("G3")
-def test_g03_a_run_may_end_several_times() -> None:
+def test_g03_last_terminal_event_decides_state() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)
@@ -160,7 +160,7 @@ def test_g03_a_run_may_end_several_times() -> None:
 
 
 @pytest.mark.rules("P105")
-def test_a_refused_run_is_refused_and_everything_is_not_attempted() -> None:
+def test_refused_run_attempts_nothing() -> None:
     log = EventLog()
     log.commit(4)
     log.append("plan.refused", {"findings": []})
@@ -170,7 +170,7 @@ def test_a_refused_run_is_refused_and_everything_is_not_attempted() -> None:
 
 
 @pytest.mark.rules("G6")
-def test_g06_counts_come_from_outcomes_and_never_from_what_an_end_claims() -> None:
+def test_g06_counts_ignore_terminal_event_body() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)
@@ -182,7 +182,7 @@ def test_g06_counts_come_from_outcomes_and_never_from_what_an_end_claims() -> No
 
 
 @pytest.mark.rules("G3", "G9")
-def test_g09_every_event_twice_gives_the_same_summary() -> None:
+def test_g09_repeated_events_give_same_summary() -> None:
     log = EventLog()
     log.commit(3)
     log.started(3)
@@ -197,7 +197,7 @@ def test_g09_every_event_twice_gives_the_same_summary() -> None:
 
 
 @pytest.mark.rules("G3", "G9")
-def test_g09_an_attempt_recorded_twice_at_two_positions_counts_once() -> None:
+def test_g09_duplicate_attempt_counts_once() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)
@@ -210,7 +210,7 @@ def test_g09_an_attempt_recorded_twice_at_two_positions_counts_once() -> None:
 
 
 @pytest.mark.rules("G9")
-def test_g09_unknown_kinds_and_versions_are_counted_once_and_hide_nothing() -> None:
+def test_g09_unrecognised_events_are_counted_once() -> None:
     log = EventLog()
     log.commit(1)
     strange = log.append("run.reconciled", {"note": "later"})
@@ -222,7 +222,7 @@ def test_g09_unknown_kinds_and_versions_are_counted_once_and_hide_nothing() -> N
 
 
 @pytest.mark.rules("P138")
-def test_derived_values_are_not_in_the_stored_documents() -> None:
+def test_derived_values_are_not_stored() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)
@@ -235,7 +235,7 @@ def test_derived_values_are_not_in_the_stored_documents() -> None:
     assert stored.isdisjoint(derived)
 
 
-def test_overlaps_stand_in_the_summary() -> None:
+def test_summary_includes_overlaps() -> None:
     overlap = Overlap(
         kind="OrganizationManufacturer",
         identity={"name": "Cisco"},
@@ -255,7 +255,7 @@ def test_overlaps_stand_in_the_summary() -> None:
     assert document["overlaps_total"] == 1
 
 
-def test_the_rate_counts_outcomes_since_the_last_start() -> None:
+def test_rate_counts_outcomes_since_last_start() -> None:
     log = EventLog()
     log.commit(2)
     log.started(2)

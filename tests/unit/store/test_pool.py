@@ -1,4 +1,4 @@
-"""A cancellation that the driver drops on its way to a connection ends the call all the same (FF33)."""
+"""Cancellation while waiting for a pooled connection (FF33)."""
 
 from __future__ import annotations
 
@@ -11,53 +11,53 @@ from ledger.store.db.connect import Timeouts
 from ledger.store.db.pool import Session
 
 
-class _DeafPool:
-    """Gives a connection to who was cancelled while waiting for it, as ``asyncio.wait_for`` of Python 3.11 may."""
+class _FakePool:
+    """A pool that swallows a cancellation, as ``asyncio.wait_for`` can in Python 3.11."""
 
     def __init__(self) -> None:
-        self.waits = asyncio.Event()
-        self.given = 0
+        self.waiting = asyncio.Event()
+        self.in_use = 0
 
     async def acquire(self, *, timeout: float) -> str:
-        self.waits.set()
+        self.waiting.set()
         with suppress(asyncio.CancelledError):
             await asyncio.sleep(timeout)
-        self.given += 1
+        self.in_use += 1
         return "a connection"
 
     async def release(self, connection: str, *, timeout: float) -> None:
-        self.given -= 1
+        self.in_use -= 1
 
 
 @pytest.mark.rules("G4")
-async def test_ff33_a_cancellation_that_comes_with_the_connection_is_not_lost() -> None:
-    pool = _DeafPool()
+async def test_ff33_swallowed_cancellation_is_raised() -> None:
+    pool = _FakePool()
     session = Session(pool, Timeouts(), 1.0)
-    worked = []
+    calls = []
 
     async def work(connection: str) -> None:
-        worked.append(connection)
+        calls.append(connection)
 
     call = asyncio.create_task(session.run(work, action="a test"))
-    await pool.waits.wait()
+    await pool.waiting.wait()
     call.cancel()
     with pytest.raises(asyncio.CancelledError):
         await call
-    assert worked == []
-    assert pool.given == 0, "the connection was not given back"
+    assert calls == []
+    assert pool.in_use == 0, "the connection was not given back"
 
 
-async def test_who_works_on_after_a_cancellation_may_use_the_ledger() -> None:
-    """As a writer does that records what it was interrupted at."""
-    pool = _DeafPool()
+async def test_cancellation_handler_can_use_session() -> None:
+    """A cancelled writer still has to record its outcome."""
+    pool = _FakePool()
     session = Session(pool, Timeouts(acquire=0.01), 1.0)
 
     async def record() -> str:
         try:
             await asyncio.sleep(60)
         except asyncio.CancelledError:
-            return await session.run(_shout, action="a test")
-        return "nobody came"
+            return await session.run(_uppercase, action="a test")
+        return "not cancelled"
 
     call = asyncio.create_task(record())
     await asyncio.sleep(0)
@@ -65,5 +65,5 @@ async def test_who_works_on_after_a_cancellation_may_use_the_ledger() -> None:
     assert await call == "A CONNECTION"
 
 
-async def _shout(connection: str) -> str:
+async def _uppercase(connection: str) -> str:
     return connection.upper()

@@ -1,4 +1,4 @@
-"""Migrations: fresh equals upgraded, one upgrader at a time, whole files or nothing, refusals."""
+"""The migration runner: upgrades, concurrency, atomicity and invalid files."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ from ledger.store.db.migrate import LOGIN_ROLES, migrate, set_role_passwords
 from ledger.store.db.sql_files import get_sql_dir, load_migrations
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import BINDING, connection_to, until
-from tests.support.servers.postgres import VERSIONS as POSTGRES_VERSIONS
-from tests.support.servers.postgres import PostgresServer, Version
+from tests.support.servers.postgres import VERSION_PARAMS, PostgresServer, Version, migrate_fully
 
 pytestmark = pytest.mark.integration
 
@@ -47,8 +46,8 @@ CATALOGUE = {
 }
 
 
-async def catalogue(dsn: str) -> dict[str, list[tuple[Any, ...]]]:
-    """Everything that makes the schema, in an order of its own."""
+async def read_catalog(dsn: str) -> dict[str, list[tuple[Any, ...]]]:
+    """Return the sorted catalog rows that define the schema."""
     async with connection_to(dsn) as connection:
         return {
             name: sorted((tuple(row) for row in await connection.fetch(text)), key=repr)
@@ -56,8 +55,8 @@ async def catalogue(dsn: str) -> dict[str, list[tuple[Any, ...]]]:
         }
 
 
-def copy_of(folder: Path, count: int | None = None) -> Path:
-    """The first ``count`` migration files in a folder of their own."""
+def copy_migrations(folder: Path, count: int | None = None) -> Path:
+    """Copy the first ``count`` migrations to ``folder``."""
     folder.mkdir()
     for path in sorted(get_sql_dir().glob("migrations/*.sql"))[:count]:
         shutil.copy(path, folder / path.name)
@@ -65,21 +64,22 @@ def copy_of(folder: Path, count: int | None = None) -> Path:
 
 
 @pytest.mark.rules("G8")
-async def test_g08_an_upgraded_database_equals_a_fresh_one_and_keeps_its_rows(
+@pytest.mark.slow
+async def test_g08_upgraded_schema_equals_fresh_schema(
     postgres_server: PostgresServer, empty_admin_dsn: str, tmp_path: Path
 ) -> None:
     other = postgres_server.dsn(postgres_server.create_database())
     assert await migrate(other) == list(VERSIONS)
     applied: list[str] = []
     for count in range(1, len(VERSIONS) + 1):
-        applied += await migrate(empty_admin_dsn, folder=copy_of(tmp_path / str(count), count))
+        applied += await migrate(empty_admin_dsn, folder=copy_migrations(tmp_path / str(count), count))
         async with connection_to(empty_admin_dsn) as connection:
             if await connection.fetchval(
                 "select to_regprocedure('ledger.register_binding_v1(text, text)') is not null"
             ):
                 await connection.execute("select ledger.register_binding_v1('http://a', $1)", str(count))
     assert applied == list(VERSIONS)
-    fresh, upgraded = await catalogue(other), await catalogue(empty_admin_dsn)
+    fresh, upgraded = await read_catalog(other), await read_catalog(empty_admin_dsn)
     for name in CATALOGUE:
         assert upgraded[name] == fresh[name], name
     async with connection_to(empty_admin_dsn) as connection:
@@ -88,7 +88,7 @@ async def test_g08_an_upgraded_database_equals_a_fresh_one_and_keeps_its_rows(
     postgres_server.drop_database(postgres_server.database_of(other))
 
 
-async def test_migrating_again_does_nothing_and_each_file_is_recorded(empty_admin_dsn: str) -> None:
+async def test_migrations_are_recorded_and_applied_once(empty_admin_dsn: str) -> None:
     assert await migrate(empty_admin_dsn) == list(VERSIONS)
     assert await migrate(empty_admin_dsn) == []
     async with connection_to(empty_admin_dsn) as connection:
@@ -98,70 +98,66 @@ async def test_migrating_again_does_nothing_and_each_file_is_recorded(empty_admi
     assert all(row["duration"].total_seconds() >= 0 for row in rows)
 
 
-async def test_of_two_upgraders_at_once_one_works_and_the_other_finds_it_done(empty_admin_dsn: str) -> None:
-    answers = await asyncio.gather(*(migrate(empty_admin_dsn) for _ in range(3)))
-    assert sorted(answers, key=len) == [[], [], list(VERSIONS)]
+async def test_concurrent_runs_migrate_once(empty_admin_dsn: str) -> None:
+    results = await asyncio.gather(*(migrate(empty_admin_dsn) for _ in range(3)))
+    assert sorted(results, key=len) == [[], [], list(VERSIONS)]
 
 
-async def test_two_databases_of_one_server_can_be_migrated_at_once(postgres_server: PostgresServer) -> None:
+async def test_databases_on_one_server_migrate_concurrently(postgres_server: PostgresServer) -> None:
     names = [postgres_server.create_database() for _ in range(3)]
-    answers = await asyncio.gather(*(migrate(postgres_server.dsn(name)) for name in names))
-    assert answers == [list(VERSIONS)] * 3
+    results = await asyncio.gather(*(migrate(postgres_server.dsn(name)) for name in names))
+    assert results == [list(VERSIONS)] * 3
     for name in names:
         postgres_server.drop_database(name)
 
 
 @pytest.mark.rules("G8")
-async def test_g08_an_edited_old_file_is_refused(empty_admin_dsn: str, tmp_path: Path) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_g08_edited_migration_is_rejected(empty_admin_dsn: str, tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     await migrate(empty_admin_dsn, folder=folder)
     path = sorted(folder.glob("*.sql"))[1]
     path.write_text(path.read_text(encoding="utf-8") + "-- edited\n", encoding="utf-8")
-    with pytest.raises(MigrationError) as refused:
+    with pytest.raises(MigrationError, match="edited after it was applied") as exc_info:
         await migrate(empty_admin_dsn, folder=folder)
-    assert path.stem in refused.value.checked
+    assert path.stem in exc_info.value.checked
 
 
-async def test_a_newer_database_is_refused_by_the_runner_and_by_the_ledger(
-    empty_admin_dsn: str, tmp_path: Path
-) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_newer_database_is_rejected(empty_admin_dsn: str, tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     (folder / "9999_later.sql").write_text("-- migrate:up\nselect 1;\n", encoding="utf-8")
     assert (await migrate(empty_admin_dsn, folder=folder))[-1] == "9999_later"
     for attempt in (migrate(empty_admin_dsn), Ledger.open(empty_admin_dsn, allow_unsafe_fsync=True)):
-        with pytest.raises(NewerDatabaseError) as refused:
+        with pytest.raises(NewerDatabaseError) as exc_info:
             await attempt
-        assert "9999_later" in refused.value.found
+        assert "9999_later" in exc_info.value.found
 
 
-async def test_an_old_or_empty_database_is_refused_by_the_ledger(empty_admin_dsn: str, tmp_path: Path) -> None:
-    for folder in (None, copy_of(tmp_path / "sql", 2)):
+async def test_unmigrated_database_is_rejected(empty_admin_dsn: str, tmp_path: Path) -> None:
+    for folder in (None, copy_migrations(tmp_path / "sql", 2)):
         if folder is not None:
             await migrate(empty_admin_dsn, folder=folder)
-        with pytest.raises(NotMigratedError) as refused:
+        with pytest.raises(NotMigratedError) as exc_info:
             await Ledger.open(empty_admin_dsn, allow_unsafe_fsync=True)
-        assert VERSIONS[-1] in refused.value.found
-        assert "migrate" in refused.value.next_action
+        assert VERSIONS[-1] in exc_info.value.found
+        assert "migrate" in exc_info.value.next_action
 
 
-async def test_a_file_that_fails_leaves_nothing_and_names_itself(empty_admin_dsn: str, tmp_path: Path) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_failed_migration_is_rolled_back(empty_admin_dsn: str, tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     broken = folder / "9998_broken.sql"
     broken.write_text("-- migrate:up\ncreate table ledger.half (x int);\nselect 1 / 0;\n", encoding="utf-8")
-    with pytest.raises(MigrationError) as refused:
+    with pytest.raises(MigrationError) as exc_info:
         await migrate(empty_admin_dsn, folder=folder)
-    assert "9998_broken" in refused.value.checked
-    assert "22012" in refused.value.found
+    assert "9998_broken" in exc_info.value.checked
+    assert "22012" in exc_info.value.found
     async with connection_to(empty_admin_dsn) as connection:
         assert await connection.fetchval("select to_regclass('ledger.half')") is None
     broken.write_text("-- migrate:up\ncreate table ledger.half (x int);\n", encoding="utf-8")
     assert await migrate(empty_admin_dsn, folder=folder) == ["9998_broken"]
 
 
-async def test_a_migration_killed_in_the_middle_of_a_file_can_be_run_again(
-    empty_admin_dsn: str, tmp_path: Path
-) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_killed_migration_can_be_retried(empty_admin_dsn: str, tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     slow = folder / "9997_slow.sql"
     slow.write_text("-- migrate:up\ncreate table ledger.half (x int);\nselect pg_sleep(60);\n", encoding="utf-8")
     running = asyncio.ensure_future(migrate(empty_admin_dsn, folder=folder))
@@ -177,9 +173,9 @@ async def test_a_migration_killed_in_the_middle_of_a_file_can_be_run_again(
             )
 
         await until(killed)
-        with pytest.raises(MigrationError) as refused:
+        with pytest.raises(MigrationError) as exc_info:
             await running
-        assert "terminating connection" in refused.value.found, "the first error is the one reported"
+        assert "terminating connection" in exc_info.value.found, "the first error is the one reported"
         assert await connection.fetchval("select to_regclass('ledger.half')") is None
     slow.write_text("-- migrate:up\ncreate table ledger.half (x int);\n", encoding="utf-8")
     assert await migrate(empty_admin_dsn, folder=folder) == ["9997_slow"]
@@ -195,35 +191,35 @@ async def test_a_migration_killed_in_the_middle_of_a_file_can_be_run_again(
     ],
     ids=["number", "letters", "header", "same number"],
 )
-def test_a_file_without_usable_name_or_header_is_refused(tmp_path: Path, name: str, text: str) -> None:
-    folder = copy_of(tmp_path / "sql")
+def test_invalid_file_name_or_header_is_rejected(tmp_path: Path, name: str, text: str) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     (folder / name).write_text(text, encoding="utf-8")
-    with pytest.raises(MigrationError):
+    with pytest.raises(MigrationError, match="Cannot load SQL"):
         load_migrations(folder)
 
 
-async def test_a_new_file_with_an_old_number_is_refused(empty_admin_dsn: str, tmp_path: Path) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_out_of_order_migration_is_rejected(empty_admin_dsn: str, tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     await migrate(empty_admin_dsn, folder=folder)
     (folder / "0000_late.sql").write_text("-- migrate:up\nselect 1;\n", encoding="utf-8")
-    with pytest.raises(MigrationError, match="0000_late"):
+    with pytest.raises(MigrationError, match="0000_late is numbered before"):
         await migrate(empty_admin_dsn, folder=folder)
 
 
-async def test_without_migration_files_nothing_is_claimed(tmp_path: Path) -> None:
-    with pytest.raises(MigrationError):
+async def test_empty_migration_directory_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(MigrationError, match="expected migration files"):
         load_migrations(tmp_path)
 
 
-async def test_a_service_role_cannot_migrate(ledger_dsns: dict[str, str], tmp_path: Path) -> None:
-    folder = copy_of(tmp_path / "sql")
+async def test_service_role_cannot_migrate(ledger_dsns: dict[str, str], tmp_path: Path) -> None:
+    folder = copy_migrations(tmp_path / "sql")
     (folder / "9999_later.sql").write_text("-- migrate:up\ncreate table ledger.mine (x int);\n", encoding="utf-8")
-    with pytest.raises((MigrationError, LedgerPermissionError)):
+    with pytest.raises((MigrationError, LedgerPermissionError), match="42501"):
         await migrate(ledger_dsns["writer"], folder=folder)
 
 
 @pytest.mark.rules("G12")
-async def test_g12_a_password_reaches_the_server_as_a_verifier_alone(
+async def test_g12_password_is_sent_as_scram_verifier(
     postgres_server: PostgresServer, admin_dsn: str, admin: Any
 ) -> None:
     await admin.execute("select pg_stat_reset()")
@@ -236,23 +232,24 @@ async def test_g12_a_password_reaches_the_server_as_a_verifier_alone(
     )
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         assert await ledger.get_binding(BINDING) is None
-    with pytest.raises(LedgerPermissionError) as refused:
+    with pytest.raises(LedgerPermissionError) as exc_info:
         await Ledger.open(dsn.replace("word", "wrong"), allow_unsafe_fsync=True)
-    assert "wrong" not in str(refused.value)
-    await set_role_passwords(admin_dsn, {"ledger_reader": "test-only"})
+    assert "wrong" not in str(exc_info.value)
+    await migrate_fully(admin_dsn)  # Restore the shared password.
 
 
 @pytest.mark.parametrize(("role", "password"), [("ledger_owner", "x"), ("postgres", "x"), ("ledger_reader", "")])
-async def test_passwords_are_for_login_roles_and_plain_text(admin_dsn: str, role: str, password: str) -> None:
-    with pytest.raises(MigrationError):
+async def test_invalid_role_or_password_is_rejected(admin_dsn: str, role: str, password: str) -> None:
+    with pytest.raises(MigrationError, match="Cannot set the password"):
         await set_role_passwords(admin_dsn, {role: password})
-    with pytest.raises(MigrationError):
+    with pytest.raises(MigrationError, match="not printable ASCII"):
         await set_role_passwords(admin_dsn, {"ledger_reader": "contraseña"})
 
 
-@pytest.mark.parametrize("version", POSTGRES_VERSIONS)
-async def test_an_administrator_without_superuser_rights_makes_roles_schema_and_passwords(version: Version) -> None:
-    server = PostgresServer.start(version)  # one of its own, on which the roles were never made
+@pytest.mark.parametrize("version", VERSION_PARAMS)
+@pytest.mark.slow
+async def test_non_superuser_can_migrate(version: Version) -> None:
+    server = PostgresServer.start(version)  # A new cluster, where the roles do not exist yet.
     try:
         name = server.create_database()
         async with connection_to(server.dsn(name)) as connection:

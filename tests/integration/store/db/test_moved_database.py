@@ -1,4 +1,4 @@
-"""A dump restored on another server is the same ledger: docs/how-to/backup.md, step by step."""
+"""The restore procedure of docs/how-to/backup.md."""
 
 from __future__ import annotations
 
@@ -20,26 +20,27 @@ pytestmark = pytest.mark.integration
 
 
 def _run(server: PostgresServer, program: str, *arguments: str) -> None:
-    done = subprocess.run(
+    result = subprocess.run(
         [server.cluster.binaries.get_path(program), *arguments], check=False, capture_output=True, text=True, timeout=60
     )
-    assert done.returncode == 0, done.stderr
-    assert done.stderr == ""
+    assert result.returncode == 0, result.stderr
+    assert result.stderr == ""
 
 
 @pytest.fixture
-def told_dsns(postgres_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """A ledger that tells a story, on each version."""
+def source_dsns(postgres_server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a ledger with several runs."""
     yield from create_audit_database(postgres_server)
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_restored_dump_verifies_and_takes_events_again(
-    postgres_server: PostgresServer, postgres18_server: PostgresServer, told_dsns: dict[str, str], tmp_path: Path
+@pytest.mark.slow
+async def test_g08_restored_dump_verifies_and_accepts_events(
+    postgres_server: PostgresServer, postgres18_server: PostgresServer, source_dsns: dict[str, str], tmp_path: Path
 ) -> None:
     dump = tmp_path / "ledger.dump"
-    _run(postgres_server, "pg_dump", "--format=custom", f"--file={dump}", told_dsns["admin"])
-    postgres18_server.template("newest", migrate_fully)  # the roles are the server's, not the database's
+    _run(postgres_server, "pg_dump", "--format=custom", f"--file={dump}", source_dsns["admin"])
+    postgres18_server.template("newest", migrate_fully)  # Create the roles, which a dump does not include.
     name = postgres18_server.create_database()
     admin = postgres18_server.dsn(name)
     _run(postgres18_server, "pg_restore", "--exit-on-error", f"--dbname={admin}", str(dump))
@@ -47,7 +48,7 @@ async def test_g08_a_restored_dump_verifies_and_takes_events_again(
     restored = {"admin": admin} | {key: postgres18_server.dsn(name, user=role) for key, role in ROLES.items()}
 
     async with (
-        await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as before,
+        await Ledger.open(source_dsns["reader"], allow_unsafe_fsync=True) as before,
         await Ledger.open(restored["reader"], allow_unsafe_fsync=True) as after,
     ):
         old, new = await before.get_binding(BINDING), await after.get_binding(BINDING)

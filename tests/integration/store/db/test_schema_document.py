@@ -1,4 +1,4 @@
-"""``sql/schema.sql`` is the schema that the migrations make, and no migration itself."""
+"""``sql/schema.sql`` matches the migrations."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from tests.support.servers.postgres import PostgresServer
 pytestmark = pytest.mark.integration
 
 
-def test_the_file_is_not_stale(postgres18_server: PostgresServer, postgres18_admin_dsn: str) -> None:
+def test_schema_file_is_current(postgres18_server: PostgresServer, postgres18_admin_dsn: str) -> None:
     database = postgres18_server.database_of(postgres18_admin_dsn)
     assert PAGE.read_text(encoding="utf-8") == dump(postgres18_server, database), "run `make rules`"
 
 
-async def test_it_has_every_table_function_trigger_and_index(postgres18_admin_dsn: str) -> None:
+async def test_schema_file_lists_all_objects(postgres18_admin_dsn: str) -> None:
     text = PAGE.read_text(encoding="utf-8")
     async with connection_to(postgres18_admin_dsn) as admin:
         tables = await admin.fetch("select tablename as name from pg_tables where schemaname = 'ledger'")
@@ -31,10 +31,10 @@ async def test_it_has_every_table_function_trigger_and_index(postgres18_admin_ds
     assert len(tables) > 10
     for kind, rows in (("TABLE", tables), ("FUNCTION", functions), ("INDEX", indexes)):
         for row in rows:
-            place = "" if kind == "INDEX" else "ledger."
-            assert f"{kind} {place}{row['name']}" in text, (kind, row["name"])
+            prefix = "" if kind == "INDEX" else "ledger."
+            assert f"{kind} {prefix}{row['name']}" in text, (kind, row["name"])
 
 
-def test_the_loader_of_migrations_does_not_see_it() -> None:
+def test_schema_file_is_not_a_migration() -> None:
     assert not PAGE.is_relative_to(get_sql_dir() / "migrations")
     assert PAGE.stem not in {migration.version for migration in load_migrations()}

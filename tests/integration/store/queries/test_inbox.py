@@ -1,4 +1,4 @@
-"""Orders: delivered twice is one order, conflicts are named, only the writer closes them (G7)."""
+"""Submitting and closing commands: idempotency, conflicts and fencing (G7)."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ OTHER_POLICY = Policy(on_unknown="converge")
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_delivered_twice_changes_nothing_the_second_time(ledger: Ledger, binding_id: int) -> None:
+async def test_g07_duplicate_commit_returns_original_receipt(ledger: Ledger, binding_id: int) -> None:
     first = await ledger.submit_commit(binding_id, make_commit())
     again = make_commit(
         committed_at="2026-11-30T00:00:00.000000+00:00", actor="other", reason="again", traceparent="00-x"
@@ -64,60 +64,63 @@ async def test_g07_a_commit_delivered_twice_changes_nothing_the_second_time(ledg
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_delivered_at_once_by_many_is_one_order(ledger: Ledger, binding_id: int) -> None:
+async def test_g07_concurrent_duplicates_create_one_command(ledger: Ledger, binding_id: int) -> None:
     receipts = await asyncio.gather(*(ledger.submit_commit(binding_id, make_commit()) for _ in range(8)))
     assert sum(receipt.first for receipt in receipts) == 1
     assert len({receipt.command_id for receipt in receipts}) == 1
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
-async def test_the_commit_stands_in_the_log_as_it_was_received(ledger: Ledger, binding_id: int) -> None:
+async def test_commit_is_recorded_as_received(ledger: Ledger, binding_id: int) -> None:
     commit = make_commit(reason="a reason with ☃", binding=DestinationBinding(url=BINDING.url + "/", branch="main"))
     receipt = await ledger.submit_commit(binding_id, commit)
     events = [event async for event in ledger.iter_events(binding_id)]
     assert [(event.kind, event.position, event.writer_epoch) for event in events] == [("plan.committed", 1, None)]
     assert json.loads(events[0].body) == {"commit": commit.model_dump(mode="json")}
-    (order,) = await ledger.list_open_commands(binding_id)
-    assert (order.command_id, order.kind, order.run_id, order.state) == (receipt.command_id, "commit", RUN, "open")
-    assert order.body == commit.model_dump(mode="json")
+    (command,) = await ledger.list_open_commands(binding_id)
+    assert (command.command_id, command.kind, command.run_id, command.state) == (
+        receipt.command_id,
+        "commit",
+        RUN,
+        "open",
+    )
+    assert command.body == commit.model_dump(mode="json")
 
 
 @pytest.mark.parametrize("field", ["config_version", "operations_count", "artifact", "source", "format_version"])
 @pytest.mark.rules("G7", "G1")
-async def test_g07_an_open_run_committed_with_other_content_is_refused_by_field(
-    ledger: Ledger, binding_id: int, field: str
-) -> None:
+async def test_g07_conflicting_commit_names_the_field(ledger: Ledger, binding_id: int, field: str) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     changed: dict[str, Any] = {field: 7 if field in {"operations_count", "format_version"} else "other"}
-    with pytest.raises(CommitConflictError) as refused:
+    with pytest.raises(CommitConflictError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(**changed))
-    assert field in refused.value.facts["fields"]
-    assert refused.value.exit_code is ExitCode.REFUSED
+    assert field in exc_info.value.facts["fields"]
+    assert exc_info.value.exit_code is ExitCode.REFUSED
 
 
 @pytest.mark.rules("G1", "G7")
-async def test_g01_a_run_committed_with_another_artifact_is_refused_even_when_it_has_ended(
+async def test_g01_different_artifact_is_rejected_after_run_ends(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     for _ in range(2):
-        with pytest.raises(CommitConflictError) as refused:
+        with pytest.raises(CommitConflictError) as exc_info:
             await ledger.submit_commit(binding_id, make_commit(artifact_digest="e" * 64))
-        assert refused.value.facts["fields"] == ["artifact_digest"]
+        assert exc_info.value.facts["fields"] == ["artifact_digest"]
         await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
     assert not (await ledger.submit_commit(binding_id, make_commit(config_version="later"))).first
 
 
 @pytest.mark.rules("G7")
-async def test_g07_one_run_has_one_plan(ledger: Ledger, binding_id: int) -> None:
+async def test_g07_different_plan_for_same_run_is_rejected(ledger: Ledger, binding_id: int) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(RunChecksumConflictError) as refused:
+    with pytest.raises(RunChecksumConflictError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(checksum="a" * 64))
-    assert refused.value.facts["checksum"] == "c" * 64
+    assert exc_info.value.facts["checksum"] == "c" * 64
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
-async def test_another_policy_for_an_open_run_is_refused_and_for_an_ended_one_is_not(
+async def test_different_policy_conflicts_only_while_run_is_open(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
@@ -130,7 +133,7 @@ async def test_another_policy_for_an_open_run_is_refused_and_for_an_ended_one_is
         await ledger.submit_commit(binding_id, make_commit(policy=OTHER_POLICY))
 
 
-async def test_a_commit_for_another_binding_or_none_is_refused(ledger: Ledger, binding_id: int) -> None:
+async def test_wrong_or_unknown_binding_is_rejected(ledger: Ledger, binding_id: int) -> None:
     other = make_commit(binding=DestinationBinding(url=BINDING.url, branch="other"))
     with pytest.raises(InvalidCallError):
         await ledger.submit_commit(binding_id, other)
@@ -140,7 +143,7 @@ async def test_a_commit_for_another_binding_or_none_is_refused(ledger: Ledger, b
         await ledger.submit_stop(4711, run_id=RUN, by="me", reason="")
 
 
-async def test_a_reason_above_its_limit_is_refused_before_anything_is_written(ledger: Ledger, binding_id: int) -> None:
+async def test_oversized_reason_is_rejected(ledger: Ledger, binding_id: int) -> None:
     await ledger.submit_commit(binding_id, make_commit("limit", reason="é" * (32 * 1024)))
     with pytest.raises(BodyTooLargeError, match="reason"):
         await ledger.submit_commit(binding_id, make_commit(reason="é" * (32 * 1024) + "x"))
@@ -151,29 +154,27 @@ async def test_a_reason_above_its_limit_is_refused_before_anything_is_written(le
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
-async def test_a_name_above_its_limit_is_refused_before_anything_is_written(ledger: Ledger, binding_id: int) -> None:
-    """What fits into an order must fit into the event that repeats it, or the order could never be carried out."""
+async def test_oversized_actor_is_rejected(ledger: Ledger, binding_id: int) -> None:
+    """The actor must also fit in the events that the writer appends later."""
     await ledger.submit_commit(binding_id, make_commit("limit", actor="é" * 512))
-    with pytest.raises(BodyTooLargeError, match="who asks"):
+    with pytest.raises(BodyTooLargeError, match="The actor is"):
         await ledger.submit_commit(binding_id, make_commit(actor="é" * 512 + "x"))
-    with pytest.raises(BodyTooLargeError, match="who asks"):
+    with pytest.raises(BodyTooLargeError, match="The actor is"):
         await ledger.submit_stop(binding_id, run_id="limit", by="x" * 1025, reason="")
     assert await assert_chain_intact(ledger, binding_id) == 1
 
 
 @pytest.mark.rules("G11")
-async def test_a_plan_made_at_a_position_that_this_ledger_has_not_reached_is_refused(
-    ledger: Ledger, binding_id: int
-) -> None:
-    """It was made beside another ledger: what was written here since would be looked for in vain."""
-    with pytest.raises(UnknownPositionError) as refused:
+async def test_plan_position_beyond_head_is_rejected(ledger: Ledger, binding_id: int) -> None:
+    """Such a plan comes from another ledger and would bypass the staleness check."""
+    with pytest.raises(UnknownPositionError) as exc_info:
         await ledger.submit_commit(binding_id, make_commit(ledger_position=1))
-    assert refused.value.exit_code is ExitCode.REFUSED
+    assert exc_info.value.exit_code is ExitCode.REFUSED
     await ledger.submit_commit(binding_id, make_commit("first", ledger_position=0))
     await ledger.submit_commit(binding_id, make_commit("second", ledger_position=1))
 
 
-async def test_resume_takes_what_ended_and_is_not_applied(
+async def test_resume_requires_ended_incomplete_run(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     async def resume(policy: Policy = OTHER_POLICY) -> bool:
@@ -190,15 +191,15 @@ async def test_resume_takes_what_ended_and_is_not_applied(
     assert not await resume()
     with pytest.raises(CommandConflictError):
         await resume(Policy())
-    (order,) = await ledger.list_open_commands(binding_id)
-    assert (order.kind, order.body["policy"]["on_unknown"], order.position) == ("resume", "converge", 4)
+    (command,) = await ledger.list_open_commands(binding_id)
+    assert (command.kind, command.body["policy"]["on_unknown"], command.position) == ("resume", "converge", 4)
     await writer.append(lease, [run_resumed(lease, n=1), run_applied(lease, n=1)], close_commands=[(2, "done")])
-    with pytest.raises(RunFinishedError) as refused:
+    with pytest.raises(RunFinishedError) as exc_info:
         await resume()
-    assert refused.value.facts["state"] == "run.applied"
+    assert exc_info.value.facts["state"] == "run.applied"
 
 
-async def test_stop_takes_what_is_open_or_about_to_be_resumed(
+async def test_stop_requires_open_run_or_pending_resume(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     async def stop() -> bool:
@@ -221,10 +222,10 @@ async def test_stop_takes_what_is_open_or_about_to_be_resumed(
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_run_that_its_writers_death_interrupted_is_still_being_carried_out(
+async def test_g02_run_interrupted_by_crash_stays_open(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
-    """Its order is open and the next writer goes on: a second order would repeat it, and a stop must reach it."""
+    """The next writer continues the open command, so a resume is redundant but a stop is valid."""
     await ledger.submit_commit(binding_id, make_commit())
     await writer.append(lease, [run_started(lease), unknown(lease, 0), run_interrupted(lease)])
     with pytest.raises(RunStillOpenError):
@@ -234,15 +235,13 @@ async def test_g02_a_run_that_its_writers_death_interrupted_is_still_being_carri
     assert (await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")).first
 
 
-async def test_a_stop_that_came_too_late_does_not_stop_what_is_ordered_after_it(
-    ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
-) -> None:
+async def test_resume_closes_leftover_stop(ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     late = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="too late")
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(1, "done")])
     await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="go", policy=Policy())
     assert await ledger.get_pending_stop(binding_id, RUN) is None
-    assert [order.kind for order in await ledger.list_open_commands(binding_id)] == ["resume"]
+    assert [command.kind for command in await ledger.list_open_commands(binding_id)] == ["resume"]
     again = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="now")
     assert again.first
     assert again.inbox_id > late.inbox_id
@@ -250,7 +249,7 @@ async def test_a_stop_that_came_too_late_does_not_stop_what_is_ordered_after_it(
 
 
 @pytest.mark.rules("G7")
-async def test_g07_an_order_sent_again_under_its_own_id_is_found_after_it_was_worked(
+async def test_g07_retry_finds_closed_command_by_id(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
@@ -259,15 +258,15 @@ async def test_g07_an_order_sent_again_under_its_own_id_is_found_after_it_was_wo
     await writer.append(lease, [run_started(lease), run_stopped(lease)], close_commands=[(first.inbox_id, "done")])
     again = await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="r", command_id=command_id)
     assert (again.first, again.inbox_id) == (False, first.inbox_id)
-    order = await ledger.get_command(binding_id, command_id)
-    assert order is not None
-    assert order.state == "done"
+    command = await ledger.get_command(binding_id, command_id)
+    assert command is not None
+    assert command.state == "done"
     with pytest.raises(CommandConflictError):
         await ledger.submit_resume(binding_id, run_id=RUN, by="me", reason="", policy=Policy(), command_id=command_id)
 
 
 @pytest.mark.rules("G2")
-async def test_g02_only_the_writer_that_holds_the_binding_closes_an_order(
+async def test_g02_closing_command_requires_lease(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
@@ -284,13 +283,13 @@ async def test_g02_only_the_writer_that_holds_the_binding_closes_an_order(
 
 
 @pytest.mark.rules("G3")
-async def test_g03_an_order_is_closed_with_the_event_that_ends_it_or_not_at_all(
+async def test_g03_command_closes_atomically_with_event(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
     with pytest.raises(CommandConflictError):
         await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done"), (99, "done")])
-    assert [order.inbox_id for order in await ledger.list_open_commands(binding_id)] == [1]
+    assert [command.inbox_id for command in await ledger.list_open_commands(binding_id)] == [1]
     assert (await ledger.get_run_snapshot(binding_id, RUN)).terminal is None
     first = await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")])
     assert await writer.append(lease, [run_applied(lease)], close_commands=[(1, "done")]) == first
@@ -298,32 +297,37 @@ async def test_g03_an_order_is_closed_with_the_event_that_ends_it_or_not_at_all(
 
 
 @pytest.mark.rules("G3")
-async def test_g03_run_facts_say_how_a_run_stands_at_each_step(
+async def test_g03_run_snapshot_follows_lifecycle(
     ledger: Ledger, binding_id: int, writer: WriterStore, lease: Lease
 ) -> None:
-    facts = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (facts.committed_position, facts.terminal, facts.is_open, facts.starts) == (None, None, False, 0)
+    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
+    assert (snapshot.committed_position, snapshot.terminal, snapshot.is_open, snapshot.starts) == (None, None, False, 0)
     await ledger.submit_commit(binding_id, make_commit())
-    facts = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (facts.committed_position, facts.is_open, facts.started, facts.starts) == (2, True, False, 0)
+    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
+    assert (snapshot.committed_position, snapshot.is_open, snapshot.started, snapshot.starts) == (2, True, False, 0)
     await writer.append(lease, [run_started(lease), applied(lease, 0), unknown(lease, 1), run_stopped(lease)])
-    facts = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (facts.terminal, facts.terminal_position, facts.is_open, facts.starts) == ("run.stopped", 6, False, 1)
+    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
+    assert (snapshot.terminal, snapshot.terminal_position, snapshot.is_open, snapshot.starts) == (
+        "run.stopped",
+        6,
+        False,
+        1,
+    )
     await writer.append(lease, [run_resumed(lease, n=1), applied(lease, 1, attempt=2)])
-    facts = await ledger.get_run_snapshot(binding_id, RUN)
-    assert (facts.terminal, facts.is_open, facts.starts, facts.started) == ("run.stopped", True, 2, True)
-    outcomes = {fact.ordinal: (fact.kind, fact.attempt) for fact in facts.outcomes.values()}
+    snapshot = await ledger.get_run_snapshot(binding_id, RUN)
+    assert (snapshot.terminal, snapshot.is_open, snapshot.starts, snapshot.started) == ("run.stopped", True, 2, True)
+    outcomes = {outcome.ordinal: (outcome.kind, outcome.attempt) for outcome in snapshot.outcomes.values()}
     assert outcomes == {0: ("operation.applied", 1), 1: ("operation.applied", 2)}
 
 
-async def test_a_binding_has_one_spelling_and_one_row(ledger: Ledger, binding_id: int) -> None:
-    spelled = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
-    ids = await asyncio.gather(*(ledger.register_binding(spelled) for _ in range(6)))
+async def test_equivalent_urls_register_one_binding(ledger: Ledger, binding_id: int) -> None:
+    variant = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
+    ids = await asyncio.gather(*(ledger.register_binding(variant) for _ in range(6)))
     assert set(ids) == {binding_id}
     other = DestinationBinding(url=BINDING.url, branch="new")
     assert len(set(await asyncio.gather(*(ledger.register_binding(other) for _ in range(6))))) == 1
     assert [row.branch for row in await ledger.list_bindings()] == ["main", "new"]
-    row = await ledger.get_binding(spelled)
+    row = await ledger.get_binding(variant)
     assert row is not None
     assert (row.head_position, row.head_hash, row.writer_epoch, row.settle_for) == (0, bytes(32), 0, 0.0)
     assert row.binding == BINDING
@@ -337,15 +341,15 @@ async def test_a_binding_has_one_spelling_and_one_row(ledger: Ledger, binding_id
         ("run_id", "gen_random_uuid()", "inbox_one_commit_of_a_run"),
     ],
 )
-async def test_g07_the_database_keeps_one_row_of_a_commit_whoever_inserts_it(
+async def test_g07_unique_keys_reject_duplicate_commit_row(
     ledger: Ledger, binding_id: int, admin: Any, run_id: str, commit_id: str, constraint: str
 ) -> None:
     await ledger.submit_commit(binding_id, make_commit())
-    with pytest.raises(asyncpg.UniqueViolationError) as refused:
+    with pytest.raises(asyncpg.UniqueViolationError) as exc_info:
         await admin.execute(
-            "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, state, closed_at, body, position,"
-            " commit_id, plan_checksum, artifact_digest, source)"
+            "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, state, closed_at, body,"
+            " position, commit_id, plan_checksum, artifact_digest, source)"
             f" select binding_id, inbox_id + 1, gen_random_uuid(), kind, {run_id}, 'done', now(), body, position,"
             f" {commit_id}, plan_checksum, artifact_digest, source from ledger.inbox"
         )
-    assert refused.value.constraint_name == constraint
+    assert exc_info.value.constraint_name == constraint

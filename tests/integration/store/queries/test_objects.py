@@ -1,4 +1,4 @@
-"""Who wrote which object: overlaps, last writers, the stale check; by look-ups, whatever the statistics say."""
+"""Object history queries and their query plans."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class History:
     async def run(
         self, run_id: str, source: str, plan: TinyPlan, *, applied: Sequence[int] | None = None, ended: bool = True
     ) -> dict[int, int]:
-        """Commit and apply a plan, or some ordinals of it; returns the position of each."""
+        """Commit a plan, apply all or some of its operations and return their positions by ordinal."""
         await plan.store(self.ledger)
         binding_id = self.lease.binding_id
         await self.ledger.submit_commit(binding_id, make_commit(run_id, plan.checksum, source=source))
@@ -53,7 +53,7 @@ class History:
             appended = await self.writer.append(
                 self.lease, [applied_operation(self.lease, plan.operation_ids[n], n, run_id=run_id) for n in batch]
             )
-            positions |= {n: appended.first_position + place for place, n in enumerate(batch)}
+            positions |= {n: appended.first_position + offset for offset, n in enumerate(batch)}
         end = run_applied if ended else run_stopped
         await self.writer.append(self.lease, [end(self.lease, run_id=run_id)])
         return positions
@@ -65,7 +65,7 @@ def history(ledger: Ledger, writer: WriterStore, lease: Lease) -> History:
 
 
 @pytest.mark.rules("G3")
-async def test_what_other_sources_applied_to_the_same_objects_since_a_position(
+async def test_foreign_writes_filter_by_source_object_and_position(
     history: History, ledger: Ledger, lease: Lease
 ) -> None:
     ours, theirs = TinyPlan.of(["a", "b", "c"]), TinyPlan.of(["b", "c", "x"], note="theirs")
@@ -92,7 +92,7 @@ async def test_what_other_sources_applied_to_the_same_objects_since_a_position(
 
 
 @pytest.mark.rules("G3")
-async def test_only_what_was_applied_counts_as_written(history: History, ledger: Ledger, lease: Lease) -> None:
+async def test_unapplied_operations_are_not_writes(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     await history.run("theirs", "theirs", plan, applied=[1], ended=False)
     writes = await ledger.find_foreign_writes(
@@ -102,9 +102,7 @@ async def test_only_what_was_applied_counts_as_written(history: History, ledger:
     assert set(await ledger.get_last_writers(lease.binding_id, plan.object_keys)) == {plan.object_keys[1]}
 
 
-async def test_the_last_writer_of_an_object_is_the_source_that_applied_last(
-    history: History, ledger: Ledger, lease: Lease
-) -> None:
+async def test_last_writer_is_tracked_per_object(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     first = await history.run("run-1", "one", plan)
     second = await history.run("run-2", "two", plan, applied=[1])
@@ -120,9 +118,7 @@ async def test_the_last_writer_of_an_object_is_the_source_that_applied_last(
 
 
 @pytest.mark.rules("G7")
-async def test_a_newer_apply_of_the_same_source_makes_a_plan_stale(
-    history: History, ledger: Ledger, lease: Lease
-) -> None:
+async def test_newer_apply_considers_other_runs_of_same_source(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     positions = await history.run("run-1", "one", plan)
 
@@ -135,9 +131,7 @@ async def test_a_newer_apply_of_the_same_source_makes_a_plan_stale(
     assert await newer("two", "run-0", 0) is None, "another source does not make a plan stale"
 
 
-async def test_the_last_manifest_is_that_of_the_last_run_applied_to_its_end(
-    history: History, ledger: Ledger, lease: Lease
-) -> None:
+async def test_last_manifest_ignores_incomplete_runs(history: History, ledger: Ledger, lease: Lease) -> None:
     assert await ledger.get_last_applied_manifest(lease.binding_id, "one") is None
     await history.run("run-1", "one", TinyPlan.of(["a"]))
     await history.run("run-2", "one", TinyPlan.of(["b"]))
@@ -146,13 +140,14 @@ async def test_the_last_manifest_is_that_of_the_last_run_applied_to_its_end(
     assert await ledger.get_last_applied_manifest(lease.binding_id, "one") == b'{"run_id":"run-2"}'
 
 
-def nodes(plan: dict[str, Any]) -> list[dict[str, Any]]:
-    """All nodes of an explained plan."""
-    return [plan, *(node for child in plan.get("Plans", []) for node in nodes(child))]
+def list_nodes(plan: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return all nodes of a query plan."""
+    return [plan, *(node for child in plan.get("Plans", []) for node in list_nodes(child))]
 
 
 @pytest.mark.parametrize("analysed", ["never", "while empty", "now"])
-async def test_history_is_found_by_look_ups_whatever_the_statistics_say(
+@pytest.mark.slow
+async def test_history_queries_use_index_lookups(
     history: History, ledger: Ledger, lease: Lease, admin: Any, analysed: str
 ) -> None:
     if analysed == "while empty":
@@ -164,7 +159,7 @@ async def test_history_is_found_by_look_ups_whatever_the_statistics_say(
     if analysed == "now":
         await admin.execute("analyze")
     keys = list(TinyPlan.of(names[:50]).object_keys)
-    questions: dict[str, tuple[Any, ...]] = {
+    queries: dict[str, tuple[Any, ...]] = {
         "foreign_writes": (lease.binding_id, "source-0", 0, keys),
         "last_writers": (lease.binding_id, keys),
         "object_history": (lease.binding_id, keys[0], 2**63 - 1, 50),
@@ -174,9 +169,9 @@ async def test_history_is_found_by_look_ups_whatever_the_statistics_say(
         "last_applied_manifest": (lease.binding_id, "source-0"),
     }
     await admin.execute("set enable_seqscan = off")  # as in every session of the store
-    for name, arguments in questions.items():
+    for name, arguments in queries.items():
         explained = await admin.fetchval(f"explain (analyze, format json) {get_query(name)}", *arguments)
-        for node in nodes(json.loads(explained)[0]["Plan"]):
+        for node in list_nodes(json.loads(explained)[0]["Plan"]):
             if node.get("Relation Name") in {"event", "plan_operation"}:
                 read = node["Actual Rows"] + node.get("Rows Removed by Filter", 0)
                 assert node["Node Type"] in {"Index Scan", "Index Only Scan", "Bitmap Heap Scan"}, (name, node)
@@ -184,17 +179,18 @@ async def test_history_is_found_by_look_ups_whatever_the_statistics_say(
 
 
 @pytest.mark.parametrize("analysed", [False, True], ids=["no statistics", "statistics"])
-async def test_an_append_looks_its_ids_up_however_long_the_log_is(
+@pytest.mark.slow
+async def test_append_uses_index_lookups_on_long_log(
     history: History, ledger: Ledger, writer: WriterStore, lease: Lease, admin: Any, analysed: bool
 ) -> None:
     plan = TinyPlan.of([f"name {n}" for n in range(3_000)])
-    for n in range(12):  # a plan is kept for the session after a few calls, made for the table of that moment
+    for n in range(12):  # PostgreSQL caches a generic plan after a few calls, while the table is small.
         await writer.append(lease, [applied_operation(lease, plan.operation_ids[n], n, run_id="small")])
         if analysed:
             await admin.execute("vacuum analyze ledger.event")
     await history.run("run", "source", plan)
 
-    async def counted() -> Any:
+    async def read_statistics() -> Any:
         await admin.execute("select pg_stat_clear_snapshot()")
         return await admin.fetchrow(
             "select n_tup_ins, seq_tup_read + (select sum(idx_tup_read) from pg_stat_all_indexes i"
@@ -202,13 +198,13 @@ async def test_an_append_looks_its_ids_up_however_long_the_log_is(
         )
 
     async def all_counted() -> bool:
-        counts: int = (await counted())["n_tup_ins"]
+        counts: int = (await read_statistics())["n_tup_ins"]
         return counts == 1 + 12 + 1 + 3_000 + 1 + 20
 
     for n in range(20):
         await writer.append(lease, [applied_operation(lease, plan.operation_ids[n], n, run_id="another")])
-    await writer.close()  # a session hands in what it has counted when it ends, if not before
+    await writer.close()  # Closing a session flushes its statistics.
     await ledger.close()
     await until(all_counted)
-    # For each id at most the entry that follows its place in the index.
-    assert (await counted())["rows_read"] < 2 * 3_035
+    # Each event ID reads at most one neighbouring index entry.
+    assert (await read_statistics())["rows_read"] < 2 * 3_035

@@ -1,4 +1,4 @@
-"""Plans by content, artifacts, details: whole or not at all, exact bytes, once (G1, G8)."""
+"""Storage of plans, artifacts and event details (G1, G8)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ COVERAGE = [b'{"action":"none"}\n', '{"identity":{"name":"é"}}\n'.encode()]
 
 
 @pytest.mark.rules("G1", "G8")
-async def test_g08_a_plan_comes_back_byte_for_byte_and_is_its_checksum(ledger: Ledger) -> None:
+async def test_g08_plan_round_trips_exactly(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await plan.store(ledger, COVERAGE)
     lines = [line async for line in ledger.iter_plan_lines(plan.checksum)]
@@ -41,14 +41,14 @@ async def test_g08_a_plan_comes_back_byte_for_byte_and_is_its_checksum(ledger: L
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_plan_stored_again_or_by_many_at_once_is_one_plan(ledger: Ledger) -> None:
+async def test_g07_concurrent_stores_create_one_plan(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await asyncio.gather(*(plan.store(ledger, COVERAGE) for _ in range(4)))
     assert [line async for line in ledger.iter_plan_lines(plan.checksum)] == list(plan.lines)
 
 
 @pytest.mark.rules("G1", "G8")
-async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_leaves_nothing(ledger: Ledger) -> None:
+async def test_g01_checksum_mismatch_stores_nothing(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     changed = (
         replace(plan, lines=(*plan.lines[:2], plan.lines[2].replace("☃".encode(), b"x"))),
@@ -58,7 +58,7 @@ async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_l
         replace(plan, checksum="0" * 64),
     )
     for other in changed:
-        with pytest.raises(AlarmError):
+        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
             await other.store(ledger)
         assert await ledger.get_plan(other.checksum) is None
     with pytest.raises(PlanNotStoredError):
@@ -67,17 +67,17 @@ async def test_g01_what_is_not_the_plan_that_the_checksum_names_is_refused_and_l
 
 
 @pytest.mark.rules("G8")
-async def test_g08_another_body_or_coverage_under_a_stored_checksum_is_an_alarm(ledger: Ledger) -> None:
+async def test_g08_different_content_for_stored_checksum_is_rejected(ledger: Ledger) -> None:
     plan = TinyPlan.of(NAMES)
     await plan.store(ledger, COVERAGE)
-    with pytest.raises(AlarmError):
+    with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
         await replace(plan, body=b'{"format_version":4}').store(ledger, COVERAGE)
     for coverage in (None, COVERAGE[:1], COVERAGE[::-1]):
-        with pytest.raises(AlarmError):
+        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG019"):
             await plan.store(ledger, coverage)
 
 
-async def test_an_empty_plan_and_a_plan_without_coverage_are_stored(ledger: Ledger) -> None:
+async def test_empty_plan_and_missing_coverage_are_supported(ledger: Ledger) -> None:
     empty = TinyPlan.of([])
     await empty.store(ledger, [])
     assert [line async for line in ledger.iter_plan_lines(empty.checksum)] == []
@@ -89,20 +89,21 @@ async def test_an_empty_plan_and_a_plan_without_coverage_are_stored(ledger: Ledg
     assert [line async for line in ledger.iter_coverage_lines(bare.checksum)] == []
 
 
-async def test_a_plan_of_many_pages_comes_back_in_order(ledger: Ledger) -> None:
+async def test_multi_page_plan_keeps_order(ledger: Ledger) -> None:
     plan = TinyPlan.of([f"name {n}" for n in range(10_001)])
     await plan.store(ledger)
     assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
-async def test_lines_are_bounded_in_bytes_as_well(ledger: Ledger) -> None:
+@pytest.mark.slow
+async def test_plan_with_huge_lines_round_trips(ledger: Ledger) -> None:
     plan = TinyPlan.of([letter * (5 * 1024 * 1024) for letter in "abc"])
     await plan.store(ledger)
     assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_plan_that_is_not_sealed_does_not_survive_its_transaction(ledger_dsns: dict[str, str]) -> None:
+async def test_g08_unsealed_plan_is_rolled_back(ledger_dsns: dict[str, str]) -> None:
     async with connection_to(ledger_dsns["writer"]) as connection:
         with pytest.raises(asyncpg.ForeignKeyViolationError):
             await connection.execute("select ledger.open_plan_v1(sha256('x'), '{}', 0, null, null)")
@@ -110,7 +111,7 @@ async def test_g08_a_plan_that_is_not_sealed_does_not_survive_its_transaction(le
 
 
 @pytest.mark.rules("G8")
-async def test_g08_a_sealed_plan_takes_no_more_lines(ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
+async def test_g08_sealed_plan_rejects_new_lines(ledger: Ledger, ledger_dsns: dict[str, str]) -> None:
     plan = TinyPlan.of(["a"])
     await plan.store(ledger)
     async with connection_to(ledger_dsns["writer"]) as connection:
@@ -119,18 +120,18 @@ async def test_g08_a_sealed_plan_takes_no_more_lines(ledger: Ledger, ledger_dsns
             "select ledger.add_plan_coverage_v1($1, 0, array[E'{}\\n'])",
             "select ledger.seal_plan_v1($1)",
         ):
-            with pytest.raises(asyncpg.PostgresError) as refused:
+            with pytest.raises(asyncpg.PostgresError) as exc_info:
                 await connection.execute(statement, bytes.fromhex(plan.checksum))
-            assert refused.value.sqlstate == "LG021"
+            assert exc_info.value.sqlstate == "LG021"
 
 
 @pytest.mark.rules("G8")
-async def test_g08_sealing_counts_and_hashes_lines_and_coverage(ledger_dsns: dict[str, str]) -> None:
+async def test_g08_sealing_checks_counts_and_digests(ledger_dsns: dict[str, str]) -> None:
     plan = TinyPlan.of(["a"])
     digest = hashlib.sha256(b"{}\n").digest()
     async with connection_to(ledger_dsns["writer"]) as connection:
         for count, coverage_count, coverage_digest in ((2, 1, digest), (1, 2, digest), (1, 1, bytes(32))):
-            with pytest.raises(asyncpg.PostgresError) as refused:
+            with pytest.raises(asyncpg.PostgresError) as exc_info:
                 async with connection.transaction():
                     checksum = bytes.fromhex(plan.checksum)
                     await connection.execute(
@@ -149,10 +150,10 @@ async def test_g08_sealing_counts_and_hashes_lines_and_coverage(ledger_dsns: dic
                     )
                     await connection.execute("select ledger.add_plan_coverage_v1($1, 0, $2)", checksum, ["{}\n"])
                     await connection.execute("select ledger.seal_plan_v1($1)", checksum)
-            assert refused.value.sqlstate == "LG019"
+            assert exc_info.value.sqlstate == "LG019"
 
 
-async def test_one_key_for_each_line(ledger: Ledger) -> None:
+async def test_invalid_object_keys_are_rejected(ledger: Ledger) -> None:
     plan = TinyPlan.of(["a", "b"])
     with pytest.raises(InvalidCallError):
         await replace(plan, object_keys=plan.object_keys[:1]).store(ledger)
@@ -161,23 +162,23 @@ async def test_one_key_for_each_line(ledger: Ledger) -> None:
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_plan_whose_commit_is_lost_is_stored_once(ledger_dsns: dict[str, str]) -> None:
+async def test_g07_plan_is_stored_once_after_lost_response(ledger_dsns: dict[str, str]) -> None:
     async with (
-        relay_to(ledger_dsns["writer"]) as (relay, dsn),
+        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
         await TinyPlan.of(["warm up"]).store(ledger)
         # begin, open, lines, seal: the next message is the commit.
-        relay.arm("lose answer", after=4)
+        proxy.arm("lose answer", after=4)
         plan = TinyPlan.of(NAMES)
         await plan.store(ledger)
-        assert relay.met.is_set()
-        assert relay.accepted == 2
+        assert proxy.met.is_set()
+        assert proxy.accepted == 2
         assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 
 
 @pytest.mark.rules("G1", "G7")
-async def test_g01_an_artifact_is_stored_once_with_its_raw_bytes(ledger: Ledger, binding_id: int) -> None:
+async def test_g01_artifact_is_stored_once_with_raw_bytes(ledger: Ledger, binding_id: int) -> None:
     plan = TinyPlan.of(["a"])
     values: dict[str, Any] = {
         "binding_id": binding_id,
@@ -197,13 +198,13 @@ async def test_g01_an_artifact_is_stored_once_with_its_raw_bytes(ledger: Ledger,
     assert isinstance(stored, StoredArtifact)
     assert (stored.manifest, stored.digest, stored.checksum) == (values["manifest"], "a" * 64, plan.checksum)
     for change in ({"manifest": b"{}"}, {"digest": "b" * 64}, {"source": "other"}):
-        with pytest.raises(AlarmError):
+        with pytest.raises(AlarmError, check=lambda error: error.sqlstate == "LG020"):
             await ledger.store_artifact(**(values | change))
     await ledger.store_artifact(**(values | {"run_id": "another run", "manifest": b"{}"}))
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_detail_is_found_by_its_digest_and_stored_once(ledger: Ledger) -> None:
+async def test_g07_detail_is_stored_once_by_digest(ledger: Ledger) -> None:
     data = b"[" + b"1," * 200_000 + b"1]"
     digests = await asyncio.gather(*(ledger.store_detail(data) for _ in range(4)))
     assert set(digests) == {hashlib.sha256(data).hexdigest()}

@@ -1,4 +1,4 @@
-"""The numbers that metrics show of a real ledger, on both versions, and what they cost it."""
+"""The queries behind the ledger state metrics."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KEY = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32)))
 OTHER = DestinationBinding(url="http://infrahub.example", branch="other")
 
 
-async def test_the_state_is_that_of_the_ledger(ledger_dsns: dict[str, str]) -> None:
+async def test_binding_states_match_ledger(ledger_dsns: dict[str, str]) -> None:
     async with recorder(ledger_dsns) as recording:
         ledger = recording.ledger
         await ledger.register_binding(OTHER)
@@ -53,7 +53,7 @@ async def test_the_state_is_that_of_the_ledger(ledger_dsns: dict[str, str]) -> N
         assert 0 <= signed.checkpoint_age < 60
 
 
-async def test_the_lag_of_a_projection_is_what_it_has_not_taken(ledger_dsns: dict[str, str]) -> None:
+async def test_projection_lag_counts_unprocessed_events(ledger_dsns: dict[str, str]) -> None:
     async with recorder(ledger_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         [state] = await recording.ledger.list_binding_states()
@@ -80,9 +80,7 @@ analyze ledger.event, ledger.binding, ledger.inbox;
 
 
 @pytest.mark.parametrize("filled", [False, True], ids=["young", "filled"])
-async def test_the_state_is_read_from_indexes_of_what_is_open_and_of_checkpoints(
-    ledger_dsns: dict[str, str], filled: bool
-) -> None:
+async def test_binding_states_use_partial_indexes(ledger_dsns: dict[str, str], filled: bool) -> None:
     async with connection_to(ledger_dsns["admin"]) as admin:
         await admin.execute(FILL if filled else "select 1")
         await admin.execute("set enable_seqscan = off; set plan_cache_mode = force_generic_plan")
@@ -93,52 +91,55 @@ async def test_the_state_is_read_from_indexes_of_what_is_open_and_of_checkpoints
     for table in ("event", "inbox"):
         assert f"Seq Scan on {table}" not in plan, plan
     if filled:
-        # 20,000 events and 3,000 closed orders stand in their tables; the answer is made from a page or two for each
-        # of the fifty bindings
+        # Each of the 50 bindings needs a few pages, despite 20,000 events and 3,000 closed commands.
         shared = re.search(r"Buffers: shared (?:hit=(\d+))?(?: ?read=(\d+))?", plan)
         assert shared is not None, plan
         assert sum(int(pages or 0) for pages in shared.groups()) < 400, plan
 
 
-async def test_a_process_shows_the_state_and_a_database_that_is_unreachable(ledger_dsns: dict[str, str]) -> None:
+@pytest.mark.slow
+async def test_worker_metrics_report_state_and_outage(ledger_dsns: dict[str, str]) -> None:
     async with recorder(ledger_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         metrics = ServiceMetrics()
-        async with LedgerSampler(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampled:
-            await sampled.refresh(metrics.ledger_state)
+        async with LedgerSampler(ledger_dsns["reader"], allow_unsafe_fsync=True) as sampler:
+            await sampler.refresh(metrics.ledger_state)
         row = await recording.ledger.get_binding(BINDING)
         assert row is not None
-        names = {"url": BINDING.url, "branch": BINDING.branch}
-        assert metrics.registry.get_sample_value("apply_ledger_head_position", names) == row.head_position
+        labels = {"url": BINDING.url, "branch": BINDING.branch}
+        assert metrics.registry.get_sample_value("apply_ledger_head_position", labels) == row.head_position
         assert metrics.registry.get_sample_value("apply_ledger_database_up") == 1
-    elsewhere = ServiceMetrics()
-    nowhere = "postgresql://nobody@127.0.0.1:1/nothing"
-    async with LedgerSampler(nowhere) as sampled:
-        await sampled.refresh(elsewhere.ledger_state)
-    assert elsewhere.registry.get_sample_value("apply_ledger_database_up") == 0
+    offline_metrics = ServiceMetrics()
+    unreachable_dsn = "postgresql://nobody@127.0.0.1:1/nothing"
+    async with LedgerSampler(unreachable_dsn) as sampler:
+        await sampler.refresh(offline_metrics.ledger_state)
+    assert offline_metrics.registry.get_sample_value("apply_ledger_database_up") == 0
 
 
-async def test_the_api_shows_the_state_with_the_lag_of_projections(postgres18_ledger_dsns: dict[str, str]) -> None:
+async def test_api_metrics_include_projection_lag(postgres18_ledger_dsns: dict[str, str]) -> None:
     async with recorder(postgres18_ledger_dsns) as recording:
         await recording.whole_run(make_plan("run-1"))
         async with served(postgres18_ledger_dsns) as api, api.client() as client:
-            shown = (await client.get("/metrics")).text
+            exposition = (await client.get("/metrics")).text
         row = await recording.ledger.get_binding(BINDING)
     assert row is not None
-    names = f'branch="{BINDING.branch}",url="{BINDING.url}"'
-    assert f"apply_ledger_head_position{{{names}}} {float(row.head_position)}" in shown
+    labels = f'branch="{BINDING.branch}",url="{BINDING.url}"'
+    assert f"apply_ledger_head_position{{{labels}}} {float(row.head_position)}" in exposition
     for projection in PROJECTIONS:
-        assert f'apply_ledger_projection_lag_events{{branch="{BINDING.branch}",projection="{projection.name}"' in shown
-    assert "apply_ledger_database_up 1.0" in shown
+        assert (
+            f'apply_ledger_projection_lag_events{{branch="{BINDING.branch}",projection="{projection.name}"'
+            in exposition
+        )
+    assert "apply_ledger_database_up 1.0" in exposition
 
 
-async def test_a_role_that_may_only_read_can_ask(ledger_dsns: dict[str, str]) -> None:
+async def test_reader_role_can_query_states(ledger_dsns: dict[str, str]) -> None:
     async with await Ledger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         assert await ledger.list_binding_states() == []
         assert await ledger.list_projection_lags() == []
 
 
-async def test_the_sizes_of_the_tables_can_be_asked_with_the_file_of_the_page(ledger_dsns: dict[str, str]) -> None:
+async def test_sizes_script_lists_all_tables(ledger_dsns: dict[str, str]) -> None:
     text = (ROOT / "examples/deploy/sizes.sql").read_text(encoding="utf-8")
     async with connection_to(ledger_dsns["admin"]) as admin:
         tables = await admin.fetch("select tablename from pg_tables where schemaname = 'ledger'")

@@ -1,4 +1,4 @@
-"""The plan that every run of the state machine carries out, and its events, built as the product builds them."""
+"""The plan that every run of the state machine applies, and builders for its events."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _OTHER_OUTCOMES: dict[str, Body] = {
 _ENDED = RunEnded(
     applied=0, skipped=0, not_attempted=0, failed_operation=None, failed_operation_wrote=None, last_ordinal=None
 )
-_MARKS: dict[str, Body] = {
+_LIFECYCLE_BODIES: dict[str, Body] = {
     "run.started": RunStarted(
         plan_checksum="c" * 64, operations_count=len(OPERATIONS), policy=Policy(), source="netbox", overlaps=[]
     ),
@@ -60,7 +60,7 @@ _MARKS: dict[str, Body] = {
 def outcome(
     kind: str, binding: DestinationBinding, run_id: str, ordinal: int, attempt: int, *, other: bool = False
 ) -> NewEvent:
-    """The outcome of one attempt; ``other`` gives it another body under the same id."""
+    """Build an outcome event. ``other`` gives it a different body with the same ID."""
     return new_event(
         kind,
         (_OTHER_OUTCOMES if other else _OUTCOMES)[kind],
@@ -74,19 +74,19 @@ def outcome(
     )
 
 
-def run_mark(kind: str, binding: DestinationBinding, run_id: str, n: int) -> NewEvent:
-    """A start, resumption or end of a run; ``n`` counts its starts."""
-    return new_event(kind, _MARKS[kind], url=binding.url, branch=binding.branch, n=n, run_id=run_id)
+def lifecycle_event(kind: str, binding: DestinationBinding, run_id: str, n: int) -> NewEvent:
+    """Build a start, resume or end event. ``n`` is the start number."""
+    return new_event(kind, _LIFECYCLE_BODIES[kind], url=binding.url, branch=binding.branch, n=n, run_id=run_id)
 
 
 def opened(binding: DestinationBinding, owner: str, epoch: int) -> NewEvent:
-    """``writer.opened`` as a claim of that owner records it."""
+    """Build the ``writer.opened`` event of a claim."""
     body = WriterOpened(epoch=epoch, process_id=f"process of {owner}", host=HOST, role=ROLE)
     return new_event("writer.opened", body, url=binding.url, branch=binding.branch, n=epoch)
 
 
 def commit(binding: DestinationBinding, run_id: str, **changes: Any) -> PlanCommit:
-    """The commit of a run, or one that differs in ``changes``."""
+    """Build the commit of a run, with optional changes."""
     checksum = changes.pop("plan_checksum", "c" * 64)
     values: dict[str, Any] = {
         "commit_id": commit_id(run_id, checksum),
@@ -106,7 +106,7 @@ def commit(binding: DestinationBinding, run_id: str, **changes: Any) -> PlanComm
 
 
 def committed(commit: PlanCommit) -> NewEvent:
-    """``plan.committed`` of that commit."""
+    """Build the ``plan.committed`` event of a commit."""
     return new_event(
         "plan.committed",
         PlanCommitted(commit=commit),
