@@ -14,8 +14,8 @@ from ledger.api.http.dependencies import BindingId
 from ledger.app.queries.filters import RunFilter
 from ledger.app.queries.integrity import get_latest_checkpoints
 from ledger.app.queries.models import BindingHead
+from ledger.dashboard.rendering.overview import build_activity, get_destination_status, get_latest_event
 from ledger.dashboard.rendering.pages import PageRenderer, Query, Renderer
-from ledger.dashboard.rendering.verdicts import build_activity, get_destination_status, get_latest_event
 
 router = APIRouter()
 

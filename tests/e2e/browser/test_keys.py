@@ -1,4 +1,4 @@
-"""Lists by single keys, the list of these keys, and the switch that ends them."""
+"""Keyboard shortcuts."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import pytest
 from playwright.async_api import expect
 
 from ledger.app.tokens import Role
-from tests.e2e.browser.conftest import ON_ONE_LOOP, Site
-from tests.support.web.browser import PATIENCE
+from tests.e2e.browser.conftest import BROWSER_MARKS, Site
+from tests.support.web.browser import TIMEOUT
 
-pytestmark = [*ON_ONE_LOOP, pytest.mark.timeout(120)]
-expect.set_options(timeout=PATIENCE)
+pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(120)]
+expect.set_options(timeout=TIMEOUT)
 
 
-async def test_rows_filter_and_help_are_reached_by_keys_until_they_are_switched_off(site: Site) -> None:
+async def test_shortcuts_work_until_disabled(site: Site) -> None:
     window = await site.window(Role.READER)
     page = window.page
     await window.open("/runs")

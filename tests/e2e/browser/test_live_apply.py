@@ -1,4 +1,4 @@
-"""A plan from commit to success in a browser, over real processes: progress, a failure, a resumption; by keys alone."""
+"""Drives real server and worker processes from the browser, using only the keyboard."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest_asyncio
 from playwright.async_api import Browser, Locator, expect
 
 from consumers.sandbox.faults import FaultAnswer, FaultRule
-from tests.e2e.browser.conftest import ON_ONE_LOOP
-from tests.support.web.browser import PATIENCE, Watched, opened
+from tests.e2e.browser.conftest import BROWSER_MARKS
+from tests.support.web.browser import TIMEOUT, MonitoredPage, open_window
 from tests.support.web.live_site import LiveSite, live_site
 
-pytestmark = [*ON_ONE_LOOP, pytest.mark.timeout(300)]
-expect.set_options(timeout=PATIENCE)
+pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(300)]
+expect.set_options(timeout=TIMEOUT)
 
 BRANCH = "pages"
 SIX = [{"name": f"tag {number}", "description": f"number {number}"} for number in range(6)]
@@ -28,8 +28,8 @@ async def live(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[LiveSi
         yield running
 
 
-async def _log_in(window: Watched, token: str, path: str) -> None:
-    """By keys: the field has the focus already."""
+async def _log_in(window: MonitoredPage, token: str, path: str) -> None:
+    """Log in by typing into the field, which has the focus."""
     await window.page.goto(window.origin + path)
     await expect(window.page).to_have_title("Log in · apply-ledger")
     await window.page.keyboard.type(token)
@@ -38,35 +38,33 @@ async def _log_in(window: Watched, token: str, path: str) -> None:
 
 
 @pytest.mark.rules("G5", "P122", "P125", "P126")
-async def test_g05_a_plan_is_committed_fails_and_is_resumed_from_the_page_by_keys(
-    live: LiveSite, browser: Browser
-) -> None:
+async def test_g05_commit_fail_and_resume_by_keyboard(live: LiveSite, browser: Browser) -> None:
     live.cli.source(*SIX)
     planned = await asyncio.to_thread(live.cli.plan)
     faults = live.cli.sandbox.faults
     held = faults.add(FaultRule(kind="BuiltinTag", branch=BRANCH, nth=2, hold="before-write"))
     faults.add(FaultRule(kind="BuiltinTag", branch=BRANCH, nth=3, answer=FaultAnswer.TEXT_500, write=False))
     token = await live.token("ada", "operator")
-    async with live.writer(), opened(browser, live.origin) as window:
+    async with live.writer(), open_window(browser, live.origin) as window:
         page, keys = window.page, window.page.keyboard
         await _log_in(window, token, "/commit")
         await window.tab_to("Run")
         await keys.type(planned["run"])
-        await window.tab_to("Checksum of the plan")
+        await window.tab_to("Plan checksum")
         await keys.type(planned["plan_checksum"])
         await window.tab_to("Reason")
         await keys.type("from the page <b>by keys</b>")
         await window.tab_to("Commit this plan")
         await keys.press("Enter")
         await expect(page.locator("h1")).to_contain_text(planned["run"].split("/")[-1])
-        # in the middle of it: the second operation is held at the destination
+        # The destination holds the second operation.
         assert await asyncio.to_thread(held.wait_reached, 60.0)
-        await expect(page.locator(".chip").first).to_have_text("applying")
+        await expect(page.locator(".chip").first).to_have_text("running")
         await expect(_count(window, "applied")).to_have_text("1")
         await expect(page.get_by_text("The plan is committed.")).to_have_count(0)
         await window.require_accessible()
         held.release()
-        # nobody loads the page again: it follows
+        # The page updates without a reload.
         failure = page.locator("#progress > .refusal").first
         await expect(failure).to_contain_text("DestinationFaultError")
         await expect(failure).to_contain_text("Stopped at operation 3")
@@ -92,11 +90,11 @@ async def test_g05_a_plan_is_committed_fails_and_is_resumed_from_the_page_by_key
         await expect(_count(window, "applied")).to_have_text("6")
         await expect(page.locator(".chip").first).to_have_text("applied")
         await expect(page.locator("#progress > .refusal")).to_have_count(0)
-        # all of the page is of the end, without being loaded again: what was ordered, what came of it, until when
+        # Every section shows the final state, still without a reload.
         await expect(_fact(window, "applied_operations")).to_have_text("6")
         await expect(_fact(window, "may_have_partially_written")).to_have_text("no")
-        orders = page.get_by_role("region", name="What was ordered for this run")
-        await expect(orders.locator("tbody .chip")).to_have_text(["closed", "closed"])
+        commands = page.get_by_role("region", name="Commands for this run")
+        await expect(commands.locator("tbody .chip")).to_have_text(["closed", "closed"])
         await expect(page.locator("dt", has_text=re.compile("^Ended$")).locator("+ dd")).to_contain_text("UTC")
         await expect(page.locator("#progress .notice.good")).to_have_count(0)
         await expect(page.locator("#operations td .chip")).to_have_text(["applied"] * 6)
@@ -106,9 +104,9 @@ async def test_g05_a_plan_is_committed_fails_and_is_resumed_from_the_page_by_key
     assert live.cli.sandbox.store.count("BuiltinTag", branch=BRANCH) == 6
 
 
-async def test_a_database_that_is_away_is_told_and_found_again(live: LiveSite, browser: Browser) -> None:
+async def test_dashboard_recovers_from_database_outage(live: LiveSite, browser: Browser) -> None:
     token = await live.token("bob", "auditor")
-    async with opened(browser, live.origin) as window:
+    async with open_window(browser, live.origin) as window:
         await _log_in(window, token, "/runs")
         await live.stop_database()
         await window.open("/runs", status=503)
@@ -122,9 +120,9 @@ async def test_a_database_that_is_away_is_told_and_found_again(live: LiveSite, b
         await window.require_clean()
 
 
-def _count(window: Watched, name: str) -> Locator:
+def _count(window: MonitoredPage, name: str) -> Locator:
     return window.page.locator(".counts li", has=window.page.locator(".key", has_text=name)).locator(".count").first
 
 
-def _fact(window: Watched, key: str) -> Locator:
+def _fact(window: MonitoredPage, key: str) -> Locator:
     return window.page.locator("dt", has=window.page.locator("code", has_text=key)).locator("+ dd").first

@@ -1,4 +1,4 @@
-"""The operations of a run, page by page and filtered: the address, the focus and the old table are not lost."""
+"""Pagination and filtering of operations with htmx."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from playwright.async_api import Page, Route, expect
 
 from ledger.app.tokens import Role
 from ledger.dashboard.pages import runs as run_pages
-from tests.e2e.browser.conftest import ON_ONE_LOOP, Site
-from tests.support.web.browser import PATIENCE
+from tests.e2e.browser.conftest import BROWSER_MARKS, Site
+from tests.support.web.browser import TIMEOUT
 
-pytestmark = [*ON_ONE_LOOP, pytest.mark.timeout(120)]
-expect.set_options(timeout=PATIENCE)
+pytestmark = [*BROWSER_MARKS, pytest.mark.timeout(120)]
+expect.set_options(timeout=TIMEOUT)
 
 RUN = "/bindings/1/runs/run-hostile"
 
@@ -21,37 +21,37 @@ def short_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run_pages, "OPERATIONS_PER_PAGE", 2)
 
 
-async def _begins_with(page: Page, ordinal: int) -> None:
+async def _expect_first_operation(page: Page, ordinal: int) -> None:
     first = page.locator("#operations tbody tr").first
     await expect(first.get_by_role("link", name=f"Operation {ordinal}", exact=True)).to_be_visible()
 
 
-async def test_a_place_in_the_operations_is_in_the_address_and_keeps_the_focus(site: Site) -> None:
+async def test_pagination_updates_url_and_keeps_focus(site: Site) -> None:
     window = await site.window(Role.READER)
     await window.open(RUN)
-    await _begins_with(window.page, 0)
+    await _expect_first_operation(window.page, 0)
     await window.tab_to("Next")
     await window.page.keyboard.press("Enter")
-    await _begins_with(window.page, 2)
-    await expect(window.page.locator("#said")).to_have_text("Operations 2 to 3")
+    await _expect_first_operation(window.page, 2)
+    await expect(window.page.locator("#announcer")).to_have_text("Operations 2 to 3")
     await expect(window.page.locator("#operations-next")).to_be_focused()
     await window.page.keyboard.press("Enter")
-    await _begins_with(window.page, 4)
+    await _expect_first_operation(window.page, 4)
     await expect(window.page.locator("#operations [role=region]")).to_be_focused()  # there is no next page any more
     await window.page.go_back()
-    await _begins_with(window.page, 2)
+    await _expect_first_operation(window.page, 2)
     await window.page.wait_for_load_state()
 
     await window.page.reload()
-    await _begins_with(window.page, 2)
+    await _expect_first_operation(window.page, 2)
     await window.page.go_back()
     await expect(window.page).to_have_url(site.origin + RUN)
-    await _begins_with(window.page, 0)
+    await _expect_first_operation(window.page, 0)
     await window.require_clean()
     await window.page.context.close()
 
 
-async def test_a_filter_is_in_the_address(site: Site) -> None:
+async def test_filter_updates_url(site: Site) -> None:
     window = await site.window(Role.READER)
     await window.open(RUN)
     await window.page.locator("#operations-outcome").focus()
@@ -66,7 +66,7 @@ async def test_a_filter_is_in_the_address(site: Site) -> None:
     await window.page.context.close()
 
 
-async def test_a_page_that_cannot_be_fetched_leaves_the_table_and_says_that_it_is_old(site: Site) -> None:
+async def test_failed_fetch_keeps_table_and_marks_it_stale(site: Site) -> None:
     window = await site.window(Role.READER)
     await window.open(RUN)
 
@@ -76,15 +76,15 @@ async def test_a_page_that_cannot_be_fetched_leaves_the_table_and_says_that_it_i
     await window.page.route("**/operations?*", unavailable)
     await window.page.locator("#operations-next").click()
     await expect(window.page.locator("#operations [data-stale]")).to_be_visible()
-    await _begins_with(window.page, 0)
+    await _expect_first_operation(window.page, 0)
     await window.page.unroute("**/operations?*")
     await window.page.locator("#operations-next").click()
-    await _begins_with(window.page, 2)
+    await _expect_first_operation(window.page, 2)
     await expect(window.page.locator("#operations [data-stale]")).to_be_hidden()
     await window.page.context.close()
 
 
-async def test_a_refused_run_has_the_way_to_resume_it(site: Site) -> None:
+async def test_refused_run_has_resume_link(site: Site) -> None:
     window = await site.window(Role.OPERATOR)
     await window.open("/bindings/1/runs/run-refused")
     await expect(window.page.get_by_role("link", name="Resume…", exact=True)).to_be_visible()

@@ -62,7 +62,7 @@ def test_g03_a_run_tells_who_ordered_it_what_happened_and_which_attempts_were_in
     assert document["events"] == len(log)
     others = document["position"] - document["committed_position"] + 1 - len(log)
     assert others == 2  # each of the two writers opened the binding in between
-    assert f"({len(log)} events of this run, {others} of others between them)" in shown.stdout
+    assert f"({len(log)} events of this run, {others} unrelated)" in shown.stdout
 
 
 def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine, here: CommandHere) -> None:
@@ -76,7 +76,7 @@ def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine,
     listed, shown = here.run("runs"), here.run("runs", "show", planned["run_id"])
     assert any(line.split()[:2] == [planned["run_id"], "running"] for line in listed.stdout.splitlines())
     assert f"run {planned['run_id']} running" in shown.stdout
-    assert "written by " in shown.stdout
+    assert "writer: " in shown.stdout
     stopped = here.run("stop", planned["run"], "--actor", "ana", "--reason", "CAB call: freeze")
     assert stopped.returncode == 0, stopped.stderr
     assert "warning" not in stopped.stderr
@@ -86,7 +86,7 @@ def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine,
     assert "a stop was ordered before, " in again.stderr
     assert "by ana: CAB call: freeze; nothing changed, and this reason is not recorded" in again.stderr
     asked = here.run("runs", "show", planned["run_id"]).stdout
-    assert "waiting: stop, ordered " in asked
+    assert "waiting: stop, submitted " in asked
     held.release()
     stdout, stderr = applying.communicate(timeout=60)
     assert applying.returncode == 130, stderr
@@ -109,14 +109,14 @@ def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: Comma
     assert ordered.returncode == 0
     assert "warning: no process serves" in ordered.stderr
     shown, listed = here.run("runs", "show", first["run_id"]), here.run("runs")
-    assert "waiting: resume, ordered " in shown.stdout
+    assert "waiting: resume, submitted " in shown.stdout
     assert "by ana: looked at it" in shown.stdout
     assert "next: apply-ledger work" in shown.stderr
     (row,) = [line for line in listed.stdout.splitlines() if first["run_id"] in line]
     assert "interrupted" in row
     assert "resume by ana" in row
     (place,) = [line for line in listed.stderr.splitlines() if f"[{cli.branch}]" in line]
-    assert place.endswith("no writer now · 1 order waits")
+    assert place.endswith("no active writer · 1 open command")
     (record,) = [r for r in json.loads(here.run("runs", "-o", "json").stdout) if r["run"] == first["run_id"]]
     assert (record["state"], record["running"]) == ("interrupted", False)
     assert [(order["kind"], order["by"]) for order in record["open_commands"]] == [("resume", "ana")]
@@ -145,7 +145,7 @@ def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_
     process.communicate(timeout=60)
     held.release()
     shown = here.run("runs", "show", planned["run_id"])
-    while "no process writes it now" not in shown.stdout:  # until the lease of the dead has run out
+    while "no active writer" not in shown.stdout:  # until the lease of the dead has run out
         assert f"run {planned['run_id']} running" in shown.stdout
         shown = here.run("runs", "show", planned["run_id"])
     assert f"run {planned['run_id']} open" in shown.stdout

@@ -72,13 +72,13 @@ def test_tokens_are_made_listed_used_and_revoked(cli: CommandLine, here: Command
     assert made.returncode == 0, made.stderr
     token = made.stdout.strip()
     assert token not in made.stderr
-    assert "shown this once" in made.stderr
+    assert "cannot be shown again" in made.stderr
     again = here.run("token", "create", cli.branch, "--role", "operator")
     assert (again.returncode, "TokenNameTakenError" in again.stderr) == (3, True)
     listed = here.run("token", "list", "--output", "json")
     assert token not in listed.stdout
     [mine] = [row for row in json.loads(listed.stdout) if row["name"] == cli.branch]
-    assert (mine["role"], mine["state"], mine["token_id"]) == ("reader", "works", token[4:20])
+    assert (mine["role"], mine["state"], mine["token_id"]) == ("reader", "active", token[4:20])
     with _serving(cli) as url:
         headers = {"Authorization": f"Bearer {token}"}
         assert httpx.get(f"{url}/runs", headers=headers).status_code == 200
@@ -105,8 +105,8 @@ def test_g12_plain_http_is_warned_of(cli: CommandLine, variables: dict[str, str]
     process.send_signal(signal.SIGTERM)
     with process:  # what was read ahead of these lines is in the same buffer; ``communicate`` would pass it over
         told = "".join(served) + process.stderr.read()
-    assert "its pages at" in told
-    assert ("pass the network in clear" in told) is warned
+    assert "Dashboard: " in told
+    assert ("sent unencrypted" in told) is warned
 
 
 def test_local_mode_on_an_address_that_others_reach_is_refused(here: CommandHere) -> None:

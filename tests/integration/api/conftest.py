@@ -1,4 +1,4 @@
-"""A recorded ledger and the API over it."""
+"""Fixtures that serve the API on a recorded ledger."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Rec
 
 @pytest.fixture
 async def api(postgres18_ledger_dsns: dict[str, str], recording: Recorder) -> AsyncIterator[Served]:
-    """Over a ledger with an applied run, one that stopped in doubt, and one that waits."""
-    await several_runs(recording)
-    async with served(postgres18_ledger_dsns) as opened:
-        yield opened
+    """Serve a ledger with an applied, an interrupted and a queued run."""
+    await record_sample_runs(recording)
+    async with served(postgres18_ledger_dsns) as server:
+        yield server
 
 
 @pytest.fixture
-def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """DSNs of a new copy of a ledger that tells a story (tests/support/ledgers/audit_scenario.py)."""
+def audit_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a fresh copy of the audit scenario."""
     yield from create_audit_database(postgres18_server)
 
 
-async def several_runs(recording: Recorder) -> None:
-    """``run-1`` was applied, ``run-2`` was interrupted at its second operation, ``run-3`` waits."""
+async def record_sample_runs(recording: Recorder) -> None:
+    """Record ``run-1`` as applied, ``run-2`` as interrupted at its second operation and ``run-3`` as queued."""
     await recording.whole_run(make_plan("run-1"))
     broken = make_plan("run-2", creates=4, deletes=2, source="device-library")
     await recording.commit(broken)

@@ -1,4 +1,4 @@
-"""Who may ask for what, cell by cell; and what nobody gets."""
+"""Authentication, permissions, limits and error responses."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ TABLE: dict[Endpoint, str] = {
     ("POST", "/api/v1/bindings/{binding_id}/runs/{run_id}/resume"): "operator",
     ("POST", "/api/v1/bindings/{binding_id}/runs/{run_id}/stop"): "operator",
 }
-"""What is meant, written down a second time and by hand: a right that is given by mistake shows here."""
+"""An independent copy of the permissions, so that granting one by mistake fails a test."""
 
 _PLAN = make_plan("run-1")
 _NAMES = {
@@ -75,8 +75,7 @@ _NAMES = {
     "{operation_id}": _PLAN.operations[0].operation_id,
 }
 _QUERIES = {"/events/stream": "after=999999999", "/state/diff": "from=1&to=2"}
-"""Parameters that are needed; and where a stream would begin that this log cannot give: that is answered at once, and
-only to who may ask for it."""
+"""Required parameters. Streams start beyond the end of the log, so that they respond immediately."""
 
 
 def _path(address: Endpoint, **names: str) -> str:
@@ -86,36 +85,36 @@ def _path(address: Endpoint, **names: str) -> str:
     return path + "".join(f"?{query}" for end, query in _QUERIES.items() if path.endswith(end))
 
 
-def test_every_address_has_a_row_and_every_row_an_address(api: Served) -> None:
-    found = set(list_endpoints(api.app.app)) - {("GET", path) for path in PUBLIC_PATHS}
-    assert found == set(PERMISSIONS) == set(TABLE)
+def test_permissions_cover_exactly_the_routes(api: Served) -> None:
+    actual = set(list_endpoints(api.app.app)) - {("GET", path) for path in PUBLIC_PATHS}
+    assert actual == set(PERMISSIONS) == set(TABLE)
     documented = {
         (method.upper(), path) for path, methods in api.app.app.openapi()["paths"].items() for method in methods
     }
     assert documented == set(list_endpoints(api.app.app))
 
 
-async def test_every_role_at_every_address(api: Served, recording: Recorder) -> None:
+async def test_each_role_on_each_endpoint(api: Served, recording: Recorder) -> None:
     [row] = await recording.ledger.list_bindings()
     signed = await publish_checkpoint(recording.ledger, row, [KEY])
     names = {"{checkpoint}": str(signed.event_position)}
-    wrong = []
+    problems = []
     for role, (address, allowed) in itertools.product(Role, TABLE.items()):
         async with api.client(role) as client:
             sent: dict[str, str] | None = {} if address[0] == "POST" else None
             response = await client.request(address[0], _path(address, **names), json=sent)
-        may = role in allowed.split()
+        permitted = role in allowed.split()
         refused = response.status_code == 403 and response.json()["code"] == "ForbiddenError"
-        if may == refused or response.status_code in (401, 404, 405, 500):
-            wrong.append((role, address, response.status_code, response.text))
-    assert wrong == []
+        if permitted == refused or response.status_code in (401, 404, 405, 500):
+            problems.append((role, address, response.status_code, response.text))
+    assert problems == []
 
 
-async def test_no_token_no_answer_whether_or_not_the_address_is_there(api: Served) -> None:
+async def test_missing_token_returns_401_even_for_unknown_path(api: Served) -> None:
     token = api.tokens[Role.OPERATOR]
-    spoiled = token[:-1] + ("A" if token[-1] != "A" else "B")
-    made_up = generate_token().text
-    bearers = [f"Bearer {text}" for text in (spoiled, made_up, f"{token}x", token[:20])]
+    corrupted = token[:-1] + ("A" if token[-1] != "A" else "B")
+    fabricated = generate_token().text
+    bearers = [f"Bearer {text}" for text in (corrupted, fabricated, f"{token}x", token[:20])]
     headers = [None, "", "Bearer", f"Basic {token}", token, *bearers]
     async with api.client(None) as client:
         for address in [*TABLE, ("GET", "/api/secret"), ("GET", "/api/v1/secret"), ("DELETE", "/api/v1/runs")]:
@@ -131,9 +130,7 @@ async def test_no_token_no_answer_whether_or_not_the_address_is_there(api: Serve
             assert (await client.get(path)).status_code == 200
 
 
-async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
-    api: Served, postgres18_ledger_dsns: dict[str, str]
-) -> None:
+async def test_revoked_or_expired_token_is_rejected(api: Served, postgres18_ledger_dsns: dict[str, str]) -> None:
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
@@ -156,24 +153,24 @@ async def test_a_token_that_was_revoked_or_ran_out_works_no_more(
         assert not await ledger.revoke_token("f" * 16)
 
 
-async def test_a_token_is_stored_as_a_digest_and_compared_whole(postgres18_ledger_dsns: dict[str, str]) -> None:
-    made = generate_token()
-    assert TOKEN_PATTERN.fullmatch(made.text)
+async def test_token_is_stored_as_digest(postgres18_ledger_dsns: dict[str, str]) -> None:
+    created = generate_token()
+    assert TOKEN_PATTERN.fullmatch(created.text)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         connection_to(postgres18_ledger_dsns["admin"]) as admin,
     ):
-        await ledger.create_token(made.token_id, name="n", role="auditor", digest=made.digest, seconds=None)
-        kept = await admin.fetchval("select t::text from ledger.api_token t")
-        assert made.text[-43:] not in kept
-        assert hash_token(made.text).hex() in kept
-        stored = await ledger.get_token(made.token_id)
-        assert is_valid_token(made.text, stored)
-        assert not is_valid_token(made.text[:-1] + "!", stored)
-        assert not is_valid_token(made.text, None)
+        await ledger.create_token(created.token_id, name="n", role="auditor", digest=created.digest, seconds=None)
+        store = await admin.fetchval("select t::text from ledger.api_token t")
+        assert created.text[-43:] not in store
+        assert hash_token(created.text).hex() in store
+        stored = await ledger.get_token(created.token_id)
+        assert is_valid_token(created.text, stored)
+        assert not is_valid_token(created.text[:-1] + "!", stored)
+        assert not is_valid_token(created.text, None)
 
 
-async def test_no_token_is_logged_or_repeated(api: Served, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_token_is_never_logged_or_echoed(api: Served, capsys: pytest.CaptureFixture[str]) -> None:
     token = api.tokens[Role.OPERATOR]
     async with api.client() as client:
         for path in (f"/runs?source={token}", f"/runs?cursor={token}", f"/{token}", f"/bindings/1/runs/{token}"):
@@ -182,13 +179,13 @@ async def test_no_token_is_logged_or_repeated(api: Served, capsys: pytest.Captur
             assert token not in response.text
         refused = await client.post(f"{BASE}/commits", json={"run": token, "expected_checksum": token, token: token})
         assert token not in refused.text
-    said = capsys.readouterr()
-    assert "request completed" in said.out + said.err
-    assert token not in said.out + said.err
+    text = capsys.readouterr()
+    assert "request completed" in text.out + text.err
+    assert token not in text.out + text.err
 
 
-async def test_local_mode_is_for_this_machine_and_its_own_pages(postgres18_ledger_dsns: dict[str, str]) -> None:
-    async with served(postgres18_ledger_dsns, local=True, tokens={}) as opened, opened.client(None) as client:
+async def test_local_mode_rejects_foreign_host_and_origin(postgres18_ledger_dsns: dict[str, str]) -> None:
+    async with served(postgres18_ledger_dsns, local=True, tokens={}) as server, server.client(None) as client:
         for host, status in (("localhost:8400", 200), ("127.0.0.1", 200), ("[::1]:8400", 200), ("evil.example", 403),
                              ("localhost.evil.example", 403), ("", 403), ("[", 403)):  # fmt: skip
             assert (await client.get(f"{BASE}/runs", headers={"Host": host})).status_code == status, host
@@ -203,31 +200,31 @@ async def test_local_mode_is_for_this_machine_and_its_own_pages(postgres18_ledge
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "example.org", ""])
-def test_local_mode_is_refused_on_any_other_address(host: str) -> None:
+def test_local_mode_requires_loopback(host: str) -> None:
     with pytest.raises(ConfigurationError):
         listen(host, 0, local=True)
 
 
-def test_a_port_that_is_taken_is_named() -> None:
+def test_port_in_use_is_reported() -> None:
     with listen("127.0.0.1", 0, local=True) as first, pytest.raises(ConfigurationError, match=r"127\.0\.0\.1 port"):
         listen("127.0.0.1", first.getsockname()[1], local=True)
 
 
-async def _pieces() -> AsyncIterator[bytes]:
-    """A body that does not say how long it is."""
+async def _iter_chunks() -> AsyncIterator[bytes]:
+    """Yield a body without a Content-Length."""
     for _ in range(100):
         yield b"x" * 100
 
 
-async def test_limits_of_rate_body_and_nesting(postgres18_ledger_dsns: dict[str, str]) -> None:
+async def test_rate_size_and_nesting_limits(postgres18_ledger_dsns: dict[str, str]) -> None:
     limits = ApiLimits(requests_per_second=0.001, burst=5, failed_logins_per_minute=0.001, max_body_bytes=1024)
-    async with served(postgres18_ledger_dsns, limits=limits) as opened:
-        async with opened.client(Role.OPERATOR) as client:
+    async with served(postgres18_ledger_dsns, limits=limits) as server:
+        async with server.client(Role.OPERATOR) as client:
             path = f"{BASE}/bindings/1/runs/run-1/stop"
             large = await client.post(path, content=b'{"reason": "%s"}' % (b"x" * 2000))
             assert (large.status_code, large.json()["code"]) == (413, "RequestTooLargeError")
 
-            chunked = await client.post(path, content=_pieces())
+            chunked = await client.post(path, content=_iter_chunks())
             assert chunked.status_code == 413
             deep = await client.post(path, content=b"[" * 1000, headers={"Content-Type": "application/json"})
             assert (deep.status_code, "nesting" in deep.json()["expected"]) == (422, True)
@@ -237,14 +234,14 @@ async def test_limits_of_rate_body_and_nesting(postgres18_ledger_dsns: dict[str,
                 last = await client.get(f"{BASE}/runs")
             assert (last.status_code, last.json()["code"]) == (429, "TooManyRequestsError")
             assert int(last.headers["retry-after"]) > 0
-        async with opened.client(Role.READER) as client:
+        async with server.client(Role.READER) as client:
             assert (await client.get(f"{BASE}/runs")).status_code == 200
-        async with opened.client(None) as client:
-            answers = [(await client.get(f"{BASE}/runs")).status_code for _ in range(12)]
-            assert answers == [401] * 10 + [429] * 2
+        async with server.client(None) as client:
+            responses = [(await client.get(f"{BASE}/runs")).status_code for _ in range(12)]
+            assert responses == [401] * 10 + [429] * 2
 
 
-async def test_headers_of_safety_are_on_every_answer_and_cors_on_none(api: Served) -> None:
+async def test_security_headers_are_set_and_cors_is_off(api: Served) -> None:
     async with api.client() as client:
         for path in (f"{BASE}/runs", f"{BASE}/nothing", "/healthz", f"{BASE}/runs?limit=0", f"{BASE}/openapi.json"):
             response = await client.get(path, headers={"Origin": "http://other.example"})
@@ -257,7 +254,7 @@ async def test_headers_of_safety_are_on_every_answer_and_cors_on_none(api: Serve
 
 
 @pytest.mark.parametrize(
-    ("limits", "told"),
+    ("limits", "expected"),
     [
         (ApiLimits(), None),
         (ApiLimits(secure_cookies=True), None),
@@ -266,29 +263,29 @@ async def test_headers_of_safety_are_on_every_answer_and_cors_on_none(api: Serve
     ],
     ids=["neither", "tls", "wanted without tls", "wanted with tls"],
 )
-async def test_browsers_are_kept_to_tls_where_that_is_wanted_and_spoken(
-    postgres18_ledger_dsns: dict[str, str], limits: ApiLimits, told: str | None
+async def test_hsts_requires_setting_and_tls(
+    postgres18_ledger_dsns: dict[str, str], limits: ApiLimits, expected: str | None
 ) -> None:
-    async with served(postgres18_ledger_dsns, limits=limits) as opened, opened.client(None) as client:
-        assert (await client.get("/healthz")).headers.get("strict-transport-security") == told
+    async with served(postgres18_ledger_dsns, limits=limits) as server, server.client(None) as client:
+        assert (await client.get("/healthz")).headers.get("strict-transport-security") == expected
 
 
-async def test_pages_of_other_sites_that_are_named_may_read_and_no_others(
+async def test_cors_allows_only_reads_from_listed_origins(
     postgres18_ledger_dsns: dict[str, str],
 ) -> None:
     limits = ApiLimits(cors_origins=("https://grafana.example",))
-    async with served(postgres18_ledger_dsns, limits=limits) as opened, opened.client(None) as client:
+    async with served(postgres18_ledger_dsns, limits=limits) as server, server.client(None) as client:
         for origin, status in (("https://grafana.example", 200), ("https://evil.example", 400)):
             headers = {"Origin": origin, "Access-Control-Request-Method": "GET"}
-            asked = await client.options(f"{BASE}/runs", headers=headers)
-            assert (asked.status_code, asked.headers.get("access-control-allow-origin") == origin) == (
+            calls = await client.options(f"{BASE}/runs", headers=headers)
+            assert (calls.status_code, calls.headers.get("access-control-allow-origin") == origin) == (
                 status,
                 status == 200,
             )
         post = {"Origin": "https://grafana.example", "Access-Control-Request-Method": "POST"}
         assert (await client.options(f"{BASE}/commits", headers=post)).status_code == 400
         assert (await client.options(f"{BASE}/runs")).status_code == 401
-    async with served(postgres18_ledger_dsns, tokens=opened.tokens) as closed, closed.client(None) as client:
+    async with served(postgres18_ledger_dsns, tokens=server.tokens) as closed, closed.client(None) as client:
         headers = {"Origin": "https://grafana.example", "Access-Control-Request-Method": "GET"}
         assert (await client.options(f"{BASE}/runs", headers=headers)).status_code == 401
 
@@ -296,7 +293,7 @@ async def test_pages_of_other_sites_that_are_named_may_read_and_no_others(
 @pytest.mark.rules("G11")
 async def test_g11_every_error_is_a_problem_document(api: Served) -> None:
     async with api.client() as client:
-        answers = await asyncio.gather(
+        responses = await asyncio.gather(
             client.get(f"{BASE}/nothing"),
             client.get("/api/nothing"),
             client.delete(f"{BASE}/runs"),
@@ -306,19 +303,19 @@ async def test_g11_every_error_is_a_problem_document(api: Served) -> None:
             client.post(f"{BASE}/commits", content=b"\xff\xfe", headers={"Content-Type": "application/json"}),
             client.post(f"{BASE}/commits"),
         )
-        assert [answer.status_code for answer in answers] == [404, 404, 405, 404, 404, 422, 422, 422]
-        for answer in answers:
-            assert answer.headers["content-type"] == "application/problem+json"
-            problem = answer.json()
-            assert problem["status"] == answer.status_code
-            assert problem["instance"] == answer.request.url.path
+        assert [response.status_code for response in responses] == [404, 404, 405, 404, 404, 422, 422, 422]
+        for response in responses:
+            assert response.headers["content-type"] == "application/problem+json"
+            problem = response.json()
+            assert problem["status"] == response.status_code
+            assert problem["instance"] == response.request.url.path
             assert problem["type"].startswith("urn:apply-ledger:problem:")
             assert all(
                 problem[name] for name in ("title", "detail", "code", "checked", "expected", "found", "next_action")
             )
 
 
-async def test_a_defect_shows_nothing_of_itself(api: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_internal_error_hides_exception_text(api: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     async def broken() -> None:
         raise RuntimeError("the password is hunter2")
 
@@ -330,7 +327,7 @@ async def test_a_defect_shows_nothing_of_itself(api: Served, monkeypatch: pytest
     assert response.headers["x-content-type-options"] == "nosniff"
 
 
-async def test_metrics_count_by_address_and_name_no_run(api: Served) -> None:
+async def test_metrics_are_labelled_by_route(api: Served) -> None:
     async with api.client() as client:
         await client.get(f"{BASE}/bindings/1/runs/run-1")
         await client.get(f"{BASE}/nothing")
@@ -341,12 +338,19 @@ async def test_metrics_count_by_address_and_name_no_run(api: Served) -> None:
     assert "run-1" not in text
 
 
-async def test_readiness_names_what_is_away(api: Served) -> None:
+async def test_readiness_reports_failed_check(api: Served) -> None:
     follower = api.service.reader.follower
-    await follower.__aexit__(None, None, None)  # its next look would find that all is well
+    await follower.__aexit__(None, None, None)  # Its next update would clear the error.
     follower.last_error = "LedgerUnavailableError: the connection"
     async with api.client(None) as client:
         response = await client.get("/readyz")
     assert response.status_code == 503
     assert response.json()["checks"]["database"] == "ok"
     assert response.json()["checks"]["projections"].startswith("LedgerUnavailableError")
+
+
+@pytest.mark.rules("G11")
+async def test_g11_problem_leads_with_message(api: Served) -> None:
+    async with api.client() as client:
+        problem = (await client.get(f"{BASE}/bindings/9")).json()
+    assert problem["detail"] == "Binding 9 does not exist. List the bindings with GET /api/v1/bindings."

@@ -102,13 +102,13 @@ def _client(api: Served, role: Role = Role.AUDITOR) -> httpx.AsyncClient:
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "verify"), ("GET", "export"), ("GET", "state")])
 async def test_disconnect_cancels_job_and_frees_resources(
-    told_dsns: dict[str, str], temporary: Path, method: str, path: str, monkeypatch: pytest.MonkeyPatch
+    audit_dsns: dict[str, str], temporary: Path, method: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
         BindingAudit, "get_hash", AsyncMock(return_value=b"")
     )  # the ETag query would block before the job starts
-    async with _serve(told_dsns, temporary) as (api, url, probe):
-        async with _lock_events(told_dsns):
+    async with _serve(audit_dsns, temporary) as (api, url, probe):
+        async with _lock_events(audit_dsns):
             async with _client(api) as client:
                 request = asyncio.create_task(client.request(method, f"{url}{BINDING_URL}/{path}"))
                 await until(lambda: probe.is_running(1))
@@ -140,12 +140,12 @@ async def test_stalled_client_is_dropped(
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "verify"), ("GET", "export")])
-async def test_job_times_out(told_dsns: dict[str, str], temporary: Path, method: str, path: str) -> None:
+async def test_job_times_out(audit_dsns: dict[str, str], temporary: Path, method: str, path: str) -> None:
     limits = LIMITS.model_copy(update={"audit_seconds": 0.3})
     async with (
-        _serve(told_dsns, temporary, limits) as (api, url, probe),
+        _serve(audit_dsns, temporary, limits) as (api, url, probe),
         _client(api) as client,
-        _lock_events(told_dsns),
+        _lock_events(audit_dsns),
     ):
         response = await client.request(method, f"{url}{BINDING_URL}/{path}")
         assert (response.status_code, response.json()["code"]) == (503, "AuditTooLongError")
@@ -153,11 +153,11 @@ async def test_job_times_out(told_dsns: dict[str, str], temporary: Path, method:
         await until(probe.is_idle)
 
 
-async def test_jobs_beyond_limit_are_rejected(told_dsns: dict[str, str], temporary: Path) -> None:
+async def test_jobs_beyond_limit_are_rejected(audit_dsns: dict[str, str], temporary: Path) -> None:
     limits = LIMITS.model_copy(update={"max_audits": 2, "max_audits_each": 1})
-    async with _serve(told_dsns, temporary, limits) as (api, url, probe):
+    async with _serve(audit_dsns, temporary, limits) as (api, url, probe):
         async with _client(api) as auditor, _client(api, Role.OPERATOR) as operator:
-            async with _lock_events(told_dsns):
+            async with _lock_events(audit_dsns):
                 first = asyncio.create_task(auditor.post(f"{url}{BINDING_URL}/verify"))
                 await until(lambda: probe.is_running(1))
                 refused = await auditor.get(f"{url}{BINDING_URL}/export")
@@ -173,11 +173,11 @@ async def test_jobs_beyond_limit_are_rejected(told_dsns: dict[str, str], tempora
         await until(probe.is_idle)
 
 
-async def test_shutdown_cancels_jobs(told_dsns: dict[str, str], temporary: Path) -> None:
+async def test_shutdown_cancels_jobs(audit_dsns: dict[str, str], temporary: Path) -> None:
     async with (
-        _serve(told_dsns, temporary) as (api, url, probe),
+        _serve(audit_dsns, temporary) as (api, url, probe),
         _client(api) as client,
-        _lock_events(told_dsns),
+        _lock_events(audit_dsns),
     ):
         request = asyncio.create_task(client.post(f"{url}{BINDING_URL}/verify"))
         await until(lambda: probe.is_running(1))
@@ -207,7 +207,7 @@ async def _read_all(client: httpx.AsyncClient, url: str) -> tuple[int, bytes, bo
 
 @pytest.mark.parametrize("records", [0, 3])
 async def test_failed_stream_ends_with_problem(
-    told_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch, records: int
+    audit_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch, records: int
 ) -> None:
     async def broken(*_: object, **__: object) -> AsyncIterator[Mock]:
         for number in range(records):
@@ -216,7 +216,7 @@ async def test_failed_stream_ends_with_problem(
 
     monkeypatch.setattr(audit_streams, "CHUNK_SIZE", 1)
     monkeypatch.setattr(BindingAudit, "iter_states", broken)
-    async with _serve(told_dsns, temporary) as (api, url, probe), _client(api) as client:
+    async with _serve(audit_dsns, temporary) as (api, url, probe), _client(api) as client:
         status, data, complete = await _read_all(client, f"{url}{BINDING_URL}/state")
         lines = [json.loads(line) for line in data.splitlines()]
         if not records:  # no chunk was sent, so the status reports the error
@@ -230,7 +230,7 @@ async def test_failed_stream_ends_with_problem(
 
 
 async def test_failed_archive_has_no_manifest(
-    told_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch
+    audit_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def broken(root: Path, name: str, write: Callable[[bytes], object]) -> None:
         def fail_at_plans(data: bytes) -> None:
@@ -242,7 +242,7 @@ async def test_failed_archive_has_no_manifest(
 
     monkeypatch.setattr(archive, "CHUNK_SIZE", 512)
     monkeypatch.setattr(audit_streams, "write_archive", broken)
-    async with _serve(told_dsns, temporary) as (api, url, probe), _client(api) as client:
+    async with _serve(audit_dsns, temporary) as (api, url, probe), _client(api) as client:
         status, data, complete = await _read_all(client, f"{url}{BINDING_URL}/export")
         await until(probe.is_idle)
     assert (status, complete) == (200, False)
@@ -254,34 +254,34 @@ async def test_failed_archive_has_no_manifest(
     assert not [name for name in names if name.endswith("manifest.json")]
 
 
-async def test_oversized_export_is_rejected(told_dsns: dict[str, str], temporary: Path) -> None:
+async def test_oversized_export_is_rejected(audit_dsns: dict[str, str], temporary: Path) -> None:
     limits = LIMITS.model_copy(update={"max_export_bytes": 1000})
-    async with _serve(told_dsns, temporary, limits) as (api, url, probe), _client(api) as client:
+    async with _serve(audit_dsns, temporary, limits) as (api, url, probe), _client(api) as client:
         response = await client.get(f"{url}{BINDING_URL}/export")
         assert (response.status_code, response.json()["code"]) == (500, "ExportTooLargeError")
         await until(probe.is_idle)
 
 
 async def test_revoked_token_ends_stream(
-    told_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch
+    audit_dsns: dict[str, str], temporary: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(audit_streams, "CHUNK_SIZE", 1)
     monkeypatch.setattr(audit_streams, "KEEP_ALIVE", 0.0)
     monkeypatch.setattr(Authenticator, "is_still_valid", AsyncMock(side_effect=[True, False]))
-    async with _serve(told_dsns, temporary) as (api, url, probe), _client(api) as client:
+    async with _serve(audit_dsns, temporary) as (api, url, probe), _client(api) as client:
         status, data, complete = await _read_all(client, f"{url}{BINDING_URL}/state")
         await until(probe.is_idle)
     assert (status, complete, len(data.splitlines())) == (200, False, 3)
     assert b'"complete"' not in data
 
 
-async def test_keep_alive_comments_leave_archive_valid(told_dsns: dict[str, str], tmp_path: Path) -> None:
+async def test_keep_alive_comments_leave_archive_valid(audit_dsns: dict[str, str], tmp_path: Path) -> None:
     output = bytearray()
     times = iter(range(0, 10_000, 20))  # each call advances the clock by 20 s
     monitor = audit_streams._ExportMonitor(
         Mock(write=output.extend), tmp_path / "export", 10**9, clock=lambda: float(next(times))
     )
-    async with await Ledger.open(told_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+    async with await Ledger.open(audit_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         [row] = await ledger.list_bindings()
         await export_binding(ledger, row, tmp_path / "export", progress=monitor.on_progress)
     assert output

@@ -36,17 +36,17 @@ UNKNOWN_KEY = SigningKey("stranger", Ed25519PrivateKey.from_private_bytes(bytes(
 
 @pytest.fixture
 def command(
-    told_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    audit_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> CommandOnLedger:
     """Return a command runner on the sample ledger, with one signing key."""
-    runner = CommandOnLedger(told_dsns, tmp_path, monkeypatch, capsys)
+    runner = CommandOnLedger(audit_dsns, tmp_path, monkeypatch, capsys)
     KeyFolder(runner.keys).create("tests")
     return runner
 
 
 @pytest.fixture
-async def api(told_dsns: dict[str, str], command: CommandOnLedger) -> AsyncIterator[Served]:
-    async with served(told_dsns, keys=command.keys, limits=ApiLimits(requests_per_second=1e6)) as opened:
+async def api(audit_dsns: dict[str, str], command: CommandOnLedger) -> AsyncIterator[Served]:
+    async with served(audit_dsns, keys=command.keys, limits=ApiLimits(requests_per_second=1e6)) as opened:
         yield opened
 
 
@@ -162,7 +162,7 @@ def _replace_file_name(text: str, file: str) -> str:
 
 @pytest.mark.rules("G8")
 async def test_g08_verify_finds_edited_event_and_rewritten_head(
-    api: Served, told_dsns: dict[str, str], command: CommandOnLedger
+    api: Served, audit_dsns: dict[str, str], command: CommandOnLedger
 ) -> None:
     published = await _publish(command)
     note = (command.folder / published["file"]).read_text()
@@ -174,7 +174,7 @@ async def test_g08_verify_finds_edited_event_and_rewritten_head(
         unsigned = await client.post(f"{BINDING_URL}/verify", json={"checkpoints": [other.sign([UNKNOWN_KEY])]})
         body = {"checkpoints": [note], "keys": [UNKNOWN_KEY.public.to_text()]}
         by_others = await client.post(f"{BINDING_URL}/verify", json=body)
-        async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
+        async with connection_to(audit_dsns["admin"]) as admin, unguarded(admin):
             await admin.execute("update ledger.event set body = replace(body, 'ada', 'eve') where position = 2")
         edited = await client.post(f"{BINDING_URL}/verify", json={})
     assert {response.status_code for response in (false, edited)} == {200}
@@ -192,7 +192,7 @@ def _findings(response: httpx.Response) -> set[str]:
 
 @pytest.mark.rules("G8")
 async def test_g08_unusable_checkpoints_are_rejected(
-    api: Served, told_dsns: dict[str, str], command: CommandOnLedger
+    api: Served, audit_dsns: dict[str, str], command: CommandOnLedger
 ) -> None:
     published = await _publish(command)
     note = (command.folder / published["file"]).read_text()
@@ -212,7 +212,7 @@ async def test_g08_unusable_checkpoints_are_rejected(
         ):
             response = await client.post(f"{BINDING_URL}/verify", content=json.dumps(body), headers=JSON)
             assert _problem(response) == expected, body
-    async with served(told_dsns, tokens=api.tokens) as keyless, keyless.client(Role.AUDITOR) as client:
+    async with served(audit_dsns, tokens=api.tokens) as keyless, keyless.client(Role.AUDITOR) as client:
         without = await client.post(f"{BINDING_URL}/verify", json={"checkpoints": [note]})
         assert _problem(without) == (409, "NoTrustedKeyError")
         with_key = {"checkpoints": [note], "keys": [signing_key.public.to_text()]}
@@ -221,10 +221,10 @@ async def test_g08_unusable_checkpoints_are_rejected(
 
 @pytest.mark.rules("G8")
 async def test_g08_checkpoints_match_published_files(
-    api: Served, told_dsns: dict[str, str], command: CommandOnLedger
+    api: Served, audit_dsns: dict[str, str], command: CommandOnLedger
 ) -> None:
     first = await _publish(command)
-    await _append_seal(told_dsns)
+    await _append_seal(audit_dsns)
     second = await _publish(command)
     listed = json.loads(await command.run("checkpoint", "list", "--output", "json"))
     async with api.client(Role.AUDITOR) as client:
@@ -238,7 +238,7 @@ async def test_g08_checkpoints_match_published_files(
             assert note.content == file.read_bytes()
             assert note.headers["content-disposition"] == f'attachment; filename="{file.name}"'
             assert note.headers["content-type"].startswith("text/plain")
-        async with connection_to(told_dsns["admin"]) as admin, unguarded(admin):
+        async with connection_to(audit_dsns["admin"]) as admin, unguarded(admin):
             await admin.execute("update ledger.event set body = '{}' where position = $1", first["event"])
         forged = await _read_all_pages(client, f"{BINDING_URL}/checkpoints")
         assert [(item["event"], item["readable"]) for item in forged] == [
@@ -272,7 +272,7 @@ async def _read_all_pages(client: httpx.AsyncClient, path: str) -> list[dict[str
 
 @pytest.mark.rules("G8", "C40")
 async def test_g08_export_matches_cli_and_verifies_offline(
-    api: Served, told_dsns: dict[str, str], command: CommandOnLedger
+    api: Served, audit_dsns: dict[str, str], command: CommandOnLedger
 ) -> None:
     await _publish(command)
     async with api.client(Role.AUDITOR) as client:

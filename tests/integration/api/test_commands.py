@@ -1,4 +1,4 @@
-"""Orders over HTTP are the orders of the command line, and one that is sent again is one order."""
+"""Commit, resume and stop over HTTP."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from ledger.app.tokens import Role
 from ledger.events.commit import Policy
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
-from tests.integration.api.conftest import several_runs
+from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_plan
 from tests.support.web.api import BASE, Served, served
 
 pytestmark = pytest.mark.integration
 
-SECRET = "hunter2-hunter2"  # looked for in what an operator says
+SECRET = "hunter2-hunter2"
 RESUME = f"{BASE}/bindings/1/runs/run-2/resume"
 STOP = f"{BASE}/bindings/1/runs/run-3/stop"
 
 
 @pytest.fixture
-async def ordering(
+async def writable_api(
     postgres18_ledger_dsns: dict[str, str], recording: Recorder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Served]:
     monkeypatch.setenv("INFRAHUB_API_TOKEN", SECRET)
-    await several_runs(recording)
+    await record_sample_runs(recording)
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(
             postgres18_ledger_dsns, submitter=Submitter(Context(installation, ledger=ledger), remote=True)
-        ) as opened,
+        ) as server,
     ):
-        yield opened
+        yield server
 
 
 async def _post(api: Served, path: str, body: dict[str, Any], *, key: str | None = None, status: int = 202) -> Any:
@@ -52,49 +52,49 @@ async def _post(api: Served, path: str, body: dict[str, Any], *, key: str | None
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_resume_that_is_sent_again_is_one_order(ordering: Served, recording: Recorder) -> None:
-    first = await _post(ordering, RESUME, {"reason": "looked at it"}, key="a")
-    again = await _post(ordering, RESUME, {"reason": "looked at it"}, key="a")
+async def test_g07_repeated_resume_is_one_command(writable_api: Served, recording: Recorder) -> None:
+    first = await _post(writable_api, RESUME, {"reason": "looked at it"}, key="a")
+    again = await _post(writable_api, RESUME, {"reason": "looked at it"}, key="a")
     assert (first["first"], again["first"], again["command_id"]) == (True, False, first["command_id"])
-    without = await _post(ordering, RESUME, {"reason": "looked at it"})
+    without = await _post(writable_api, RESUME, {"reason": "looked at it"})
     assert (without["first"], without["command_id"]) == (False, first["command_id"])
-    orders = [order for order in await recording.ledger.list_open_commands(1) if order.kind == "resume"]
-    assert [(str(order.command_id), order.body["reason"]) for order in orders] == [
+    commands = [command for command in await recording.ledger.list_open_commands(1) if command.kind == "resume"]
+    assert [(str(command.command_id), command.body["reason"]) for command in commands] == [
         (first["command_id"], "looked at it")
     ]
-    assert orders[0].body["by"] == f"the operator (token {ordering.tokens[Role.OPERATOR][4:20]})"
+    assert commands[0].body["by"] == f"the operator (token {writable_api.tokens[Role.OPERATOR][4:20]})"
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_key_that_came_with_another_request_is_refused(ordering: Served) -> None:
-    await _post(ordering, RESUME, {"reason": "one"}, key="a")
-    other = await _post(ordering, RESUME, {"reason": "two"}, key="a", status=409)
+async def test_g07_reused_idempotency_key_is_rejected(writable_api: Served) -> None:
+    await _post(writable_api, RESUME, {"reason": "one"}, key="a")
+    other = await _post(writable_api, RESUME, {"reason": "two"}, key="a", status=409)
     assert other["code"] == "IdempotencyConflictError"
-    assert (await _post(ordering, STOP, {}, key="a", status=409))["code"] == "CommandConflictError"
+    assert (await _post(writable_api, STOP, {}, key="a", status=409))["code"] == "CommandConflictError"
     policy = {"reason": "one", "policy": {"on_unknown": "converge"}}
-    assert (await _post(ordering, RESUME, policy, key="a", status=409))["code"] == "CommandConflictError"
+    assert (await _post(writable_api, RESUME, policy, key="a", status=409))["code"] == "CommandConflictError"
 
 
 @pytest.mark.rules("G1")
-async def test_g01_a_resumption_keeps_the_policy_of_its_commit_where_it_names_no_other(
-    ordering: Served, recording: Recorder
-) -> None:
+async def test_g01_resume_inherits_commit_policy(writable_api: Served, recording: Recorder) -> None:
     plan = make_plan("run-careful", creates=1, deletes=0)
     await recording.commit(plan, policy=Policy(on_overlap="refuse", on_crash="stop", allow_stale=True))
     await recording.refused(plan)
     chosen = {"on_unknown": "converge", "allow_stale": False}
     path = f"{BASE}/bindings/1/runs/run-careful/resume"
-    await _post(ordering, path, {"policy": chosen}, key="a")
-    assert not (await _post(ordering, path, {"policy": chosen}, key="a"))["first"]
-    (order,) = [order for order in await recording.ledger.list_open_commands(1) if order.run_id == "run-careful"]
-    wanted = Policy(on_overlap="refuse", on_crash="stop", on_unknown="converge", allow_stale=False)
-    assert order.body["policy"] == wanted.model_dump()
+    await _post(writable_api, path, {"policy": chosen}, key="a")
+    assert not (await _post(writable_api, path, {"policy": chosen}, key="a"))["first"]
+    (command,) = [
+        command for command in await recording.ledger.list_open_commands(1) if command.run_id == "run-careful"
+    ]
+    expected = Policy(on_overlap="refuse", on_crash="stop", on_unknown="converge", allow_stale=False)
+    assert command.body["policy"] == expected.model_dump()
 
 
-async def test_where_a_reason_is_wanted_no_order_is_taken_without_one(
+async def test_required_reason_applies_to_all_commands(
     postgres18_ledger_dsns: dict[str, str], recording: Recorder, tmp_path: Path
 ) -> None:
-    await several_runs(recording)
+    await record_sample_runs(recording)
     before = await recording.ledger.list_open_commands(1)
     destination = DestinationSettings(url=BINDING.url, branch=BINDING.branch)
     strict = Settings(destination=(destination,), cache_dir=tmp_path / "runs", require_reason=True)
@@ -110,8 +110,8 @@ async def test_where_a_reason_is_wanted_no_order_is_taken_without_one(
         await _post(api, STOP, {"reason": "CHG-1"})
 
 
-async def test_a_stop_reaches_the_inbox(ordering: Served, recording: Recorder) -> None:
-    receipt = await _post(ordering, STOP, {"reason": "lunch"})
+async def test_stop_reaches_inbox(writable_api: Served, recording: Recorder) -> None:
+    receipt = await _post(writable_api, STOP, {"reason": "lunch"})
     stop = await recording.ledger.get_pending_stop(1, "run-3")
     assert stop is not None
     assert (str(stop.command_id), stop.body["reason"]) == (receipt["command_id"], "lunch")
@@ -136,36 +136,36 @@ async def test_a_stop_reaches_the_inbox(ordering: Served, recording: Recorder) -
         (f"{BASE}/commits", {"run": "a/b"}, 422, "InvalidRequestError"),
     ],
 )
-async def test_what_the_command_refuses_is_refused_by_the_same_name(
-    ordering: Served, recording: Recorder, path: str, body: dict[str, Any], status: int, code: str
+async def test_invalid_command_returns_error_code(
+    writable_api: Served, recording: Recorder, path: str, body: dict[str, Any], status: int, code: str
 ) -> None:
     before = await recording.ledger.list_open_commands(1)
-    problem = await _post(ordering, path, body, status=status)
+    problem = await _post(writable_api, path, body, status=status)
     assert problem["code"] == code
     assert SECRET not in str(problem)
     assert await recording.ledger.list_open_commands(1) == before
 
 
 @pytest.mark.rules("G12")
-async def test_g12_a_token_of_the_api_is_kept_out_of_the_record(ordering: Served, recording: Recorder) -> None:
-    token = ordering.tokens[Role.READER]
-    problem = await _post(ordering, RESUME, {"reason": f"use {token}"}, status=422)
+async def test_g12_api_token_in_reason_is_rejected(writable_api: Served, recording: Recorder) -> None:
+    token = writable_api.tokens[Role.READER]
+    problem = await _post(writable_api, RESUME, {"reason": f"use {token}"}, status=422)
     assert problem["code"] == "SecretInWordsError"
     assert token not in str(problem)
 
 
-async def test_a_destination_that_is_not_declared_takes_no_orders(
+async def test_undeclared_destination_rejects_commands(
     postgres18_ledger_dsns: dict[str, str], recording: Recorder
 ) -> None:
-    await several_runs(recording)
+    await record_sample_runs(recording)
     async with (
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
-        served(postgres18_ledger_dsns, submitter=Submitter(Context(Settings(), ledger=ledger), remote=True)) as opened,
+        served(postgres18_ledger_dsns, submitter=Submitter(Context(Settings(), ledger=ledger), remote=True)) as server,
     ):
-        assert (await _post(opened, RESUME, {}, status=409))["code"] == "ConfigurationError"
+        assert (await _post(server, RESUME, {}, status=409))["code"] == "ConfigurationError"
 
 
-async def test_a_server_that_only_reads_takes_no_orders(api: Served) -> None:
+async def test_read_only_server_rejects_commands(api: Served) -> None:
     for path in (RESUME, STOP, f"{BASE}/commits"):
         body = {"run": "a/b", "expected_checksum": "a" * 64} if path.endswith("commits") else {}
         assert (await _post(api, path, body, status=403))["code"] == "ReadOnlyServerError"

@@ -1,4 +1,4 @@
-"""Single objects over HTTP: found by kind and identity, their history page by page, and who is behind each value."""
+"""Object search, history and blame over HTTP."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ RED = f"/bindings/1/objects/{object_key(TAG, {'name': 'red'}).hex()}"
 
 
 @pytest.fixture
-def told_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
+def audit_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
     yield from create_audit_database(postgres18_server)
 
 
 @pytest.fixture
-async def told(told_dsns: dict[str, str]) -> AsyncIterator[Served]:
-    async with served(told_dsns) as opened:
-        yield opened
+async def api(audit_dsns: dict[str, str]) -> AsyncIterator[Served]:
+    async with served(audit_dsns) as server:
+        yield server
 
 
 @asynccontextmanager
-async def _told_on(dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    """Goes on with the story: who told it so far holds the lease no more."""
+async def _continue_recording(dsns: dict[str, str]) -> AsyncIterator[Recorder]:
+    """Take over the scenario's lease in order to record more events."""
     async with connection_to(dsns["admin"]) as admin:
         await expire_lease(admin, 1)
     async with recorder(dsns) as recording:
@@ -51,15 +51,15 @@ async def _get(client: httpx.AsyncClient, path: str, **query: Any) -> Any:
     return response.json()
 
 
-async def _whole(dsns: dict[str, str], name: str) -> ObjectHistory:
+async def _load_history(dsns: dict[str, str], name: str) -> ObjectHistory:
     async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        found = await load_history(ledger, (await ledger.list_bindings())[0], TAG, {"name": name})
-    assert found is not None
-    return found
+        actual = await load_history(ledger, (await ledger.list_bindings())[0], TAG, {"name": name})
+    assert actual is not None
+    return actual
 
 
-async def test_an_object_is_found_by_kind_and_identity(told: Served) -> None:
-    async with told.client(Role.READER) as client:
+async def test_object_is_found_by_kind_and_identity(api: Served) -> None:
+    async with api.client(Role.READER) as client:
         [red] = await _get(client, "/objects", kind=TAG, identity='{"name": "red"}')
         assert (red["binding_id"], red["kind"], red["identity"]) == (1, TAG, {"name": "red"})
         assert (red["outcome"], red["run_id"]) == ("unknown", "run-doubt")
@@ -74,28 +74,28 @@ async def test_an_object_is_found_by_kind_and_identity(told: Served) -> None:
     "identity", ["", "red", "[]", "{}", '"red"', "{", "[" * 5000, '{"name": NaN}', '{"a":"\\u0000"}']
 )
 @pytest.mark.rules("G11")
-async def test_g11_an_identity_that_is_none_is_refused_by_name(told: Served, identity: str) -> None:
-    async with told.client() as client:
+async def test_g11_invalid_identity_is_rejected(api: Served, identity: str) -> None:
+    async with api.client() as client:
         response = await client.get(f"{BASE}/objects", params={"kind": TAG, "identity": identity})
         assert response.status_code == 400
         assert response.json()["code"] in ("InvalidIdentityError", "UnserializablePayloadValueError")
 
 
 @pytest.mark.rules("G3", "H16")
-async def test_history_page_by_page_is_the_whole_history(told: Served, told_dsns: dict[str, str]) -> None:
-    wanted = (await _whole(told_dsns, "red")).to_dict()["assertions"][::-1]
-    async with told.client(Role.AUDITOR) as client:
+async def test_history_pages_add_up_to_full_history(api: Served, audit_dsns: dict[str, str]) -> None:
+    expected = (await _load_history(audit_dsns, "red")).to_dict()["assertions"][::-1]
+    async with api.client(Role.AUDITOR) as client:
         for limit in (1, 3, 4, 50):
             items: list[dict[str, Any]] = []
             cursor: dict[str, str] = {}
-            for _ in range(len(wanted) + 1):
+            for _ in range(len(expected) + 1):
                 page = await _get(client, f"{RED}/history", limit=limit, **cursor)
                 assert (page["kind"], page["identity"]) == (TAG, {"name": "red"})
                 items += page["items"]
                 cursor = {"cursor": page["next"]}
                 if page["next"] is None:
                     break
-            assert items == wanted, limit
+            assert items == expected, limit
         other = RED.replace("/bindings/1", "/bindings/2")
         assert (await client.get(f"{BASE}{other}/history")).status_code == 404
         unknown = f"/bindings/1/objects/{'0' * 64}"
@@ -105,33 +105,31 @@ async def test_history_page_by_page_is_the_whole_history(told: Served, told_dsns
 
 
 @pytest.mark.rules("G5", "G6")
-async def test_blame_over_http_is_that_of_the_command(told: Served, told_dsns: dict[str, str]) -> None:
-    whole = (await _whole(told_dsns, "red")).blame()
-    async with told.client(Role.AUDITOR) as client:
+async def test_blame_matches_cli(api: Served, audit_dsns: dict[str, str]) -> None:
+    full = (await _load_history(audit_dsns, "red")).blame()
+    async with api.client(Role.AUDITOR) as client:
         blame = await _get(client, f"{RED}/blame")
     assert [attribute["name"] for attribute in blame["attributes"]] == [
-        attribute["name"] for attribute in whole["attributes"]
+        attribute["name"] for attribute in full["attributes"]
     ]
-    for found, wanted in zip(blame["attributes"], whole["attributes"], strict=True):
+    for actual, expected in zip(blame["attributes"], full["attributes"], strict=True):
         for name in ("earlier", "in_doubt"):
-            assert found.pop(f"{name}_total") == len(wanted[name])
-            told_ones, all_of_them = found.pop(name), wanted.pop(name)[::-1]
-            assert [entry["position"] for entry in told_ones] == [entry["position"] for entry in all_of_them]
-            for entry, all_of_it in zip(told_ones, all_of_them, strict=True):
-                assert entry.items() <= all_of_it.items()
-                assert name == "earlier" or entry == all_of_it
-        assert found == wanted
+            assert actual.pop(f"{name}_total") == len(expected[name])
+            entries, expected_entries = actual.pop(name), expected.pop(name)[::-1]
+            assert [entry["position"] for entry in entries] == [entry["position"] for entry in expected_entries]
+            for entry, expected_entry in zip(entries, expected_entries, strict=True):
+                assert entry.items() <= expected_entry.items()
+                assert name == "earlier" or entry == expected_entry
+        assert actual == expected
 
 
-async def test_blame_names_only_so_many_earlier_values_and_says_how_many_there_are(
-    told: Served, told_dsns: dict[str, str]
-) -> None:
-    async with _told_on(told_dsns) as recording:
+async def test_blame_truncates_earlier_values_and_reports_total(api: Served, audit_dsns: dict[str, str]) -> None:
+    async with _continue_recording(audit_dsns) as recording:
         for number in range(30):
-            await _repainted(recording, number)
-    async with told.client(Role.AUDITOR) as client:
+            await _record_update(recording, number)
+    async with api.client(Role.AUDITOR) as client:
         blame = await _get(client, f"{RED}/blame")
-        [description] = [found for found in blame["attributes"] if found["name"] == "description"]
+        [description] = [actual for actual in blame["attributes"] if actual["name"] == "description"]
         assert (description["value"], description["before"]) == ("coat 29", "coat 28")
         assert [entry["value"] for entry in description["earlier"]] == [f"coat {n}" for n in range(28, 8, -1)]
         assert (description["earlier_total"], description["in_doubt"]) == (31, [])
@@ -139,7 +137,7 @@ async def test_blame_names_only_so_many_earlier_values_and_says_how_many_there_a
         assert len(history["items"]) == 34
 
 
-async def _repainted(recording: Recorder, number: int) -> None:
+async def _record_update(recording: Recorder, number: int) -> None:
     before = f"coat {number - 1}" if number else "warm"
     plan = make_covered_plan(
         f"run-paint-{number}",
@@ -153,17 +151,17 @@ async def _repainted(recording: Recorder, number: int) -> None:
     await recording.ended(plan, "run.applied")
 
 
-async def test_what_nobody_knows_is_left_out_and_null_is_a_value(told: Served, told_dsns: dict[str, str]) -> None:
-    """A create saw nothing; an update whose plan saw null says so."""
+async def test_unknown_value_is_omitted_but_null_is_kept(api: Served, audit_dsns: dict[str, str]) -> None:
+    """A create has no previous value, whereas an update may have observed null."""
     plan = make_covered_plan(
         "run-null", "netbox", [changed_tag("blue", description=None)], {"blue": {"description": None}}
     )
-    async with _told_on(told_dsns) as recording:
+    async with _continue_recording(audit_dsns) as recording:
         await commit(recording, plan, actor="ada", reason="")
         await recording.started(plan)
         await recording.outcome(plan, 0, "applied")
     blue = f"/bindings/1/objects/{object_key(TAG, {'name': 'blue'}).hex()}"
-    async with told.client(Role.AUDITOR) as client:
+    async with api.client(Role.AUDITOR) as client:
         newest, *_, oldest = (await _get(client, f"{blue}/history"))["items"]
         assert newest["fields"]["description"] == {"value": None, "before": None}
         assert "before" not in oldest["fields"]["description"]

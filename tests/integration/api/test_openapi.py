@@ -1,4 +1,4 @@
-"""Requests made up from the OpenAPI document: none is a defect, and no answer is another than the document says."""
+"""Generates requests from the OpenAPI document and validates the responses against it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.plan.format.canonical import object_key
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
-from tests.integration.api.conftest import several_runs
+from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
 from tests.support.servers.postgres import run_apart
 from tests.support.web.api import BASE, listening, served
@@ -41,25 +41,24 @@ pytestmark = pytest.mark.integration
 
 STREAMS = {f"GET {BASE}/bindings/{{binding_id}}/events/stream",
            f"GET {BASE}/bindings/{{binding_id}}/runs/{{run_id}}/events/stream"}  # fmt: skip
-"""They do not come to an end; test_streams.py has them."""
+"""These never end, and are covered by test_streams.py."""
 
-TAKEN = ["2xx", "3xx", "400", "401", "403", "404", "409"]
-"""What may be answered to a request that is as documented. 400: no schema can tell a cursor that was handed out from
-one that was made up."""
+ACCEPTED_STATUSES = ["2xx", "3xx", "400", "401", "403", "404", "409"]
+"""Valid responses to a well-formed request. They include 400, because the schema cannot describe valid cursors."""
 
-CHECKS_OF_WRONG_REQUESTS = [
+NEGATIVE_CHECKS = [
     not_a_server_error,
     status_code_conformance,
     content_type_conformance,
     response_schema_conformance,
 ]
-"""Of a request that is not as documented. Not whether it is refused: a list that ignores what cannot matter may."""
+"""Checks for malformed requests. They need not be rejected if the malformed part is irrelevant."""
 
 
-async def _recorded(dsns: dict[str, str]) -> dict[str, Any]:
-    """Record something for every route, and say where it is: a value for each parameter of a path, and queries."""
+async def _record_examples(dsns: dict[str, str]) -> dict[str, Any]:
+    """Record data for every route, and return the path and query parameters that refer to it."""
     async with recorder(dsns) as recording:
-        await several_runs(recording)
+        await record_sample_runs(recording)
         key = SigningKey("tests", Ed25519PrivateKey.from_private_bytes(bytes(range(32))))
         [row] = await recording.ledger.list_bindings()
         published = await publish_checkpoint(recording.ledger, row, [key])
@@ -80,10 +79,11 @@ async def _recorded(dsns: dict[str, str]) -> dict[str, Any]:
 
 
 @pytest.fixture
-def served_apart(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
-    """Address and token of an API that runs on a loop of its own, because the requests come from this thread; and what
-    is recorded there."""
-    there = run_apart(_recorded(postgres18_ledger_dsns))
+def threaded_server(
+    postgres18_ledger_dsns: dict[str, str], tmp_path: Path
+) -> Iterator[tuple[str, str, dict[str, Any]]]:
+    """Yield the URL, token and parameters of a server in another thread, because Schemathesis blocks this one."""
+    target = run_apart(_record_examples(postgres18_ledger_dsns))
     ready: Future[tuple[str, str, asyncio.AbstractEventLoop, asyncio.Event]] = Future()
 
     async def serve() -> None:
@@ -91,49 +91,54 @@ def served_apart(postgres18_ledger_dsns: dict[str, str], tmp_path: Path) -> Iter
         installation = Settings(destination=(destination,), cache_dir=tmp_path / "runs")
         stop = asyncio.Event()
         async with await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger:
-            orders = Submitter(Context(installation, ledger=ledger), remote=True)
-            async with served(postgres18_ledger_dsns, submitter=orders) as opened, listening(opened) as url:
-                ready.set_result((url, opened.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))
+            commands = Submitter(Context(installation, ledger=ledger), remote=True)
+            async with served(postgres18_ledger_dsns, submitter=commands) as server, listening(server) as url:
+                ready.set_result((url, server.tokens[Role.OPERATOR], asyncio.get_running_loop(), stop))
                 await stop.wait()
 
     thread = threading.Thread(target=asyncio.run, args=(serve(),))
     thread.start()
     url, token, loop, stop = ready.result(timeout=60)
-    yield url, token, there
+    yield url, token, target
     loop.call_soon_threadsafe(stop.set)
     thread.join()
 
 
-@pytest.mark.timeout(300)  # a dozen requests of each address, some of which export the whole ledger
-def test_requests_made_from_the_document_are_answered_as_it_says(
-    served_apart: tuple[str, str, dict[str, Any]],
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_responses_conform_to_openapi_document(
+    threaded_server: tuple[str, str, dict[str, Any]],
 ) -> None:
-    url, token, there = served_apart
+    url, token, target = threaded_server
     headers = {"Authorization": f"Bearer {token}"}
-    config = SchemathesisConfig.from_dict({"checks": {"positive_data_acceptance": {"expected-statuses": TAKEN}}})
+    config = SchemathesisConfig.from_dict(
+        {"checks": {"positive_data_acceptance": {"expected-statuses": ACCEPTED_STATUSES}}}
+    )
     schema = schemathesis.openapi.from_url(f"{url}{BASE}/openapi.json", headers=headers, config=config)
-    asked: dict[str, set[int]] = {}
-    for found in schema.get_all_operations():
-        operation: Any = found.ok()  # type: ignore[union-attr] # an error ends the test with its own words
+    calls: dict[str, set[int]] = {}
+    for actual in schema.get_all_operations():
+        operation: Any = actual.ok()  # type: ignore[union-attr] # an invalid operation fails the test
         name = f"{operation.method.upper()} {operation.path}"
         if name in STREAMS:
             continue
-        named = {part: there[part] for part in re.findall(r"{(\w+)}", operation.path)}
-        asked[name] = {
-            *_asked(operation.as_strategy(), headers, checks=None),
-            *_asked(operation.as_strategy(path_parameters=named, query=there["of"].get(name)), headers, checks=None),
+        parameters = {part: target[part] for part in re.findall(r"{(\w+)}", operation.path)}
+        calls[name] = {
+            *_send_examples(operation.as_strategy(), headers, checks=None),
+            *_send_examples(
+                operation.as_strategy(path_parameters=parameters, query=target["of"].get(name)), headers, checks=None
+            ),
         }
-        if operation.definition.raw.keys() & {"parameters", "requestBody"}:  # where nothing is given, nothing is wrong
-            wrong = operation.as_strategy(GenerationMode.NEGATIVE)
-            asked[name] |= _asked(wrong, headers, checks=CHECKS_OF_WRONG_REQUESTS)
-    assert len(asked) == len(list(schema.get_all_operations())) - len(STREAMS)
-    never_answered = {name for name, statuses in asked.items() if name.startswith("GET") and 200 not in statuses}
-    assert never_answered == set(), "no answer of these was compared with the document"
-    assert {401, 404, 422} <= set().union(*asked.values())
+        if operation.definition.raw.keys() & {"parameters", "requestBody"}:  # Only input can be malformed.
+            problems = operation.as_strategy(GenerationMode.NEGATIVE)
+            calls[name] |= _send_examples(problems, headers, checks=NEGATIVE_CHECKS)
+    assert len(calls) == len(list(schema.get_all_operations())) - len(STREAMS)
+    never_answered = {name for name, statuses in calls.items() if name.startswith("GET") and 200 not in statuses}
+    assert never_answered == set(), "these endpoints never returned 200"
+    assert {401, 404, 422} <= set().union(*calls.values())
 
 
-def _asked(requests: Any, headers: dict[str, str], *, checks: list[Any] | None) -> set[int]:
-    """Send a few of these requests; the statuses of the answers, which are all as the document says."""
+def _send_examples(requests: Any, headers: dict[str, str], *, checks: list[Any] | None) -> set[int]:
+    """Send a few generated requests, validate the responses and return their statuses."""
     statuses = set()
 
     @settings(

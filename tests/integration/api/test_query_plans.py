@@ -1,4 +1,4 @@
-"""The pages of the API cost the same at any depth: each query begins in an index, reads in its order, and stops."""
+"""Every list query uses an index, so that all pages cost the same."""
 
 from __future__ import annotations
 
@@ -59,9 +59,9 @@ analyze ledger.inbox, ledger.intake_refusal;
 """
 
 
-@pytest.mark.parametrize("filled", [False, True], ids=["young", "filled"])
-async def test_every_page_is_read_from_its_index_in_its_order(ledger_dsns: dict[str, str], filled: bool) -> None:
-    """Also while the tables are young: a plan that is made then is kept, and every index looks alike (ADR 0009)."""
+@pytest.mark.parametrize("filled", [False, True], ids=["empty", "filled"])
+async def test_list_queries_read_in_index_order(ledger_dsns: dict[str, str], filled: bool) -> None:
+    """Empty tables matter too, because PostgreSQL caches the plan that it makes for them (ADR 0009)."""
     async with connection_to(ledger_dsns["admin"]) as admin:
         await admin.execute(FILL if filled else "select 1")
         await admin.execute("set enable_seqscan = off; set plan_cache_mode = force_generic_plan")
@@ -71,7 +71,7 @@ async def test_every_page_is_read_from_its_index_in_its_order(ledger_dsns: dict[
                 assert re.search(rf"(using|on) {index}( |$)", plan, re.MULTILINE), (name, plan)
             for table in ("event", "inbox", "plan_operation", "projection_document", "intake_refusal"):
                 assert f"Seq Scan on {table}" not in plan, (name, plan)
-            # A few rows cost nothing to sort, and that is what a young table is thought to have.
+            # The planner may reasonably sort an empty table.
             assert not (filled and re.search(r"Limit\n +-> +(Incremental )?Sort", plan)), (name, plan)
 
 
@@ -87,16 +87,16 @@ analyze ledger.event, ledger.binding;
 """
 
 
-def _of_events() -> list[str]:
-    """Every named query that reads the log, so that one that is added is looked at too."""
+def _list_event_queries() -> list[str]:
+    """Return the names of all queries that read the event table."""
     files = sorted((get_sql_dir() / "queries").glob("*.sql"))
     blocks = [block for file in files for block in file.read_text(encoding="utf-8").split("-- name: ")[1:]]
     return [block.split("\n", 1)[0] for block in blocks if re.search(r"\bledger\.event\b", block)]
 
 
-async def test_no_query_goes_through_the_whole_log(ledger_dsns: dict[str, str]) -> None:
-    """With the planner free to choose, on a log that is long enough to make a scan of it dear."""
-    names = _of_events()
+async def test_no_query_scans_the_log(ledger_dsns: dict[str, str]) -> None:
+    """Sequential scans are enabled here, on a log that is long enough to make them expensive."""
+    names = _list_event_queries()
     assert {"events", "hashed_events", "object_history", "recent_outcomes", "run_end"} <= set(names)
     async with connection_to(ledger_dsns["admin"]) as admin:
         await admin.execute(EVENTS)

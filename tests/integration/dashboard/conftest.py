@@ -1,4 +1,4 @@
-"""The pages over the shown ledger, spoken to without a socket."""
+"""Fixtures that serve the dashboard scenario in-process."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from tests.support.web.api import Served, make_tokens, served
 
 
 @pytest.fixture(scope="package")
-def shown_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
-    """A ledger that no test of this package changes, but for its tokens."""
+def dashboard_dsns(postgres18_server: PostgresServer) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of a shared ledger. Tests may change only its tokens."""
     yield from create_dashboard_database(postgres18_server)
 
 
 @pytest.fixture(scope="package")
-def shown_tokens(shown_dsns: dict[str, str]) -> Mapping[Role, str]:
-    """A token for each role."""
-    return asyncio.run(make_tokens(shown_dsns))
+def dashboard_tokens(dashboard_dsns: dict[str, str]) -> Mapping[Role, str]:
+    """Create a token for each role."""
+    return asyncio.run(make_tokens(dashboard_dsns))
 
 
 @pytest.fixture
-async def site(shown_dsns: dict[str, str], shown_tokens: Mapping[Role, str]) -> AsyncIterator[Served]:
-    async with served(shown_dsns, tokens=shown_tokens) as opened:
-        yield opened
+async def site(dashboard_dsns: dict[str, str], dashboard_tokens: Mapping[Role, str]) -> AsyncIterator[Served]:
+    async with served(dashboard_dsns, tokens=dashboard_tokens) as server:
+        yield server

@@ -1,4 +1,4 @@
-"""Orders from a page are the orders of the command line; a form that is refused says why and keeps what was entered."""
+"""The commit, resume and stop forms."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ledger.events.commit import PlanCommit, Policy
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import ApiLedger
-from tests.integration.api.conftest import several_runs
+from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, make_commit, make_plan, recorder
 from tests.support.web.api import Served, served
 from tests.support.web.visitors import Visitor, hidden_fields, visitor
@@ -26,15 +26,14 @@ from tests.support.web.visitors import Visitor, hidden_fields, visitor
 pytestmark = pytest.mark.integration
 
 RESUME, STOP = "/bindings/1/runs/run-2/resume", "/bindings/1/runs/run-3/stop"
-_SAID = {"resume": "resume", "stop": "stop"}
-SECRET = "hunter2-hunter2"  # looked for in what an operator says
+SECRET = "hunter2-hunter2"
 
 
 @pytest.fixture
 async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Recorder]:
-    """``run-1`` was applied, ``run-2`` was interrupted, ``run-3`` waits."""
+    """Record an applied, an interrupted and a queued run."""
     async with recorder(postgres18_ledger_dsns) as recorded:
-        await several_runs(recorded)
+        await record_sample_runs(recorded)
         yield recorded
 
 
@@ -49,19 +48,19 @@ async def site(
         await ApiLedger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as ledger,
         served(
             postgres18_ledger_dsns, submitter=Submitter(Context(installation, ledger=ledger), remote=True)
-        ) as opened,
+        ) as server,
     ):
-        yield opened
+        yield server
 
 
 @pytest.fixture
 async def operator(site: Served) -> AsyncIterator[Visitor]:
-    async with visitor(site, Role.OPERATOR) as somebody:
-        yield somebody
+    async with visitor(site, Role.OPERATOR) as user:
+        yield user
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_plan_is_committed_from_a_page_once_however_often_its_form_is_sent(
+async def test_g07_resubmitted_commit_form_commits_once(
     operator: Visitor, recording: Recorder, site: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plan = make_plan("run-4", creates=2)
@@ -81,27 +80,27 @@ async def test_g07_a_plan_is_committed_from_a_page_once_however_often_its_form_i
     }
     form = await operator.form("/commit") | entered | {"on_unknown": "converge", "allow_stale": "yes"}
     for _ in range(2):
-        answer = await operator.send("/commit", form)
-        assert (answer.status_code, answer.headers.get("location")) == (
+        response = await operator.send("/commit", form)
+        assert (response.status_code, response.headers.get("location")) == (
             303,
-            "/bindings/1/runs/run-4?ordered=commit",
-        ), answer.text
+            "/bindings/1/runs/run-4?submitted=commit",
+        ), response.text
     assert set(seen) == {("netbox/run-4", checksum)}
-    page = await operator.get(answer.headers["location"])
+    page = await operator.get(response.headers["location"])
     assert "The plan is committed" in page.text
-    [order] = [order for order in await recording.ledger.list_open_commands(1) if order.run_id == "run-4"]
-    assert (order.body["reason"], order.body["plan_checksum"]) == ("CHG-1", checksum)
-    policy = order.body["policy"]
+    [command] = [command for command in await recording.ledger.list_open_commands(1) if command.run_id == "run-4"]
+    assert (command.body["reason"], command.body["plan_checksum"]) == ("CHG-1", checksum)
+    policy = command.body["policy"]
     assert (policy["on_unknown"], policy["allow_stale"], policy["allow_destination_change"]) == (
         "converge",
         True,
         False,
     )
-    assert order.body["actor"] == f"the operator (token {site.tokens[Role.OPERATOR][4:20]})"
+    assert command.body["actor"] == f"the operator (token {site.tokens[Role.OPERATOR][4:20]})"
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_form_that_is_refused_says_why_and_keeps_what_was_entered(
+async def test_g11_rejected_form_shows_error_and_keeps_values(
     operator: Visitor, recording: Recorder, tmp_path: Path
 ) -> None:
     checksum = "a" * 64
@@ -112,62 +111,60 @@ async def test_g11_a_form_that_is_refused_says_why_and_keeps_what_was_entered(
         ("../run-5", checksum): 422,
         ("", ""): 422,
     }
-    for (run, wanted), status in cases.items():
-        form = await operator.form("/commit") | {"run": run, "expected_checksum": wanted, "reason": "<i>because"}
-        answer = await operator.send("/commit", form)
-        assert answer.status_code == status, (run, answer.text)
-        assert all(word in answer.text for word in ("Checked", "Expected", "Found", "Next"))
-        assert f'name="run" value="{html.escape(run)}"' in answer.text
-        assert "&lt;i&gt;because</textarea>" in answer.text
-        assert str(tmp_path) not in answer.text
-        assert "nothing was ordered" in answer.text
+    for (run, expected), status in cases.items():
+        form = await operator.form("/commit") | {"run": run, "expected_checksum": expected, "reason": "<i>because"}
+        response = await operator.send("/commit", form)
+        assert response.status_code == status, (run, response.text)
+        assert all(word in response.text for word in ("Checked", "Expected", "Found", "Next"))
+        assert f'name="run" value="{html.escape(run)}"' in response.text
+        assert "&lt;i&gt;because</textarea>" in response.text
+        assert str(tmp_path) not in response.text
+        assert "The command was not submitted" in response.text
     assert await recording.ledger.list_open_commands(1) == before
 
 
 @pytest.mark.rules("G11")
-async def test_g11_what_is_wrong_with_a_commit_is_said_in_the_words_of_its_form(operator: Visitor) -> None:
+async def test_g11_form_errors_use_field_labels(operator: Visitor) -> None:
     cases = {
-        ("netbox/run-5", "a" * 63): ["Checksum of the plan: 63 characters instead of 64 hexadecimal digits"],
-        ("netbox/run-5", "a" * 62 + "xy"): ["64 characters", "2 of them no hexadecimal digits"],
-        ("../run-5", "a" * 64): ["Run: no name of the form SOURCE/RUN or RUN"],
-        ("", ""): ["Run: nothing", "Checksum of the plan: nothing"],
+        ("netbox/run-5", "a" * 63): ["Plan checksum: 63 characters instead of 64 hexadecimal digits"],
+        ("netbox/run-5", "a" * 62 + "xy"): ["64 characters", "2 of them not hexadecimal"],
+        ("../run-5", "a" * 64): ["Run: must be SOURCE/RUN or RUN"],
+        ("", ""): ["Run: required", "Plan checksum: required"],
         ("netbox/run-5", "a" * 64): ["the saved plan netbox/run-5 in the folder of runs of this server", "cache_dir"],
     }
-    for (run, wanted), told in cases.items():
+    for (run, wanted), expected in cases.items():
         form = await operator.form("/commit") | {"run": run, "expected_checksum": wanted}
-        answer = html.unescape((await operator.send("/commit", form)).text)
-        assert all(words in answer for words in told), (run, wanted)
-        assert "should match pattern" not in answer
+        response = html.unescape((await operator.send("/commit", form)).text)
+        assert all(text in response for text in expected), (run, wanted)
+        assert "should match pattern" not in response
     assert "apply-ledger show RUN" in (await operator.get("/commit")).text
 
 
 @pytest.mark.rules("G7")
-async def test_g07_resume_and_stop_from_a_page_are_one_order_each(operator: Visitor, recording: Recorder) -> None:
+async def test_g07_resubmitted_resume_or_stop_is_one_command(operator: Visitor, recording: Recorder) -> None:
     for page, kind, run_id in ((RESUME, "resume", "run-2"), (STOP, "stop", "run-3")):
         form = await operator.form(page) | {"reason": "looked at it"}
         for _ in range(2):
-            answer = await operator.send(page, form)
-            assert (answer.status_code, answer.headers["location"]) == (
+            response = await operator.send(page, form)
+            assert (response.status_code, response.headers["location"]) == (
                 303,
-                f"/bindings/1/runs/{run_id}?ordered={kind}",
+                f"/bindings/1/runs/{run_id}?submitted={kind}",
             )
-        orders = [order for order in await recording.ledger.list_open_commands(1) if order.kind == kind]
-        assert [(order.run_id, order.body["reason"]) for order in orders] == [(run_id, "looked at it")]
-        assert f"The order to {_SAID[kind]} is given" in (await operator.get(answer.headers["location"])).text
+        commands = [command for command in await recording.ledger.list_open_commands(1) if command.kind == kind]
+        assert [(command.run_id, command.body["reason"]) for command in commands] == [(run_id, "looked at it")]
+        assert f"The {kind} command is queued" in (await operator.get(response.headers["location"])).text
         other = {"resume": "stop", "stop": "resume"}[kind]
-        lying = await operator.get(f"/bindings/1/runs/{run_id}?ordered={other}")
-        assert f"The order to {_SAID[other]} is given" not in lying.text
-        # Also once it was carried out: a form that a browser sends again is no other order.
-        await recording.writer.close_command(recording.lease, orders[0].inbox_id, "done")
+        misleading = await operator.get(f"/bindings/1/runs/{run_id}?submitted={other}")
+        assert f"The {other} command is queued" not in misleading.text
+        # Resubmitting has no effect even after the command is closed.
+        await recording.writer.close_command(recording.lease, commands[0].inbox_id, "done")
         assert (await operator.send(page, form)).status_code == 303
-        assert [order for order in await recording.ledger.list_open_commands(1) if order.kind == kind] == []
-        assert "is given" not in (await operator.get(answer.headers["location"])).text
+        assert [command for command in await recording.ledger.list_open_commands(1) if command.kind == kind] == []
+        assert "is queued" not in (await operator.get(response.headers["location"])).text
 
 
 @pytest.mark.rules("G1")
-async def test_g01_the_form_to_resume_begins_with_the_policy_of_the_commit(
-    operator: Visitor, recording: Recorder
-) -> None:
+async def test_g01_resume_form_defaults_to_commit_policy(operator: Visitor, recording: Recorder) -> None:
     plan = make_plan("run-careful", creates=1, deletes=0)
     await recording.commit(plan, policy=Policy(on_overlap="refuse", allow_stale=True))
     await recording.refused(plan)
@@ -176,66 +173,66 @@ async def test_g01_the_form_to_resume_begins_with_the_policy_of_the_commit(
     assert dict(chosen) == {"on_unknown": "stop", "on_crash": "resume", "on_overlap": "refuse", "allow_stale": "yes"}
 
 
-def _away() -> LedgerUnavailableError:
+def _make_outage_error() -> LedgerUnavailableError:
     return LedgerUnavailableError(
         checked="the database", expected="an answer", found="none", next_action="look at the database"
     )
 
 
-def _answer_lost(order: Callable[..., Any]) -> Callable[..., Any]:
-    """An order that is recorded, and whose receipt never arrives."""
+def _lose_response(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a submit method so that it stores the command and then fails."""
 
-    async def lost(*arguments: Any, **named: Any) -> NoReturn:
-        await order(*arguments, **named)
-        raise _away()
+    async def lost(*arguments: Any, **parameters: Any) -> NoReturn:
+        await command(*arguments, **parameters)
+        raise _make_outage_error()
 
     return lost
 
 
-async def _nothing_is_read(*_: Any, **__: Any) -> NoReturn:
-    raise _away()
+async def _raise_outage(*_: Any, **__: Any) -> NoReturn:
+    raise _make_outage_error()
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_form_whose_answer_was_lost_is_the_same_order_when_it_is_sent_again(
+async def test_g07_retry_after_lost_response_is_same_command(
     operator: Visitor, recording: Recorder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for page, kind in ((RESUME, "resume"), (STOP, "stop")):
         form = await operator.form(page)
-        with monkeypatch.context() as trouble:
-            trouble.setattr(Submitter, kind, _answer_lost(getattr(Submitter, kind)))
-            trouble.setattr(LedgerReader, "run", _nothing_is_read)
-            answer = await operator.send(page, form | {"reason": "looked at it"})
-        assert (answer.status_code, "LedgerUnavailableError" in answer.text) == (503, True)
-        assert "It is not known whether this was ordered" in answer.text
-        assert "nothing was ordered" not in answer.text
-        assert "looked at it</textarea>" in answer.text
-        assert hidden_fields(answer.text) == form
-        again = await operator.send(page, hidden_fields(answer.text) | {"reason": "looked at it"})
+        with monkeypatch.context() as failure:
+            failure.setattr(Submitter, kind, _lose_response(getattr(Submitter, kind)))
+            failure.setattr(LedgerReader, "get_run_detail", _raise_outage)
+            response = await operator.send(page, form | {"reason": "looked at it"})
+        assert (response.status_code, "LedgerUnavailableError" in response.text) == (503, True)
+        assert "The command may have been stored" in response.text
+        assert "The command was not submitted" not in response.text
+        assert "looked at it</textarea>" in response.text
+        assert hidden_fields(response.text) == form
+        again = await operator.send(page, hidden_fields(response.text) | {"reason": "looked at it"})
         assert again.status_code == 303, again.text
-        assert len([order for order in await recording.ledger.list_open_commands(1) if order.kind == kind]) == 1
-        # With other words it would be another order, and has to be seen as one.
+        assert len([command for command in await recording.ledger.list_open_commands(1) if command.kind == kind]) == 1
+        # A different reason makes it a different command.
         other = await operator.send(page, form | {"reason": "looked again"})
-        assert (other.status_code, "that order is still valid" in other.text) == (409, True)
-        assert "nothing was ordered" not in other.text
+        assert (other.status_code, "that command remains valid" in other.text) == (409, True)
+        assert "The command was not submitted" not in other.text
         assert hidden_fields(other.text)["command_key"] != form["command_key"]
-    # Also where the ledger is gone before anything is ordered: a form loaded anew would be another order.
+    # During an outage, the error page must not link to a new form with a new key.
     form = await operator.form(STOP)
-    with monkeypatch.context() as trouble:
-        trouble.setattr(ApiLedger, "get_token", _nothing_is_read)
-        for answer, offered in ((await operator.send(STOP, form), False), (await operator.get(STOP), True)):
-            assert answer.status_code == 503
-            assert (f'href="{STOP}"' in answer.text) == offered
-            assert ("send the same form again" in answer.text) != offered
-    monkeypatch.setattr(Submitter, "commit", _nothing_is_read)
+    with monkeypatch.context() as failure:
+        failure.setattr(ApiLedger, "get_token", _raise_outage)
+        for response, offered in ((await operator.send(STOP, form), False), (await operator.get(STOP), True)):
+            assert response.status_code == 503
+            assert (f'href="{STOP}"' in response.text) == offered
+            assert ("send the same form again" in response.text) != offered
+    monkeypatch.setattr(Submitter, "commit", _raise_outage)
     entered = {"run": "netbox/run-5", "expected_checksum": "a" * 64}
     lost = await operator.send("/commit", await operator.form("/commit") | entered)
-    assert (lost.status_code, "It is not known whether this was ordered" in lost.text) == (503, True)
-    assert "nothing was ordered" not in lost.text
+    assert (lost.status_code, "The command may have been stored" in lost.text) == (503, True)
+    assert "The command was not submitted" not in lost.text
 
 
 @pytest.mark.rules("G12")
-async def test_g12_what_the_command_refuses_a_form_refuses_and_orders_nothing(
+async def test_g12_rejected_form_stores_nothing_and_hides_secrets(
     operator: Visitor, recording: Recorder, site: Served
 ) -> None:
     before = await recording.ledger.list_open_commands(1)
@@ -250,38 +247,36 @@ async def test_g12_what_the_command_refuses_a_form_refuses_and_orders_nothing(
         (RESUME, {"on_unknown": "guess"}, 422, "InvalidRequestError"),
     ]
     for page, fields, status, code in cases:
-        answer = await operator.send(page, await operator.form(page) | fields)
-        assert (answer.status_code, code in answer.text) == (status, True), (page, fields, answer.status_code)
-        assert token not in answer.text
-        refusal = answer.text.partition('<section class="refusal"')[2].partition("</section>")[0]
+        response = await operator.send(page, await operator.form(page) | fields)
+        assert (response.status_code, code in response.text) == (status, True), (page, fields, response.status_code)
+        assert token not in response.text
+        refusal = response.text.partition('<section class="refusal"')[2].partition("</section>")[0]
         assert SECRET not in refusal
-        assert (SECRET in answer.text, "☃☃☃" in answer.text) == (False, code == "BodyTooLargeError")
+        assert (SECRET in response.text, "☃☃☃" in response.text) == (False, code == "BodyTooLargeError")
     assert (await operator.send("/bindings/1/runs/run-9/resume", await operator.form(RESUME))).status_code == 404
     assert await recording.ledger.list_open_commands(1) == before
 
 
-async def test_a_form_of_another_session_or_site_orders_nothing(
-    operator: Visitor, recording: Recorder, site: Served
-) -> None:
+async def test_forged_form_is_rejected(operator: Visitor, recording: Recorder, site: Served) -> None:
     before = await recording.ledger.list_open_commands(1)
     own = await operator.form(RESUME)
     async with visitor(site, Role.OPERATOR) as other:
         theirs = (await other.form(RESUME))["form_key"]
     for form_key in ("", "x", theirs):
-        answer = await operator.send(RESUME, own | {"form_key": form_key})
-        assert (answer.status_code, "ForeignOriginError" in answer.text) == (403, True)
+        response = await operator.send(RESUME, own | {"form_key": form_key})
+        assert (response.status_code, "the form key" in response.text) == (403, True)
     for origin in ("https://evil.example", "null", "http://api.example.evil"):
-        answer = await operator.send(RESUME, own, origin=origin)
-        assert (answer.status_code, "ForeignOriginError" in answer.text) == (403, True), origin
+        response = await operator.send(RESUME, own, origin=origin)
+        assert (response.status_code, "ForeignOriginError" in response.text) == (403, True), origin
     for media_type in ("application/json", "text/plain", "multipart/form-data; boundary=x"):
-        answer = await operator.client.post(RESUME, content=b"{}", headers={"Content-Type": media_type})
-        assert (answer.status_code, "MediaTypeError" in answer.text) == (415, True), media_type
+        response = await operator.client.post(RESUME, content=b"{}", headers={"Content-Type": media_type})
+        assert (response.status_code, "MediaTypeError" in response.text) == (415, True), media_type
     huge = await operator.client.post(RESUME, data=own | {"reason": "x" * 600_000})
     assert huge.status_code == 413
     assert await recording.ledger.list_open_commands(1) == before
 
 
-async def test_forms_are_where_something_can_be_ordered(operator: Visitor, site: Served) -> None:
+async def test_only_applicable_commands_are_offered(operator: Visitor, site: Served) -> None:
     text = {run: (await operator.get(f"/bindings/1/runs/{run}")).text for run in ("run-1", "run-2", "run-3")}
     assert [RESUME in text["run-2"], STOP in text["run-3"]] == [True, True]
     for run, kind in (("run-1", "resume"), ("run-1", "stop"), ("run-2", "stop"), ("run-3", "resume")):

@@ -1,4 +1,4 @@
-"""Who may see which page, cell by cell; what a role may not see, it is told so."""
+"""The permissions of each role on each page."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ TABLE: dict[Endpoint, str] = {
     ("GET", f"{RUN}/stop"): "operator",
     ("POST", f"{RUN}/stop"): "operator",
 }
-"""What is meant, written down a second time and by hand."""
+"""An independent copy of the permissions, so that granting one by mistake fails a test."""
 
-_NO_ROLE = "ForbiddenError"
+_FORBIDDEN = "ForbiddenError"
 
 
 def _example(address: Endpoint) -> str:
@@ -53,7 +53,7 @@ def _example(address: Endpoint) -> str:
     return address[1].replace("{binding_id}", "1").replace("{run_id}", "run-create")
 
 
-def test_every_page_has_its_row_and_no_row_is_of_another() -> None:
+def test_permissions_cover_exactly_the_pages() -> None:
     addresses = {address for address in list_page_endpoints() if address[1] not in PUBLIC_PAGES}
     assert addresses == set(TABLE)
     assert {address: set(roles) for address, roles in PAGE_PERMISSIONS.items()} == {
@@ -61,61 +61,61 @@ def test_every_page_has_its_row_and_no_row_is_of_another() -> None:
     }
 
 
-async def test_each_role_sees_what_it_may_and_nothing_else(site: Served) -> None:
+async def test_each_role_on_each_page(site: Served) -> None:
     for role in Role:
-        async with visitor(site, role) as somebody:
-            # A form that is sent without its key ends behind the right and in front of everything else.
+        async with visitor(site, role) as user:
+            # A form without its key passes the permission check but has no effect.
             for address in sorted(TABLE, key=lambda row: row[0]):
-                answer = await somebody.client.request(address[0], _example(address))
-                may = role.value in TABLE[address].split()
-                assert (_NO_ROLE not in answer.text) == may, (role, address)
-                assert answer.status_code != 404, address
-                if not may:
-                    assert answer.status_code == 403
-                    assert f"<strong>{role.value}</strong>" in answer.text, "who was refused is told as whom"
+                response = await user.client.request(address[0], _example(address))
+                permitted = role.value in TABLE[address].split()
+                assert (_FORBIDDEN not in response.text) == permitted, (role, address)
+                assert response.status_code != 404, address
+                if not permitted:
+                    assert response.status_code == 403
+                    assert f"<strong>{role.value}</strong>" in response.text, "the page names the current role"
 
 
-async def test_nobody_gets_a_page_without_a_session(site: Served) -> None:
-    async with visitor(site, None) as nobody:
+async def test_pages_require_session(site: Served) -> None:
+    async with visitor(site, None) as anonymous:
         for address, headers in itertools.product(
             TABLE, ({}, {"Authorization": f"Bearer {site.tokens[Role.OPERATOR]}"}, {"Cookie": "apply-ledger=x"})
         ):
-            answer = await nobody.client.request(address[0], _example(address), headers=headers)
-            assert (answer.status_code, answer.text) == (303, ""), (address, headers)
+            response = await anonymous.client.request(address[0], _example(address), headers=headers)
+            assert (response.status_code, response.text) == (303, ""), (address, headers)
 
 
-async def test_the_navigation_offers_what_may_be_seen(site: Served) -> None:
-    async with visitor(site, Role.READER) as somebody:
-        assert 'href="/commit"' not in (await somebody.get("/")).text
-    async with visitor(site, Role.OPERATOR) as somebody:
-        assert 'href="/commit"' not in (await somebody.get("/")).text, "this server takes no orders"
+async def test_navigation_hides_unavailable_pages(site: Served) -> None:
+    async with visitor(site, Role.READER) as user:
+        assert 'href="/commit"' not in (await user.get("/")).text
+    async with visitor(site, Role.OPERATOR) as user:
+        assert 'href="/commit"' not in (await user.get("/")).text, "the server is read-only"
 
 
-async def test_messages_of_a_destination_are_for_who_may_read_the_record(site: Served) -> None:
+async def test_reader_cannot_see_destination_messages(site: Served) -> None:
     for role, sees in ((Role.READER, False), (Role.AUDITOR, True), (Role.OPERATOR, True)):
-        async with visitor(site, role) as somebody:
+        async with visitor(site, role) as user:
             for path in ("/bindings/1/runs/run-doubt", "/bindings/1/runs/run-hostile/operations/5"):
-                text = (await somebody.get(path)).text
+                text = (await user.get(path)).text
                 assert "ReadTimeout" in text or "unknown" in text
                 assert ("/bindings/1/events/" in text) == sees, (role, path)
-            hostile = (await somebody.get("/bindings/1/runs/run-hostile")).text
+            hostile = (await user.get("/bindings/1/runs/run-hostile")).text
             assert ("<dt>Next</dt>" in hostile) == sees
-            assert ("role auditor or operator sees them" in hostile) != sees
+            assert ("Only auditors and operators may see" in hostile) != sees
 
 
 @pytest.mark.parametrize("role", [Role.READER, Role.AUDITOR])
-async def test_no_page_leads_to_what_who_looks_at_it_may_not_see(site: Served, role: Role) -> None:
-    found: dict[str, str] = {}
-    async with visitor(site, role) as somebody:
+async def test_no_link_leads_to_forbidden_page(site: Served, role: Role) -> None:
+    actual: dict[str, str] = {}
+    async with visitor(site, role) as user:
         for examples in EXAMPLES.values():
             for name, path in examples:
-                page = await somebody.get(path)
+                page = await user.get(path)
                 if page.status_code == 200:
-                    found |= {html.unescape(link): name for link in re.findall(r' href="(/[^"#]*)', page.text)}
-        assert len(found) > 50
+                    actual |= {html.unescape(link): name for link in re.findall(r' href="(/[^"#]*)', page.text)}
+        assert len(actual) > 50
         refused = {
             (name, link)
-            for link, name in found.items()
-            if not link.startswith("/static/") and (await somebody.get(link)).status_code == 403
+            for link, name in actual.items()
+            if not link.startswith("/static/") and (await user.get(link)).status_code == 403
         }
     assert refused == set()

@@ -96,7 +96,7 @@ def test_g08_run_through_kafka_verifies_from_topic(through_kafka: CommandLine, p
     _until_ended(cli, port)
     again = cli.apply(planned)
     assert cli.summary(again, 0)["applied"] == 2
-    assert "applied before" in again.stderr
+    assert "already applied" in again.stderr
     assert cli.mutations() == 2
 
     _until_relayed(cli, port)

@@ -43,7 +43,7 @@ def test_ff36_again_is_no_mutation_and_says_when_it_was_applied(cli: CommandLine
     assert cli.mutations() == 2
     again = cli.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
     assert again.returncode == 0
-    assert f"applied before, at {first['ended_at']}" in again.stderr
+    assert f"already applied at {first['ended_at']}" in again.stderr
     assert cli.mutations() == 2
     # Also after somebody edited an object by hand: the run is over, and only a fresh plan looks again.
     node = next(entry.object_id for entry in cli.sandbox.journal.entries() if entry.branch == cli.branch)

@@ -263,7 +263,7 @@ async def test_g11_apply_exits_busy_and_leaves_command_open(cli: CommandLine) ->
     async with _tcp_proxy(int(url.rpartition(":")[2]), cli.sandbox.url):
         back = await call(cli, *apply)
     assert back.code == ExitCode.DONE, back.stderr
-    assert "applied before" not in back.stderr
+    assert "already applied" not in back.stderr
     assert cli.mutations() == 1
 
 

@@ -1,4 +1,4 @@
-"""The HTTP API over a test database: in this process without a socket, or on a real port."""
+"""Serves the HTTP API on a test database, in-process or on a real port."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ class Served:
     tokens: Mapping[Role, str]
 
     def client(self, role: Role | None = Role.OPERATOR, **options: Any) -> httpx.AsyncClient:
-        """Speaks to the application as a role, or as nobody."""
+        """Return a client with the token of ``role``, or without a token."""
         headers = {} if role is None else {"Authorization": f"Bearer {self.tokens[role]}"}
         transport = httpx.ASGITransport(app=self.app, raise_app_exceptions=False)
         return httpx.AsyncClient(transport=transport, base_url="http://api.example", headers=headers, **options)
 
 
 def connections(dsns: Mapping[str, str]) -> Connections:
-    """How the API reaches a test database."""
+    """Return the API's connections to a test database."""
     return Connections(dsns["reader"], dsns["writer"], dsns["projector"], allow_unsafe_fsync=True)
 
 
 async def make_tokens(dsns: Mapping[str, str]) -> dict[Role, str]:
-    """A token for each role."""
+    """Create a token for each role."""
     tokens = {}
     async with await ApiLedger.open(dsns["writer"], allow_unsafe_fsync=True) as ledger:
         for role in Role:
@@ -71,21 +71,21 @@ async def served(
     pages: PagesFactory | None = Dashboard,
     keys: Path | None = None,
 ) -> AsyncIterator[Served]:
-    """The application over a test database, with its pages for people."""
-    made = tokens if tokens is not None else await make_tokens(dsns)
+    """Open the API and the dashboard on a test database."""
+    created = tokens if tokens is not None else await make_tokens(dsns)
     chosen = limits or ApiLimits(requests_per_second=1e6, burst=10**6, failed_logins_per_minute=1e6)
     folder = KeyFolder(keys or Path("/nonexistent/keys"))
-    opened = open_api(connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, pages=pages)
-    async with opened as (app, service):
-        yield Served(app, service, made)
+    server = open_api(connections(dsns), limits=chosen, submitter=submitter, local=local, keys=folder, pages=pages)
+    async with server as (app, service):
+        yield Served(app, service, created)
 
 
 @asynccontextmanager
-async def listening(served_: Served, *, port: int = 0) -> AsyncIterator[str]:
-    """The application on a real port; the address."""
+async def listening(server: Served, *, port: int = 0) -> AsyncIterator[str]:
+    """Serve on a real port and yield the URL."""
     listener = listen("127.0.0.1", port, local=True)
     stop = asyncio.Event()
-    task = asyncio.create_task(serve_until(stop, served_.app, served_.service, listener))
+    task = asyncio.create_task(serve_until(stop, server.app, server.service, listener))
     try:
         yield get_listener_url(listener)
     finally:

@@ -1,4 +1,4 @@
-"""A headless Chromium: one for a session of tests, and pages that write down whatever must never happen on one."""
+"""Headless Chromium, and pages that record errors and policy violations."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ FLAGS = (
     "--disable-component-update",
     "--disable-sync",
 )
-"""Root has no sandbox, a test machine no screen and no way out: the browser must not look for either."""
+"""Allow Chromium to run as root, without a display and without a network."""
 
-PATIENCE = 30_000
-"""Milliseconds after which something that does not come to a page is a failure."""
+TIMEOUT = 30_000
+"""Milliseconds to wait for a page or element."""
 
 _VIOLATIONS = """
 window.__violations = [];
@@ -36,9 +36,9 @@ document.addEventListener('securitypolicyviolation', (found) => {
   window.__violations.push(`${found.violatedDirective} ${found.blockedURI} ${found.sourceFile}:${found.lineNumber}`);
 });
 """
-"""Runs before anything of a page does: a report that nobody listens for is lost."""
+"""Runs before the page's own scripts, so that no violation is missed."""
 
-_MOST_TABS = 60
+_MAX_TABS = 60
 _FOCUSED = """
 (() => {
   const found = document.activeElement;
@@ -47,7 +47,7 @@ _FOCUSED = """
   return [called.trim(), style.outlineStyle !== 'none' && style.outlineWidth !== '0px'];
 })()
 """
-"""By what name a person knows what has the focus, and whether it is to be seen."""
+"""Returns the accessible name of the focused element and whether its focus ring is visible."""
 
 _OPTIONS: dict[str, Any] = {"resultTypes": ["violations"]}
 _COLOURS: dict[str, Any] = {"runOnly": {"type": "rule", "values": ["color-contrast"]}}
@@ -59,11 +59,7 @@ class NoBrowserError(Exception):
 
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
-    """The Chromium of the system.
-
-    Raises:
-        NoBrowserError: there is none.
-    """
+    """Launch the system's Chromium, or raise ``NoBrowserError``."""
     path = shutil.which("chromium")
     if path is None:
         raise NoBrowserError("no chromium: bash scripts/require_chromium.sh installs it")
@@ -74,97 +70,91 @@ async def chromium() -> AsyncIterator[Browser]:
 
 
 @dataclass
-class Watched:
-    """A page and what went wrong on it.
-
-    Attributes:
-        page: of the browser.
-        origin: the only one that may be asked for anything.
-        wrong: requests to other origins, what the console complained of, scripts that threw, failed requests.
-    """
+class MonitoredPage:
+    """A page that records console errors, script errors and requests to other origins."""
 
     page: Page
     origin: str
-    wrong: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.page.set_default_timeout(PATIENCE)
-        self.page.on("request", self._asked)
-        self.page.on("console", self._said)
-        self.page.on("pageerror", lambda error: self.wrong.append(f"a script threw: {error}"))
+        self.page.set_default_timeout(TIMEOUT)
+        self.page.on("request", self._on_request)
+        self.page.on("console", self._on_console)
+        self.page.on("pageerror", lambda error: self.problems.append(f"a script threw: {error}"))
 
-    def _asked(self, request: Request) -> None:
+    def _on_request(self, request: Request) -> None:
         parts = urlsplit(request.url)
         if parts.scheme not in ("data", "blob") and f"{parts.scheme}://{parts.netloc}" != self.origin:
-            self.wrong.append(f"asked {request.url}")
+            self.problems.append(f"asked {request.url}")
 
-    def _said(self, message: ConsoleMessage) -> None:
+    def _on_console(self, message: ConsoleMessage) -> None:
         if message.type in ("error", "warning") and not _is_status(message.text):
-            self.wrong.append(f"the console: {message.text}")
+            self.problems.append(f"the console: {message.text}")
 
     async def open(self, path: str, *, status: int = 200) -> None:
-        """Load a page of the server; its answer has to have this status."""
+        """Load a page and check its status."""
         response = await self.page.goto(self.origin + path)
         assert response is not None
         assert response.status == status, f"{path}: {response.status}"
 
     async def tab_to(self, name: str) -> None:
-        """Press Tab until what is called by this name has the focus, and shows that it has."""
+        """Press Tab until the named element has the focus, and check that the focus is visible."""
         seen = []
-        for _ in range(_MOST_TABS):
+        for _ in range(_MAX_TABS):
             await self.page.keyboard.press("Tab")
-            called, shown = await self.page.evaluate(_FOCUSED)
-            seen.append(called)
-            if called == name:
-                assert shown, f"nobody sees that {name!r} has the focus"
+            label, shown = await self.page.evaluate(_FOCUSED)
+            seen.append(label)
+            if label == name:
+                assert shown, f"{name!r} has no visible focus"
                 return
         raise AssertionError(f"the key Tab does not lead to {name!r}, but to {seen}")
 
     async def violations(self) -> list[str]:
-        """What the content security policy kept from happening."""
-        found: list[str] = await self.page.evaluate("window.__violations")
-        return found
+        """Return the violations of the content security policy."""
+        actual: list[str] = await self.page.evaluate("window.__violations")
+        return actual
 
     async def require_clean(self) -> None:
-        """Fail where anything went wrong on any page since this one was opened."""
+        """Fail if any problem was recorded."""
         assert await self.violations() == []
-        assert self.wrong == []
+        assert self.problems == []
 
-    async def require_accessible(self, *, colours_alone: bool = False) -> None:
-        """Fail where axe-core finds anything; with the other scheme's colours nothing but they has to be looked at."""
-        results = await Axe().run(self.page, options=_OPTIONS | (_COLOURS if colours_alone else {}))
-        found = [
+    async def require_accessible(self, *, contrast_only: bool = False) -> None:
+        """Fail if axe-core reports a violation."""
+        results = await Axe().run(self.page, options=_OPTIONS | (_COLOURS if contrast_only else {}))
+        actual = [
             f"{rule['id']}: {node['target']} {node['failureSummary']}"
             for rule in results.response["violations"]
             for node in rule["nodes"]
         ]
-        assert found == [], self.page.url + "\n" + "\n".join(found)
+        assert actual == [], self.page.url + "\n" + "\n".join(actual)
 
     async def require_no_sideways_scroll(self) -> None:
-        """Fail where the page is wider than its window."""
+        """Fail if the page is wider than its window."""
         width, inner = await self.page.evaluate("[document.documentElement.scrollWidth, window.innerWidth]")
         assert width <= inner, f"{self.page.url}: {width} in a window of {inner}"
 
 
 def _is_status(text: str) -> bool:
-    """Chromium writes every answer from 400 on into the console; tests ask for those statuses themselves."""
+    """Return whether a console message only reports an HTTP error status, which tests check separately."""
     return text.startswith("Failed to load resource: the server responded with a status of")
 
 
 @asynccontextmanager
-async def opened(
+async def open_window(
     browser: Browser, origin: str, *, size: tuple[int, int] = WIDE, scheme: Scheme = "light"
-) -> AsyncIterator[Watched]:
-    """A new window with nothing remembered in it."""
+) -> AsyncIterator[MonitoredPage]:
+    """Open a page in a new browser context."""
     context = await new_context(browser, size=size, scheme=scheme)
     try:
-        yield Watched(await context.new_page(), origin)
+        yield MonitoredPage(await context.new_page(), origin)
     finally:
         await context.close()
 
 
 async def new_context(browser: Browser, *, size: tuple[int, int], scheme: Scheme) -> BrowserContext:
-    """A context of this size and colour scheme, in which violations of the policy are remembered."""
+    """Create a browser context that records policy violations."""
     context = await browser.new_context(
         viewport={"width": size[0], "height": size[1]},
         color_scheme=scheme,

@@ -1,4 +1,4 @@
-"""An address of every page over the shown ledger; what the tests of pages visit, and what is drawn to be looked at."""
+"""Example URLs of every page in the dashboard scenario, for tests and screenshots."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.ledgers.dashboard_scenario import (
 )
 
 Example = tuple[str, str]
-"""A short name, and an address below the server's own."""
+"""A short name and a URL path."""
 
 _RUN = f"/bindings/1/runs/{HOSTILE_RUN.run_id}"
 _LAST = len(HOSTILE_RUN.operations) - 1
@@ -61,11 +61,11 @@ EXAMPLES: Mapping[str, Sequence[Example]] = {
         ("event-hostile", "/bindings/1/events/24"),
     ],
 }
-"""By the address as the table of rights has it."""
+"""Examples by route."""
 
-FOR_NOBODY: Sequence[Example] = [("login", "/login")]
-NO_PAGES = {"/static/{version}/{name:path}", "/login"}
-"""Addresses that are no pages of their own, or that nobody has to log in for."""
+PUBLIC: Sequence[Example] = [("login", "/login")]
+EXEMPT_ROUTES = {"/static/{version}/{name:path}", "/login"}
+"""Routes that need no entry in ``EXAMPLES``."""
 
 ALL: Sequence[Example] = [example for examples in EXAMPLES.values() for example in examples]
 EMPTY: Sequence[Example] = [
@@ -73,4 +73,4 @@ EMPTY: Sequence[Example] = [
     for name, path in ALL
     if path in ("/", "/runs", "/objects", "/inbox", "/refused", "/verification", "/workers", "/commit")
 ]
-"""Over a ledger to which nothing was ever committed."""
+"""The pages that exist in an empty ledger."""

@@ -1,4 +1,4 @@
-"""Readers of event streams that come back by themselves, as a browser does, while the server is restarted."""
+"""Event stream clients that reconnect like a browser."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LIMITS = ApiLimits(requests_per_second=1e6, burst=10**6, stream_poll_seconds=0.0
 
 @dataclass
 class StreamReader:
-    """One reader of one address. ``seen`` holds every id in the order in which it came, over all connections."""
+    """A stream client. ``seen`` lists the IDs received over all connections."""
 
     url: str
     token: str
@@ -29,7 +29,7 @@ class StreamReader:
     connections: int = 0
 
     async def follow(self, end: asyncio.Future[int]) -> None:
-        """Read, and come back whenever the stream ends, until the position that ``end`` will say was seen."""
+        """Read and reconnect until the position given by ``end`` has arrived."""
         async with httpx.AsyncClient(timeout=httpx.Timeout(60.0)) as client:
             while not (end.done() and self.seen and self.seen[-1] >= end.result()):
                 with suppress(httpx.TransportError):
@@ -37,7 +37,7 @@ class StreamReader:
                         self.seen.append(position)
                         if end.done() and position >= end.result():
                             return
-                await asyncio.sleep(0.01)  # a server that is away is not asked without end
+                await asyncio.sleep(0.01)  # Reconnect delay.
 
     async def _connection(self, client: httpx.AsyncClient) -> AsyncIterator[int]:
         headers = {"Authorization": f"Bearer {self.token}"}
@@ -48,7 +48,7 @@ class StreamReader:
                 raise AssertionError(f"{response.status_code}: {(await response.aread()).decode()}")
             self.connections += 1
             async for line in response.aiter_lines():
-                # A browser takes an event at the empty line behind it; what is cut before that comes again.
+                # An event is complete only at the blank line. An incomplete one is sent again.
                 if line.startswith("id: "):
                     pending = int(line.removeprefix("id: "))
                 elif not line and "pending" in locals():
@@ -58,7 +58,7 @@ class StreamReader:
 
 @dataclass(frozen=True)
 class Followed:
-    """What became of the readers, and the log that they read."""
+    """The readers and the final head position."""
 
     readers: list[StreamReader]
     head: int
@@ -73,38 +73,35 @@ async def follow_with_restarts(
     restarts: int,
     within: float = 60.0,
 ) -> Followed:
-    """Record a run of ``operations`` while ``readers`` follow it and the server is stopped and started again.
-
-    The readers come in turn, so that some begin in the middle of the run; the server gets its port again each time.
-    """
+    """Record a run while readers follow it and the server restarts on the same port. Some readers join midway."""
     tokens = await make_tokens(dsns)
     loop = asyncio.get_running_loop()
     end: asyncio.Future[int] = loop.create_future()
     plan = make_plan("followed", creates=operations, deletes=0)
     port = 0
-    everyone: list[StreamReader] = []
-    following: list[asyncio.Task[None]] = []
-    async with AsyncExitStack() as whole:
-        tasks = await whole.enter_async_context(asyncio.TaskGroup())
+    all_readers: list[StreamReader] = []
+    reader_tasks: list[asyncio.Task[None]] = []
+    async with AsyncExitStack() as stack:
+        tasks = await stack.enter_async_context(asyncio.TaskGroup())
         for part in range(restarts + 1):
-            async with served(dsns, limits=LIMITS, tokens=tokens) as opened, listening(opened, port=port) as url:
+            async with served(dsns, limits=LIMITS, tokens=tokens) as server, listening(server, port=port) as url:
                 port = httpx.URL(url).port or 0
-                for _ in range(readers // (restarts + 1) if part < restarts else readers - len(everyone)):
+                for _ in range(readers // (restarts + 1) if part < restarts else readers - len(all_readers)):
                     reader = StreamReader(
                         f"{url}{BASE}/bindings/{recording.binding_id}/events/stream", tokens[Role.AUDITOR]
                     )
-                    everyone.append(reader)
-                    following.append(tasks.create_task(reader.follow(end)))
-                before = [reader.connections for reader in everyone]
+                    all_readers.append(reader)
+                    reader_tasks.append(tasks.create_task(reader.follow(end)))
+                before = [reader.connections for reader in all_readers]
                 await _record(recording, plan, operations, part, restarts + 1, end)
-                await until(partial(_all_came, everyone, before), within=within)
+                await until(partial(_all_reconnected, all_readers, before), within=within)
                 if part == restarts:
-                    await asyncio.gather(*following)
-    return Followed(everyone, end.result())
+                    await asyncio.gather(*reader_tasks)
+    return Followed(all_readers, end.result())
 
 
-async def _all_came(readers: list[StreamReader], before: list[int]) -> bool:
-    """Whether every reader has found the server since it was started; else a restart would not meet all of them."""
+async def _all_reconnected(readers: list[StreamReader], before: list[int]) -> bool:
+    """Return whether every reader has connected since the last restart."""
     return all(reader.connections > count for reader, count in zip(readers, before, strict=True))
 
 
@@ -117,6 +114,6 @@ async def _record(
     for ordinal in range(operations * part // parts, operations * (part + 1) // parts):
         appended = await recording.outcome(plan, ordinal, "applied")
         if ordinal == operations - 1:
-            # Said before it is there: a reader that sees the last event has to know that it is the last.
+            # Announce the last position first, so that readers recognize it.
             end.set_result(appended.last_position + 1)
             await recording.ended(plan, "run.applied")

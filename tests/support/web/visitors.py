@@ -1,4 +1,4 @@
-"""People who look at the pages: a client with a cookie, as a browser has it, without a browser."""
+"""An HTTP client that uses the dashboard like a browser."""
 
 from __future__ import annotations
 
@@ -19,45 +19,45 @@ _HIDDEN = re.compile(r'<input type="hidden" name="([^"]+)" value="([^"]*)">')
 
 
 def hidden_fields(page: str) -> dict[str, str]:
-    """The hidden fields of the forms on a page."""
+    """Return the hidden form fields of a page."""
     return {name: html.unescape(value) for name, value in _HIDDEN.findall(page)}
 
 
 @dataclass
 class Visitor:
-    """Somebody, logged in or not."""
+    """A dashboard user with a cookie jar."""
 
     client: httpx.AsyncClient
 
     async def get(self, path: str, **options: Any) -> httpx.Response:
-        """A page."""
+        """Request a page."""
         return await self.client.get(path, **options)
 
-    async def part(self, path: str) -> httpx.Response:
-        """What htmx fetches."""
+    async def get_fragment(self, path: str) -> httpx.Response:
+        """Request a fragment, as htmx does."""
         return await self.client.get(path, headers={"HX-Request": "true"})
 
     async def send(self, path: str, fields: dict[str, str], *, origin: str = ORIGIN) -> httpx.Response:
-        """A form, as a browser sends it."""
+        """Submit a form with a browser's headers."""
         headers = {"Origin": origin, "Sec-Fetch-Site": "same-origin" if origin == ORIGIN else "cross-site"}
         return await self.client.post(path, data=fields, headers=headers)
 
     async def form(self, page: str) -> dict[str, str]:
-        """The hidden fields of the forms on a page."""
+        """Load a page and return its hidden form fields."""
         return hidden_fields((await self.get(page)).text)
 
-    async def log_in(self, token: str, there: str = "/") -> httpx.Response:
+    async def log_in(self, token: str, target: str = "/") -> httpx.Response:
         """Log in with a token."""
-        return await self.send("/login", {"token": token, "next": there})
+        return await self.send("/login", {"token": token, "next": target})
 
 
 @asynccontextmanager
 async def visitor(site: Served, role: Role | None, *, origin: str = ORIGIN) -> AsyncIterator[Visitor]:
-    """Somebody with a role, or who did not log in."""
+    """Yield a user who is logged in with ``role``, or anonymous."""
     transport = httpx.ASGITransport(app=site.app, raise_app_exceptions=False)
     async with httpx.AsyncClient(transport=transport, base_url=origin) as client:
-        somebody = Visitor(client)
+        user = Visitor(client)
         if role is not None:
-            answer = await somebody.log_in(site.tokens[role])
-            assert answer.status_code == 303, answer.text
-        yield somebody
+            response = await user.log_in(site.tokens[role])
+            assert response.status_code == 303, response.text
+        yield user

@@ -33,10 +33,10 @@ def _operation(ordinal: int, *outcomes: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("changes", "head", "line"),
     [
-        ({"state": "open", "running": True, "writer": WRITER}, "running  source", "written by there, which holds"),
-        ({"state": "open", "running": True}, "open  source", "no process writes it now"),
-        ({"running": True, "writer": WRITER}, "running again; it was stopped before  source", "written by there"),
-        ({"running": True}, "open again; it was stopped before  source", "no process writes it now"),
+        ({"state": "open", "running": True, "writer": WRITER}, "running  source", "writer: there, since"),
+        ({"state": "open", "running": True}, "stalled  source", "no active writer"),
+        ({"running": True, "writer": WRITER}, "running (previously stopped)  source", "writer: there"),
+        ({"running": True}, "stalled (previously stopped)  source", "no active writer"),
     ],
 )
 def test_a_run_that_goes_on_is_running_only_while_somebody_writes_it(
@@ -51,7 +51,7 @@ def test_a_run_that_goes_on_is_running_only_while_somebody_writes_it(
 def test_g05_what_was_in_flight_when_its_writer_ended_is_named_as_maybe_written(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    mark = {"in_flight": {"ordinal": 7073, "attempt": 2}}
+    mark = {"in_flight": {"run_id": "run-1", "ordinal": 7073, "attempt": 2}}
     alone = " ".join(_told(capsys, state="open", running=True, **mark))
     assert "in flight: operation 7,073, attempt 2, counted as not attempted; it may have been written" in alone
     assert "in flight" not in " ".join(_told(capsys, state="open", running=True, writer=WRITER, **mark))
@@ -69,9 +69,9 @@ def test_an_order_that_is_being_carried_out_waits_no_more_but_a_stop_does(capsys
         for kind, by, reason in (("resume", "ana", ""), ("stop", "jo", "freeze"))
     ]
     waits = [line for line in _told(capsys, running=True, writer=WRITER, open_commands=orders) if "waiting" in line]
-    assert waits == ["  waiting: stop, ordered 2026-11-30T02:52:00Z by jo: freeze"]
+    assert waits == ["  waiting: stop, submitted 2026-11-30T02:52:00Z by jo: freeze"]
     waits = [line for line in _told(capsys, open_commands=orders) if "waiting" in line]
-    assert waits[0] == "  waiting: resume, ordered 2026-11-30T02:52:00Z by ana"
+    assert waits[0] == "  waiting: resume, submitted 2026-11-30T02:52:00Z by ana"
     assert len(waits) == 2
 
 
@@ -86,7 +86,7 @@ def test_what_happened_is_told_oldest_first_and_cut_at_the_old_end(capsys: pytes
 
 def test_events_of_others_in_between_are_no_events_of_the_run(capsys: pytest.CaptureFixture[str]) -> None:
     mixed = " ".join(_told(capsys, committed_position=9147, position=20714, events=68))
-    assert "ledger positions 9,147 to 20,714 (68 events of this run, 11,500 of others between them)" in mixed
+    assert "ledger positions 9,147 to 20,714 (68 events of this run, 11,500 unrelated)" in mixed
     assert "of others" not in " ".join(_told(capsys))
 
 
@@ -98,4 +98,4 @@ def test_g03_each_attempt_at_what_did_not_succeed_at_once_is_told(capsys: pytest
     assert "operation 2 (op_2): attempt 1 failed (E, event 11)" in told
     assert "operation 3 (" not in told  # its only attempt is the failure that is told anyway
     many = _told(capsys, attempts=[_operation(number, "unknown", "applied") for number in range(MAX_ITEMS + 3)])
-    assert any("and 3 more; --output json has them" in line for line in many)
+    assert any("3 more; see --output json" in line for line in many)

@@ -99,11 +99,11 @@ def test_the_help_of_each_command_names_its_options_in_full_at_80_columns(comman
 def test_g05_a_refused_attempt_says_that_an_earlier_one_of_its_run_wrote(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = _Terminal(monkeypatch, 200)
     run_display.print_run(make_run(state="refused"))
-    assert "this attempt wrote nothing; writes of earlier attempts stay: 2 applied" in terminal.data.getvalue()
+    assert "this attempt wrote nothing; earlier writes remain: 2 applied" in terminal.data.getvalue()
     for other in ({"started_position": None, "applied": 0}, {"state": "stopped"}):
         terminal = _Terminal(monkeypatch, 200)
         run_display.print_run(make_run(**{"state": "refused"} | other))
-        assert "earlier attempts" not in terminal.data.getvalue()
+        assert "earlier writes" not in terminal.data.getvalue()
 
 
 def test_words_for_people_are_never_broken_into_lines(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,4 +1,4 @@
-"""What stands in the folders of the pages: templates that mark nothing safe, vendored files as they were published."""
+"""Static checks of the templates, scripts and vendored files."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ VENDOR = STATIC / "vendor"
 _ROW = re.compile(r"^\| `([^`]+)` \| (\S+) (\S+), .*?\| `([0-9a-f]{64})` \| (.+?), `([^`]+)` \|$", re.MULTILINE)
 
 
-def test_what_is_vendored_is_what_was_published_and_has_its_licence() -> None:
+def test_vendored_files_match_digests_and_have_licences() -> None:
     rows = _ROW.findall((VENDOR / "VENDORED.md").read_text())
     files = {path.name for path in VENDOR.iterdir()}
     assert files == {name for row in rows for name in (row[0], row[5])} | {"VENDORED.md"}
@@ -30,7 +30,7 @@ def test_what_is_vendored_is_what_was_published_and_has_its_licence() -> None:
 
 
 @pytest.mark.parametrize("path", sorted(TEMPLATES.glob("*.html")), ids=lambda path: path.name)
-def test_a_template_marks_nothing_safe_and_holds_nothing_inline(path: Path) -> None:
+def test_template_has_no_unsafe_markup(path: Path) -> None:
     text = path.read_text()
     for forbidden in (r"\|\s*safe\b", r"\bMarkup\b", r"autoescape", r"\sstyle=", r"\son[a-z]+=", r"<style", r"hx-on"):
         assert re.search(forbidden, text) is None, forbidden
@@ -40,7 +40,7 @@ def test_a_template_marks_nothing_safe_and_holds_nothing_inline(path: Path) -> N
     create_environment(Assets()).get_template(path.name)
 
 
-def test_own_scripts_write_no_markup_and_ask_nobody_else() -> None:
+def test_scripts_use_no_html_injection_or_external_urls() -> None:
     for path in STATIC.glob("*.js"):
         text = path.read_text()
         assert (
@@ -49,10 +49,10 @@ def test_own_scripts_write_no_markup_and_ask_nobody_else() -> None:
         assert re.search(r"https?://", text) is None
 
 
-def test_the_wheel_takes_all_of_it_along() -> None:
+def test_wheel_includes_templates_and_static_files() -> None:
     build = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
     assert "ledger" in build["targets"]["wheel"]["packages"]
     assert "exclude" not in build["targets"]["wheel"]
-    # hatchling leaves out what version control does
+    # Hatchling omits files that Git ignores.
     ignored = [line.strip() for line in (ROOT / ".gitignore").read_text().splitlines()]
     assert not any(re.search(r"vendor|static|\.html|\.js|\.css", line) for line in ignored)

@@ -1,4 +1,4 @@
-"""How values look on a page, what is said of a destination in one word, and how runs are put together over time."""
+"""Template filters and view models."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.app.queries.models import BindingView, WriterView
 from ledger.dashboard.rendering.assets import Assets
+from ledger.dashboard.rendering.overview import MAX_BUCKETS, build_activity, get_destination_status, get_latest_event
 from ledger.dashboard.rendering.run_view import build_progress_bar, list_changes, parse_refusal
 from ledger.dashboard.rendering.states import STATES
 from ledger.dashboard.rendering.templating import (
@@ -25,18 +26,17 @@ from ledger.dashboard.rendering.templating import (
     format_timestamp,
     href,
 )
-from ledger.dashboard.rendering.verdicts import MAX_BUCKETS, build_activity, get_destination_status, get_latest_event
 from ledger.projections.binding_status import LifecycleEvent
 from tests.support.ledgers.run_documents import make_run
 
 NOW = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
 
-def _mark(kind: str, position: int) -> LifecycleEvent:
+def _make_event(kind: str, position: int) -> LifecycleEvent:
     return LifecycleEvent(run_id=f"run-{position}", kind=kind, position=position, at="2026-11-30T12:00:00+00:00")
 
 
-def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> BindingView:
+def _binding(*, live: bool = True, commands: int = 0, **events: LifecycleEvent) -> BindingView:
     return BindingView(
         destination="http://infrahub.example [main]",
         id=1,
@@ -48,12 +48,12 @@ def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> 
         writer=WriterView(epoch=1, host="host", taken_at=NOW, lease_expires_in=9.0, live=live),
         in_flight=None,
         settle_for=0,
-        open_commands=orders,
-        oldest_open_command_at=NOW if orders else None,
-        last_commit=marks.get("last_commit"),
-        last_start=marks.get("last_start"),
-        last_end=marks.get("last_end"),
-        last_applied=marks.get("last_applied"),
+        open_commands=commands,
+        oldest_open_command_at=NOW if commands else None,
+        last_commit=events.get("last_commit"),
+        last_start=events.get("last_start"),
+        last_end=events.get("last_end"),
+        last_applied=events.get("last_applied"),
     )
 
 
@@ -61,92 +61,100 @@ def _binding(*, live: bool = True, orders: int = 0, **marks: LifecycleEvent) -> 
     ("binding", "word"),
     [
         (_binding(), "new"),
-        (_binding(orders=1), "waiting"),
-        (_binding(orders=1, live=False), "no_writer"),
-        (_binding(last_start=_mark("run.started", 3)), "running"),
-        (_binding(last_start=_mark("run.started", 3), live=False), "stalled"),
-        (_binding(last_start=_mark("run.started", 3), last_end=_mark("run.applied", 5)), "settled"),
-        (_binding(last_start=_mark("run.resumed", 7), last_end=_mark("run.failed", 5), orders=1), "running"),
-        (_binding(last_start=_mark("run.started", 3), last_end=_mark("run.failed", 5)), "failed"),
-        (_binding(last_start=_mark("run.started", 3), last_end=_mark("run.interrupted", 5), live=False), "interrupted"),
-        (_binding(last_end=_mark("plan.refused", 5)), "refused"),
-        (_binding(last_end=_mark("run.stopped", 5)), "stopped"),
+        (_binding(commands=1), "waiting"),
+        (_binding(commands=1, live=False), "no_writer"),
+        (_binding(last_start=_make_event("run.started", 3)), "running"),
+        (_binding(last_start=_make_event("run.started", 3), live=False), "stalled"),
+        (_binding(last_start=_make_event("run.started", 3), last_end=_make_event("run.applied", 5)), "settled"),
+        (
+            _binding(last_start=_make_event("run.resumed", 7), last_end=_make_event("run.failed", 5), commands=1),
+            "running",
+        ),
+        (_binding(last_start=_make_event("run.started", 3), last_end=_make_event("run.failed", 5)), "failed"),
+        (
+            _binding(last_start=_make_event("run.started", 3), last_end=_make_event("run.interrupted", 5), live=False),
+            "interrupted",
+        ),
+        (_binding(last_end=_make_event("plan.refused", 5)), "refused"),
+        (_binding(last_end=_make_event("run.stopped", 5)), "stopped"),
     ],
 )
-def test_a_destination_in_one_word(binding: BindingView, word: str) -> None:
+def test_destination_status(binding: BindingView, word: str) -> None:
     assert get_destination_status(binding) == word
     assert word in STATES
 
 
-def test_the_newest_thing_that_happened_is_the_one_with_the_greatest_position() -> None:
+def test_latest_event_has_highest_position() -> None:
     assert get_latest_event(_binding()) is None
-    found = get_latest_event(_binding(last_commit=_mark("plan.committed", 7), last_end=_mark("run.applied", 5)))
-    assert found is not None
-    assert found.position == 7
+    actual = get_latest_event(
+        _binding(last_commit=_make_event("plan.committed", 7), last_end=_make_event("run.applied", 5))
+    )
+    assert actual is not None
+    assert actual.position == 7
 
 
 @given(st.lists(st.tuples(st.integers(0, 4000 * 86400), st.integers(0, 9), st.integers(0, 9)), min_size=1, max_size=30))
-def test_runs_over_time_lose_nothing_and_leave_no_gap(given_runs: list[tuple[int, int, int]]) -> None:
+def test_activity_buckets_are_complete_and_contiguous(given_runs: list[tuple[int, int, int]]) -> None:
     runs = [
         make_run(ended_at=(NOW - timedelta(seconds=age)).isoformat(), applied=applied, failed=failed)
         for age, applied, failed in given_runs
     ]
-    found = build_activity(runs)
-    assert found is not None
-    assert sum(bucket.runs for bucket in found.buckets) == len(runs)
-    assert sum(bucket.applied for bucket in found.buckets) == sum(run.applied for run in runs)
-    assert sum(bucket.failed for bucket in found.buckets) == sum(run.failed for run in runs)
-    assert len(found.buckets) <= MAX_BUCKETS
-    steps = {later.start - former.start for former, later in zip(found.buckets, found.buckets[1:], strict=False)}
+    actual = build_activity(runs)
+    assert actual is not None
+    assert sum(bucket.runs for bucket in actual.buckets) == len(runs)
+    assert sum(bucket.applied for bucket in actual.buckets) == sum(run.applied for run in runs)
+    assert sum(bucket.failed for bucket in actual.buckets) == sum(run.failed for run in runs)
+    assert len(actual.buckets) <= MAX_BUCKETS
+    steps = {later.start - former.start for former, later in zip(actual.buckets, actual.buckets[1:], strict=False)}
     assert len(steps) <= 1
 
 
-def test_no_run_is_no_chart_and_a_run_counts_where_it_ended() -> None:
+def test_run_is_counted_at_its_end() -> None:
     assert build_activity([]) is None
-    found = build_activity([make_run(started_at="2026-11-29T10:59:00+00:00", ended_at="2026-11-29T11:01:00+00:00")])
-    assert found is not None
-    assert (found.width, [bucket.start.isoformat() for bucket in found.buckets]) == (
+    actual = build_activity([make_run(started_at="2026-11-29T10:59:00+00:00", ended_at="2026-11-29T11:01:00+00:00")])
+    assert actual is not None
+    assert (actual.width, [bucket.start.isoformat() for bucket in actual.buckets]) == (
         "hour",
         ["2026-11-29T11:00:00+00:00"],
     )
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.integers(0, 3), st.integers(0, 3), st.integers(0, 10**6))
-def test_the_parts_of_a_run_add_up(applied: int, skipped: int, failed: int, unknown: int, rest: int) -> None:
+def test_progress_bar_segments_add_up(applied: int, skipped: int, failed: int, unknown: int, rest: int) -> None:
     planned = applied + skipped + failed + unknown + rest
     counts = {"applied": applied, "skipped": skipped, "failed": failed, "unknown": unknown, "not_attempted": rest}
-    found = build_progress_bar(make_run(planned=planned, **counts))
-    assert {part.name: part.operations for part in found} == counts
-    assert all(part.width > 0 for part in found if part.operations and part.name in ("failed", "unknown"))
-    assert sum(part.width for part in found) <= (1010 if planned else 0)
+    actual = build_progress_bar(make_run(planned=planned, **counts))
+    assert {part.name: part.operations for part in actual} == counts
+    assert all(part.width > 0 for part in actual if part.operations and part.name in ("failed", "unknown"))
+    assert sum(part.width for part in actual) <= (1010 if planned else 0)
 
 
-def test_what_differs_stands_first_and_what_is_not_known_is_not_claimed() -> None:
-    found = list_changes({"a": 1, "b": 2, "c": 3}, {"b": 2, "c": 9, "d": "left"})
-    seen = [(change.field, change.differs) for change in found]
+def test_changed_fields_come_first() -> None:
+    actual = list_changes({"a": 1, "b": 2, "c": 3}, {"b": 2, "c": 9, "d": "left"})
+    seen = [(change.field, change.differs) for change in actual]
     assert seen == [("c", True), ("a", False), ("b", False), ("d", False)]
-    by_field = {change.field: change for change in found}
+    by_field = {change.field: change for change in actual}
     assert (by_field["a"].known, by_field["d"].asserted) == (False, False)
 
 
 @pytest.mark.rules("G5")
-def test_g05_what_a_refusal_does_not_hold_is_not_said_to_stand_on_its_page() -> None:
-    found = dict.fromkeys(("name", "checked", "expected", "found", "next_action"), "x")
+def test_g05_truncated_findings_are_counted() -> None:
+    actual = dict.fromkeys(("name", "checked", "expected", "found", "next_action"), "x")
     cut = {"total": 250, "sha256": "ab"}
     cases: dict[tuple[int, int, str | None], Any] = {
-        (100, 0, None): {"findings": [found] * 100},
-        (101, 0, None): {"findings": [found] * 101},
-        (3, 247, "ab"): {"findings": [found] * 3, "cut": cut},
-        (1, 249, None): {"findings": [found, "text", 1], "cut": {"total": 250, "sha256": 7}},
+        (100, 0, None): {"findings": [actual] * 100},
+        (101, 0, None): {"findings": [actual] * 101},
+        (3, 247, "ab"): {"findings": [actual] * 3, "cut": cut},
+        (1, 249, None): {"findings": [actual, "text", 1], "cut": {"total": 250, "sha256": 7}},
         (0, 0, None): {"findings": "text", "cut": "text"},
     }
-    for wanted, body in cases.items():
+    for expected, body in cases.items():
         refusal = parse_refusal(body)
-        assert (len(refusal.findings), refusal.omitted, refusal.detail_digest) == wanted
-    assert parse_refusal({"findings": [{}]}).findings[0].model_dump() == dict.fromkeys(found, "?")
+        assert (len(refusal.findings), refusal.omitted, refusal.detail_digest) == expected
+    assert parse_refusal({"findings": [{}]}).findings[0].model_dump() == dict.fromkeys(actual, "?")
 
 
-def test_numbers_and_times_as_a_page_shows_them() -> None:
+def test_number_and_time_formats() -> None:
     assert [format_number(value) for value in (None, 0, 1234567)] == ["–", "0", "1,234,567"]
     assert format_timestamp("2026-11-30T13:00:00.123456+01:00") == "2026-11-30 12:00:00 UTC"
     assert format_iso("2026-11-30T13:00:00.123456+01:00") == "2026-11-30T12:00:00.123456+00:00"
@@ -168,13 +176,13 @@ def test_numbers_and_times_as_a_page_shows_them() -> None:
     assert format_age(NOW + timedelta(hours=3), NOW) == "just now"
 
 
-def test_an_address_holds_what_it_is_given_and_nothing_that_is_none() -> None:
+def test_href_escapes_values_and_omits_empty_ones() -> None:
     assert href("/a/{b}/c", {"b": "x/y?z&<"}) == "/a/x%2Fy%3Fz%26%3C/c"
     assert href("/a", state=None, source="", kind="x y&z") == "/a?kind=x+y%26z"
     assert href("/a", since=NOW) == "/a?since=2026-11-30T12%3A00%3A00.000000%2B00%3A00"
 
 
-def test_an_identity_names_what_it_refers_to_in_the_way_it_names_itself() -> None:
+def test_identity_expands_nested_references() -> None:
     environment = create_environment(Assets())
     template = environment.from_string(
         '{% import "object_macros.html" as o with context %}{{ o.identity(fields, 20) }}'

@@ -1,4 +1,4 @@
-"""Sessions: opaque, of this process, each with its end, and not without number."""
+"""Session expiry, eviction and cookie parsing."""
 
 from __future__ import annotations
 
@@ -15,52 +15,56 @@ class _Clock:
         return self.now
 
 
-def test_a_session_is_found_by_its_cookie_alone_and_until_its_end() -> None:
+def test_session_is_found_until_it_expires() -> None:
     clock = _Clock()
-    kept = Sessions(10.0, clock=clock)
-    cookie, session = kept.begin("a" * 16)
-    other, _ = kept.begin("a" * 16)
-    assert kept.find(cookie) == session
+    store = Sessions(10.0, clock=clock)
+    cookie, session = store.begin("a" * 16)
+    other, _ = store.begin("a" * 16)
+    assert store.find(cookie) == session
     assert len({cookie, other, session.form_key}) == 3
-    assert kept.find(cookie[:-1]) is None
-    assert kept.find("☃\ud800") is None
+    assert store.find(cookie[:-1]) is None
+    assert store.find("☃\ud800") is None
     assert session.has_key(session.form_key)
     assert not session.has_key("☃")
     clock.now += 9.9
-    assert kept.find(cookie) == session, "being used does not make it longer"
+    assert store.find(cookie) == session, "use does not extend a session"
     clock.now += 0.1
-    assert kept.find(cookie) is None
-    kept.end(cookie)
+    assert store.find(cookie) is None
+    store.end(cookie)
 
 
-def test_a_session_that_was_ended_is_gone_and_no_other() -> None:
-    kept = Sessions(10.0)
-    one, _ = kept.begin("a" * 16)
-    two, session = kept.begin("b" * 16)
-    kept.end(one)
-    assert (kept.find(one), kept.find(two)) == (None, session)
+def test_ending_session_keeps_others() -> None:
+    store = Sessions(10.0)
+    single, _ = store.begin("a" * 16)
+    two, session = store.begin("b" * 16)
+    store.end(single)
+    assert (store.find(single), store.find(two)) == (None, session)
 
 
-def test_sessions_of_one_token_push_out_nobody_elses(monkeypatch: pytest.MonkeyPatch) -> None:
-    kept = Sessions(10.0)
-    quiet, session = kept.begin("a" * 16)
-    busy = [kept.begin("b" * 16)[0] for _ in range(sessions.MAX_SESSIONS_PER_TOKEN + 5)]
-    assert kept.find(quiet) == session
-    assert [kept.find(cookie) is not None for cookie in busy] == [False] * 5 + [True] * sessions.MAX_SESSIONS_PER_TOKEN
+def test_token_limit_evicts_only_own_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = Sessions(10.0)
+    idle, session = store.begin("a" * 16)
+    busy = [store.begin("b" * 16)[0] for _ in range(sessions.MAX_SESSIONS_PER_TOKEN + 5)]
+    assert store.find(idle) == session
+    assert [store.find(cookie) is not None for cookie in busy] == [False] * 5 + [True] * sessions.MAX_SESSIONS_PER_TOKEN
     monkeypatch.setattr(sessions, "MAX_SESSIONS", sessions.MAX_SESSIONS_PER_TOKEN + 1)
-    kept.begin("c" * 16)
-    assert kept.find(quiet) is None, "the oldest goes where there are too many of all"
+    store.begin("c" * 16)
+    assert store.find(idle) is None, "the global limit evicts the oldest session"
 
 
-def test_the_cookie_of_a_host_over_tls_has_a_name_that_only_it_can_set() -> None:
+def test_secure_cookie_has_separate_name() -> None:
     header = f"x=1; {get_cookie_name(secure=True)}=a; {get_cookie_name(secure=False)}=b"
     assert (parse_session_cookie(header, secure=True), parse_session_cookie(header, secure=False)) == ("a", "b")
     assert parse_session_cookie("", secure=True) is None
     assert parse_session_cookie("\x00=;;,", secure=False) is None
 
 
-@pytest.mark.parametrize("odd", ['x={"a":1}', "x=[1, 2]", "a b=1", "nothing", "ü=1", "=", "$Version=1", 'x="a'])
-def test_cookies_of_other_applications_of_this_host_hide_ours_from_nobody(odd: str) -> None:
-    for header in (f"{odd}; apply-ledger=abc", f"apply-ledger=abc; {odd}", f"{odd};apply-ledger=abc;{odd}"):
+@pytest.mark.parametrize("malformed", ['x={"a":1}', "x=[1, 2]", "a b=1", "nothing", "ü=1", "=", "$Version=1", 'x="a'])
+def test_malformed_foreign_cookie_is_ignored(malformed: str) -> None:
+    for header in (
+        f"{malformed}; apply-ledger=abc",
+        f"apply-ledger=abc; {malformed}",
+        f"{malformed};apply-ledger=abc;{malformed}",
+    ):
         assert parse_session_cookie(header, secure=False) == "abc", header
-    assert parse_session_cookie(f"{odd}; not-apply-ledger=abc", secure=False) is None
+    assert parse_session_cookie(f"{malformed}; not-apply-ledger=abc", secure=False) is None
