@@ -95,7 +95,7 @@ class Submitter:
                 reason=reason,
                 policy=policy,
                 clock=lambda: datetime.now(UTC),
-                expected_checksum=expected_checksum and "".join(expected_checksum.split()).lower(),
+                expected_checksum=None if expected_checksum is None else _parse_checksum(expected_checksum),
                 configuration=config_file,
                 select_binding=lambda planned: self.select_destination(planned, url, branch, policy),
                 traceparent=span.traceparent or traceparent,
@@ -345,6 +345,19 @@ class Submitter:
             message=None,
             served=await is_served(ledger, row),
         )
+
+
+def _parse_checksum(text: str) -> str:
+    """Normalise a pasted checksum, which may contain capitals and line breaks."""
+    if not text.strip():
+        raise UsageError(
+            "The checksum of the reviewed plan is missing.",
+            checked="--expected-checksum",
+            expected="a checksum, unless the command runs in a terminal",
+            found="nothing",
+            next_action="pass --expected-checksum with the value from `apply-ledger show RUN`",
+        )
+    return "".join(text.split()).lower()
 
 
 def get_current_user() -> str:

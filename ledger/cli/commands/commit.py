@@ -16,7 +16,6 @@ from ledger.cli.terminal.invocation import call_app, create_stop_event
 from ledger.cli.terminal.output import OutputFormat, print_next, print_warning, stderr, write_result
 from ledger.cli.terminal.runs import show_result
 from ledger.cli.terminal.simulation import write_dry_run
-from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy, PolicyChanges
 
@@ -61,7 +60,7 @@ def commit(
     async def submit(app: Application) -> Receipt:
         return await app.runs.commit(
             run,
-            expected_checksum=_require_checksum(expected_checksum),
+            expected_checksum=_resolve_checksum(expected_checksum),
             reason=reason,
             actor=actor,
             policy=policy,
@@ -107,7 +106,7 @@ def apply(
     async def submit(app: Application) -> int:
         receipt = await app.runs.commit(
             run,
-            expected_checksum=_require_checksum(expected_checksum),
+            expected_checksum=_resolve_checksum(expected_checksum),
             reason=reason,
             actor=actor,
             policy=policy,
@@ -200,17 +199,9 @@ async def wait_and_print(
     return result.exit_code
 
 
-def _require_checksum(checksum: str | None) -> str | None:
-    """Return the checksum, which only an interactive user may omit (G1)."""
-    if checksum is None and not sys.stdin.isatty():
-        raise UsageError(
-            "--expected-checksum is required when stdin is not a terminal.",
-            checked="--expected-checksum",
-            expected="the checksum of the reviewed plan",
-            found="nothing",
-            next_action="copy it from `apply-ledger show RUN`",
-        )
-    return checksum
+def _resolve_checksum(checksum: str | None) -> str | None:
+    """Let only an interactive user omit the checksum. A script gets an empty one, which is rejected (G1)."""
+    return "" if checksum is None and not sys.stdin.isatty() else checksum
 
 
 def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputFormat) -> None:

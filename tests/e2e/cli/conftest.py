@@ -1,4 +1,4 @@
-"""One sandbox and one embedded database for all tests of the command line; a branch and a folder for each."""
+"""The command line tests share a sandbox and an embedded database. Each has its own branch and folder."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 SCHEMA = ROOT / "examples/data/schema-api.json"
 
@@ -34,7 +34,7 @@ def cli_sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture(scope="package")
 def cli_database() -> Iterator[Path]:
-    # the server's own account must be able to pass through every parent, so not below root's private folders
+    # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-cli-"))
     os.chmod(folder, 0o755)
     yield folder / "ledger"
@@ -53,23 +53,23 @@ def cli(
 
 
 @pytest.fixture
-def here(cli: CommandLine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> CommandHere:
-    """The program called in this process."""
-    return CommandHere(cli, monkeypatch, capsys)
+def here(cli: CommandLine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> InProcessCli:
+    """Run commands in the test process."""
+    return InProcessCli(cli, monkeypatch, capsys)
 
 
 @pytest.fixture
 def service(cli: CommandLine) -> Iterator[subprocess.Popen[str]]:
-    """`work`, holding the lease of this test's destination."""
+    """Start `work` and wait until it holds the lease of this test's destination."""
     process = cli.start("work")
-    asyncio.run(_until_held(cli))
+    asyncio.run(_wait_for_lease(cli))
     yield process
     process.send_signal(signal.SIGTERM)
     _, stderr = process.communicate(timeout=60)
     assert process.returncode == 0, stderr
 
 
-async def _until_held(cli: CommandLine) -> None:
+async def _wait_for_lease(cli: CommandLine) -> None:
     dsns = await EmbeddedPostgres(cli.data_dir).ensure_running()
     deadline = time.monotonic() + 60
     async with await Ledger.open(dsns.reader) as ledger:
@@ -77,4 +77,4 @@ async def _until_held(cli: CommandLine) -> None:
             row = await ledger.get_binding(DestinationBinding(url=cli.sandbox.url, branch=cli.branch))
             if row is not None and row.lease_owner is not None:
                 return
-    raise AssertionError("nobody took the lease")
+    raise AssertionError("the worker did not take the lease")

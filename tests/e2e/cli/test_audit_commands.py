@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 pytestmark = pytest.mark.integration
 
@@ -179,7 +179,7 @@ def test_restore_test_rebuilds_applied_state(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G8")
-def test_g08_options_apply_across_two_bindings(cli: CommandLine, here: CommandHere) -> None:
+def test_g08_options_apply_across_two_bindings(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
     branches, notes = [cli.branch, f"{cli.branch}-other"], []
     cli.sandbox.store.create_branch(branches[1])
@@ -230,13 +230,13 @@ def test_restore_test_matches_external_peers_by_identity(cli: CommandLine) -> No
     assert (nothing.returncode, "NothingToRebuildError" in nothing.stderr) == (1, True), nothing.stderr
 
 
-def test_work_needs_key_to_publish_checkpoints(here: CommandHere) -> None:
+def test_work_needs_key_to_publish_checkpoints(here: InProcessCli) -> None:
     result = here.run("work", APPLY_LEDGER_CHECKPOINT_EVENTS="100")
     assert (result.returncode, "CannotSignError" in result.stderr) == (1, True), result.stderr
 
 
 @pytest.mark.slow
-def test_work_publishes_checkpoints(cli: CommandLine, here: CommandHere) -> None:
+def test_work_publishes_checkpoints(cli: CommandLine, here: InProcessCli) -> None:
     cli.variables |= {"APPLY_LEDGER_CHECKPOINT_EVENTS": "1", "APPLY_LEDGER_CHECKPOINT_DIR": str(cli.folder / "notes")}
     cli.source({"name": "one"})
     assert here.run("checkpoint", "key", "new", "service").returncode == 0

@@ -1,4 +1,4 @@
-"""The database is stopped and started in the middle of a run that `work` carries out."""
+"""Restarts and crashes of the embedded database while `work` is running."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ pytestmark = pytest.mark.integration
 COUNT = 60
 
 
-def _until_written(cli: CommandLine, count: int) -> None:
+def _wait_for_writes(cli: CommandLine, count: int) -> None:
     deadline = time.monotonic() + 60
     while cli.mutations() < count and time.monotonic() < deadline:
-        time.sleep(0.005)  # the other side is a process, which sets no event of ours
+        time.sleep(0.005)
     assert cli.mutations() >= count
 
 
@@ -36,7 +36,7 @@ async def _restart(cli: CommandLine) -> None:
 
 
 def _kill(cli: CommandLine) -> int:
-    """What a machine short of memory does, or a panic: every process of the server is gone at once; which was first."""
+    """Kill all processes of the server, and return the postmaster's PID."""
     postmaster = EmbeddedPostgres(cli.data_dir).status().pid
     assert postmaster is not None
     for pid in [postmaster, *find_processes(cli.data_dir / "data")]:
@@ -45,27 +45,27 @@ def _kill(cli: CommandLine) -> int:
     return postmaster
 
 
-def _events(cli: CommandLine, run_id: str) -> list[dict[str, Any]]:
+def _read_events(cli: CommandLine, run_id: str) -> list[dict[str, Any]]:
     events: list[dict[str, Any]] = json.loads(cli.run("replay", "--run", run_id, "--output", "json").stdout)
     return events
 
 
 @pytest.mark.rules("G4", "G3", "G8")
 @pytest.mark.usefixtures("service")
-def test_g04_a_restarted_database_costs_at_most_one_doubtful_operation(cli: CommandLine) -> None:
+def test_g04_restart_leaves_at_most_one_unknown_operation(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag-{number:03}"} for number in range(COUNT)))
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, delay_before_write=0.05, count=None))
     checksum = planned["plan_checksum"]
     assert cli.run("commit", planned["run"], "--expected-checksum", checksum).returncode == 0
-    _until_written(cli, 3)
+    _wait_for_writes(cli, 3)
     asyncio.run(_restart(cli))
     assert cli.mutations() < COUNT
-    done = cli.apply(planned)
-    assert done.returncode == 0, done.stderr
-    summary = json.loads(done.stdout)
+    result = cli.apply(planned)
+    assert result.returncode == 0, result.stderr
+    summary = json.loads(result.stdout)
     assert (summary["applied"], summary["unknown"], summary["not_attempted"]) == (COUNT, 0, 0)
-    kinds = [event["kind"] for event in _events(cli, planned["run_id"])]
+    kinds = [event["kind"] for event in _read_events(cli, planned["run_id"])]
     assert kinds.count("operation.applied") == COUNT
     assert kinds.count("operation.unknown") <= 1
     assert cli.mutations() <= COUNT + kinds.count("operation.unknown")
@@ -75,22 +75,22 @@ def test_g04_a_restarted_database_costs_at_most_one_doubtful_operation(cli: Comm
 
 @pytest.mark.rules("G4", "G10")
 @pytest.mark.usefixtures("service")
-def test_g10_a_database_that_crashed_under_work_is_started_by_it_and_the_run_goes_on(cli: CommandLine) -> None:
-    """No other command is called until all is written: each of them would start the database itself."""
+def test_g10_worker_restarts_crashed_database(cli: CommandLine) -> None:
+    """No other command runs until everything is written, because it would start the database itself."""
     cli.source(*({"name": f"killed-{number:03}"} for number in range(30)))
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, delay_before_write=0.05, count=None))
-    done = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    assert done.returncode == 0
-    _until_written(cli, 3)
+    result = cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
+    assert result.returncode == 0
+    _wait_for_writes(cli, 3)
     killed = _kill(cli)
     assert cli.mutations() < 30
-    _until_written(cli, 30)
+    _wait_for_writes(cli, 30)
     assert EmbeddedPostgres(cli.data_dir).status().pid not in (None, killed)
     assert cli.summary(cli.apply(planned), 0)["applied"] == 30
 
 
-def test_g11_a_database_that_was_stopped_has_not_crashed(cli: CommandLine) -> None:
+def test_g11_clean_stop_is_not_a_crash(cli: CommandLine) -> None:
     asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     assert asyncio.run(EmbeddedPostgres(cli.data_dir).stop())
     status = EmbeddedPostgres(cli.data_dir).status()
@@ -101,7 +101,7 @@ def test_g11_a_database_that_was_stopped_has_not_crashed(cli: CommandLine) -> No
 
 @pytest.mark.rules("G11")
 @pytest.mark.usefixtures("service")
-def test_g11_a_database_that_others_use_is_not_stopped_by_the_way(cli: CommandLine) -> None:
+def test_g11_down_needs_force_while_database_is_in_use(cli: CommandLine) -> None:
     refused = cli.run("down")
     assert refused.returncode == 8, refused.stderr
     assert "DatabaseInUseError" in refused.stderr

@@ -1,4 +1,4 @@
-"""A destination that has several names is one binding with one writer; one that cannot be opened refuses no plan."""
+"""Aliases of a destination, and a missing token."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ def _declare(cli: CommandLine, url: str, alias: str) -> None:
 
 
 @pytest.mark.rules("G2", "A64")
-def test_g02_a_plan_made_under_an_alias_is_committed_to_the_one_binding(cli: CommandLine) -> None:
+def test_g02_plan_for_alias_uses_declared_binding(cli: CommandLine) -> None:
     alias = cli.sandbox.url.replace("127.0.0.1", "localhost")
     assert alias != cli.sandbox.url
     cli.source({"name": "a"})
     planned = json.loads(cli.run("plan", "--config-file", "config.yml", "-o", "json", INFRAHUB_ADDRESS=alias).stdout)
     _declare(cli, cli.sandbox.url, alias)
-    done = cli.apply(planned)
-    assert done.returncode == 0, done.stderr
+    result = cli.apply(planned)
+    assert result.returncode == 0, result.stderr
     (listed,) = [run for run in json.loads(cli.run("runs", "-o", "json").stdout) if run["run"] == planned["run_id"]]
     assert listed["destination"] == f"{cli.sandbox.url} [{cli.branch}]"
     assert "overlap" not in cli.run("show", planned["run"]).stderr
 
 
 @pytest.mark.rules("G2")
-def test_g02_a_name_of_the_ledger_cannot_become_an_alias_of_another(cli: CommandLine) -> None:
+def test_g02_recorded_url_cannot_become_alias(cli: CommandLine) -> None:
     alias = cli.sandbox.url.replace("127.0.0.1", "localhost")
     cli.source({"name": "a"})
     planned = cli.plan()
@@ -43,8 +43,7 @@ def test_g02_a_name_of_the_ledger_cannot_become_an_alias_of_another(cli: Command
 
 
 @pytest.mark.rules("G10", "G11", "G12")
-def test_g10_1_a_missing_token_refuses_no_plan(cli: CommandLine) -> None:
-    """It is this process's trouble: the order stays, for this one with a token or for another writer."""
+def test_g10_missing_token_leaves_commit_open(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()
     command = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])

@@ -19,14 +19,14 @@ from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 SCHEMA = ROOT / "examples/data/schema-api.json"
 pytestmark = pytest.mark.integration
 
 
 def _dry_run(
-    here: CommandHere, run: str, *options: str, code: int = 0, environment: dict[str, str] | None = None
+    here: InProcessCli, run: str, *options: str, code: int = 0, environment: dict[str, str] | None = None
 ) -> dict[str, Any]:
     result = here.run("apply", "--dry-run", run, "--output", "json", *options, **(environment or {}))
     assert result.returncode == code, result.stderr
@@ -45,7 +45,7 @@ async def _events(cli: CommandLine) -> int:
 
 
 @pytest.mark.rules("G1", "P36", "P65")
-def test_dry_run_predicts_apply_without_writing(cli: CommandLine, here: CommandHere) -> None:
+def test_dry_run_predicts_apply_without_writing(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red", "description": "old"}, {"name": "green", "description": "kept"})
     assert cli.apply(cli.plan()).returncode == 0
     cli.source({"name": "red", "description": "new"}, {"name": "green", "description": "kept"}, {"name": "blue"})
@@ -63,7 +63,7 @@ def test_dry_run_predicts_apply_without_writing(cli: CommandLine, here: CommandH
 
 
 @pytest.mark.rules("P80", "P66")
-def test_refused_operations_are_all_listed_and_exit_4(cli: CommandLine, here: CommandHere) -> None:
+def test_refused_operations_are_all_listed_and_exit_4(cli: CommandLine, here: InProcessCli) -> None:
     """Without the snapshot, the node ids in the plan refer to missing objects."""
     cli.source({"name": "red", "description": "old"}, {"name": "green", "description": "old"})
     assert cli.apply(cli.plan()).returncode == 0
@@ -83,7 +83,7 @@ def test_refused_operations_are_all_listed_and_exit_4(cli: CommandLine, here: Co
 
 
 @pytest.mark.rules("P102", "G11", "G12")
-def test_inadmissible_plan_exits_3(cli: CommandLine, here: CommandHere, tmp_path: Path) -> None:
+def test_inadmissible_plan_exits_3(cli: CommandLine, here: InProcessCli, tmp_path: Path) -> None:
     """The new schema limits the description to four characters."""
     cli.source({"name": "red", "description": "far too long"}, {"name": "green", "description": "also too long"})
     planned = cli.plan()
@@ -100,7 +100,7 @@ def test_inadmissible_plan_exits_3(cli: CommandLine, here: CommandHere, tmp_path
     assert result.stdout == ""
 
 
-def test_schema_file_needs_no_destination(cli: CommandLine, here: CommandHere) -> None:
+def test_schema_file_needs_no_destination(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
     planned = cli.plan()
     offline = {"INFRAHUB_ADDRESS": "", "INFRAHUB_API_TOKEN": ""}
@@ -109,7 +109,7 @@ def test_schema_file_needs_no_destination(cli: CommandLine, here: CommandHere) -
     assert "not contacted" in document["schema"]["from"]
 
 
-def test_ndjson_and_table_output(cli: CommandLine, here: CommandHere) -> None:
+def test_ndjson_and_table_output(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red", "description": "words"}, {"name": "blue"})
     planned = cli.plan()
     lines = [
@@ -126,7 +126,7 @@ def test_ndjson_and_table_output(cli: CommandLine, here: CommandHere) -> None:
     assert f"apply-ledger apply {planned['run']} --expected-checksum {planned['plan_checksum']}" in shown.stderr
 
 
-def test_unknown_kind_is_a_usage_error(cli: CommandLine, here: CommandHere) -> None:
+def test_unknown_kind_is_a_usage_error(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
     result = here.run("apply", "--dry-run", cli.plan()["run"], "--kind", "BuiltinTagg")
     assert result.returncode == 64
@@ -134,7 +134,7 @@ def test_unknown_kind_is_a_usage_error(cli: CommandLine, here: CommandHere) -> N
 
 
 @pytest.mark.rules("G5")
-def test_only_schema_is_requested(cli: CommandLine, here: CommandHere) -> None:
+def test_only_schema_is_requested(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"}, {"name": "blue"})
     planned = cli.plan()
     with _recording(cli.sandbox) as (url, requests):
@@ -148,7 +148,7 @@ def test_only_schema_is_requested(cli: CommandLine, here: CommandHere) -> None:
 
 
 @pytest.mark.rules("G1")
-def test_expected_checksum_is_checked(cli: CommandLine, here: CommandHere) -> None:
+def test_expected_checksum_is_checked(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
     planned = cli.plan()
     _dry_run(here, planned["run"], "--expected-checksum", planned["plan_checksum"])
@@ -159,7 +159,7 @@ def test_expected_checksum_is_checked(cli: CommandLine, here: CommandHere) -> No
 
 
 @pytest.mark.rules("G12")
-def test_g12_undeclared_address_receives_no_request(cli: CommandLine, here: CommandHere) -> None:
+def test_g12_undeclared_address_receives_no_request(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"})
     with _recording(cli.sandbox) as (url, requests):
         planned = here.run("plan", "--config-file", "config.yml", "--output", "json", INFRAHUB_ADDRESS=url)

@@ -1,4 +1,4 @@
-"""Each exit code through a real process (design 9), and what a person reads with it."""
+"""The exit codes and messages of real processes."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ from tests.support.harness.cli import TOKEN, CommandLine
 
 pytestmark = pytest.mark.integration
 
-TWO = ({"name": "prod", "description": "Production"}, {"name": "lab", "description": None})
+TAGS = ({"name": "prod", "description": "Production"}, {"name": "lab", "description": None})
 
 
 @pytest.mark.rules("C48", "C50", "C51", "P125", "P126", "P122", "H30", "H31")
-def test_0_plan_apply_and_an_empty_second_plan(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_apply_exits_0_and_next_plan_is_empty(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     assert planned["counts"] == {"create": 2, "update": 0, "remove": 0, "skip": 0, "none": 0}
-    done = cli.apply(planned, "--reason", "first import")
-    assert done.returncode == 0, done.stderr
-    summary = json.loads(done.stdout)
+    result = cli.apply(planned, "--reason", "first import")
+    assert result.returncode == 0, result.stderr
+    summary = json.loads(result.stdout)
     assert (summary["state"], summary["applied"], summary["failed_operation"]) == ("applied", 2, None)
     run_file = json.loads((cli.folder / "runs" / planned["run"] / "run.json").read_text())
     assert run_file["status"] == "applied"
@@ -50,33 +50,33 @@ def test_0_plan_apply_and_an_empty_second_plan(cli: CommandLine) -> None:
     assert cli.mutations() == before
 
 
-def test_2_changes_are_present(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_plan_with_changes_exits_2(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     assert cli.run("plan", "--config-file", "config.yml", "--detailed-exitcode").returncode == 2
 
 
 @pytest.mark.rules("G1", "P103", "C52")
-def test_g01_3_a_changed_byte_is_refused_before_any_write(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g01_edited_operation_exits_3_before_any_write(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     operations = cli.folder / "runs" / planned["run"] / "plan" / "operations.jsonl"
     operations.write_bytes(operations.read_bytes().replace(b"Production", b"Producti0n"))
-    done = cli.apply(planned)
-    assert done.returncode == 3, done.stderr
-    assert "checksum" in done.stderr
+    result = cli.apply(planned)
+    assert result.returncode == 3, result.stderr
+    assert "checksum" in result.stderr
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 0
 
 
 @pytest.mark.rules("P27", "P38", "P55", "P123", "P136", "P139")
-def test_4_a_stale_id_is_proven_unwritten(cli: CommandLine) -> None:
+def test_update_of_deleted_node_exits_4(cli: CommandLine) -> None:
     tag = cli.sandbox.store.create("BuiltinTag", {"name": "prod"}, branch=cli.branch)
-    cli.source(TWO[0])
+    cli.source(TAGS[0])
     planned = cli.plan()
     assert planned["counts"]["update"] == 1
     cli.sandbox.store.delete(tag, branch=cli.branch)
-    done = cli.apply(planned)
-    assert done.returncode == 4, done.stderr
-    summary = json.loads(done.stdout)
+    result = cli.apply(planned)
+    assert result.returncode == 4, result.stderr
+    summary = json.loads(result.stdout)
     assert (summary["state"], summary["failed_operation_wrote"]) == ("failed", False)
     run_file = json.loads((cli.folder / "runs" / planned["run"] / "run.json").read_text())
     assert run_file["status"] == "failed"
@@ -86,27 +86,27 @@ def test_4_a_stale_id_is_proven_unwritten(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G5", "P128", "P129", "P130")
-def test_g05_5_a_lost_answer_may_have_written_and_resume_goes_on(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g05_lost_response_exits_5_and_can_be_resumed(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
-    done = cli.apply(planned)
-    assert done.returncode == 5, done.stderr
-    summary = json.loads(done.stdout)
+    result = cli.apply(planned)
+    assert result.returncode == 5, result.stderr
+    summary = json.loads(result.stdout)
     assert summary["failed_operation_wrote"] is None
     assert summary["may_have_partially_written"] is True
     assert (summary["applied"], summary["unknown"], summary["not_attempted"]) == (0, 1, 1)
-    assert "apply-ledger resume" in done.stderr
+    assert "apply-ledger resume" in result.stderr
     resumed = cli.run("resume", planned["run"], "--reason", "looked at it", "--output", "json")
     assert resumed.returncode == 0, resumed.stderr
     assert json.loads(resumed.stdout)["applied"] == 2
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 
 
-def test_6_an_older_plan_of_the_same_source_is_stale(cli: CommandLine) -> None:
-    cli.source(TWO[0])
+def test_stale_plan_exits_6(cli: CommandLine) -> None:
+    cli.source(TAGS[0])
     older = cli.plan()
-    cli.source(*TWO)
+    cli.source(*TAGS)
     newer = cli.plan()
     assert cli.apply(newer).returncode == 0
     assert "This plan is stale" in cli.run("show", older["run"]).stdout
@@ -115,18 +115,18 @@ def test_6_an_older_plan_of_the_same_source_is_stale(cli: CommandLine) -> None:
     assert "allow" in refused.stderr
     allowed = cli.run("resume", older["run"], "--allow-stale", "--reason", "as a person decided")
     assert allowed.returncode == 0, allowed.stderr
-    assert "This plan is stale" not in cli.run("show", older["run"]).stdout  # it is no plan to apply any more
+    assert "This plan is stale" not in cli.run("show", older["run"]).stdout  # It has been applied.
 
 
-def _dsns(cli: CommandLine) -> tuple[str, str]:
+def _get_dsns(cli: CommandLine) -> tuple[str, str]:
     dsns = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     return dsns.writer, dsns.admin
 
 
-def test_8_somebody_else_holds_the_lease(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_wait_timeout_exits_8(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
-    writer_dsn, _ = _dsns(cli)
+    writer_dsn, _ = _get_dsns(cli)
 
     async def hold() -> None:
         async with await Ledger.open(writer_dsn) as ledger, await WriterStore.open(writer_dsn) as store:
@@ -136,18 +136,18 @@ def test_8_somebody_else_holds_the_lease(cli: CommandLine) -> None:
             )
 
     asyncio.run(hold())
-    done = cli.apply(planned, "--wait-timeout", "3")
-    assert done.returncode == 8, done.stderr
-    assert "other-host" in done.stderr
+    result = cli.apply(planned, "--wait-timeout", "3")
+    assert result.returncode == 8, result.stderr
+    assert "other-host" in result.stderr
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 0
 
 
 @pytest.mark.rules("G8")
-def test_g08_9_an_edited_event_is_found(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g08_edited_event_exits_9(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     assert cli.apply(cli.plan()).returncode == 0
     assert cli.run("verify", "--branch", cli.branch).returncode == 0
-    _, admin_dsn = _dsns(cli)
+    _, admin_dsn = _get_dsns(cli)
 
     async def tamper() -> None:
         connection = await asyncpg.connect(admin_dsn)
@@ -166,9 +166,9 @@ def test_g08_9_an_edited_event_is_found(cli: CommandLine) -> None:
         assert changed == "UPDATE 2"
 
     asyncio.run(tamper())
-    done = cli.run("verify", "--branch", cli.branch)
-    assert done.returncode == 9
-    assert "chain" in done.stdout
+    result = cli.run("verify", "--branch", cli.branch)
+    assert result.returncode == 9
+    assert "chain" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -184,18 +184,21 @@ def test_g08_9_an_edited_event_is_found(cli: CommandLine) -> None:
         ("replay", "--limit", "0"),
         ("apply", "x/20261129T1200-00000000", "--wait-timeout", "-1"),
         ("apply", "x/20261129T1200-00000000", "--wait-timeout", "nan"),
+        ("resume", "20261129T1200-00000000", "--no-wait", "--wait-timeout", "1"),
+        ("plan", "--config-file", "config.yml", "--directory", "."),
+        ("work", "--metrics-host", "localhost"),
     ],
 )
-def test_64_wrong_usage(cli: CommandLine, arguments: tuple[str, ...]) -> None:
-    cli.source(*TWO)
-    done = cli.run(*arguments)
-    assert done.returncode == 64 or ("passwd" in str(arguments) and done.returncode == 3), done.stderr
-    assert done.stderr.strip()
-    assert done.stdout == ""
+def test_usage_error_exits_64(cli: CommandLine, arguments: tuple[str, ...]) -> None:
+    cli.source(*TAGS)
+    result = cli.run(*arguments)
+    assert result.returncode == 64 or ("passwd" in str(arguments) and result.returncode == 3), result.stderr
+    assert result.stderr.strip()
+    assert result.stdout == ""
 
 
-def test_1_nothing_has_the_given_name(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_unknown_run_exits_1(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     assert cli.apply(planned).returncode == 0
     mistyped = planned["run_id"][:-1] + ("0" if planned["run_id"][-1] != "0" else "1")
@@ -206,30 +209,30 @@ def test_1_nothing_has_the_given_name(cli: CommandLine) -> None:
         ("stop", mistyped),
         ("replay", "--run", mistyped),
     ):
-        done = cli.run(*arguments)
-        assert done.returncode == 1, arguments
-        assert mistyped not in arguments or f"did you mean {planned['run_id']}?" in done.stderr, done.stderr
+        result = cli.run(*arguments)
+        assert result.returncode == 1, arguments
+        assert mistyped not in arguments or f"did you mean {planned['run_id']}?" in result.stderr, result.stderr
 
 
 @pytest.mark.rules("G1")
-def test_g01_64_a_script_must_name_the_checksum(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g01_script_without_checksum_exits_64(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
-    done = cli.run("apply", planned["run"])
-    assert done.returncode == 64
-    assert "--expected-checksum" in done.stderr
+    result = cli.run("apply", planned["run"])
+    assert result.returncode == 64
+    assert "--expected-checksum" in result.stderr
 
 
-def test_6_another_checksum_than_the_reviewed_one(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_unexpected_checksum_exits_6(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
-    done = cli.run("commit", planned["run"], "--expected-checksum", "0" * 64)
-    assert done.returncode == 6
-    assert planned["plan_checksum"] in done.stderr
+    result = cli.run("commit", planned["run"], "--expected-checksum", "0" * 64)
+    assert result.returncode == 6
+    assert planned["plan_checksum"] in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "told"),
+    ("name", "text", "message"),
     [
         ("config.yml", "{", "config.yml"),
         ("config.yml", "name: tags\n", "schema_mapping"),
@@ -238,25 +241,25 @@ def test_6_another_checksum_than_the_reviewed_one(cli: CommandLine) -> None:
         ("apply-ledger.toml", "=", "apply-ledger.toml"),
     ],
 )
-def test_1_a_file_that_cannot_be_used(cli: CommandLine, name: str, text: str, told: str) -> None:
-    cli.source(*TWO)
+def test_invalid_file_is_named(cli: CommandLine, name: str, text: str, message: str) -> None:
+    cli.source(*TAGS)
     (cli.folder / name).write_text(text, encoding="utf-8")
-    done = cli.run("plan", "--config-file", "config.yml")
-    assert done.returncode in (1, 3, 64), done.stderr
-    assert told in done.stderr
+    result = cli.run("plan", "--config-file", "config.yml")
+    assert result.returncode in (1, 3, 64), result.stderr
+    assert message in result.stderr
 
 
-def test_1_reading_a_ledger_that_is_not_there(cli: CommandLine, tmp_path: Path) -> None:
+def test_missing_ledger_exits_1(cli: CommandLine, tmp_path: Path) -> None:
     for command in (("runs",), ("verify",), ("replay",), ("rebuild",), ("runs", "show", "20261129T1200-00000000")):
-        done = cli.run(*command, APPLY_LEDGER_DATA_DIR=str(tmp_path / "mistyped"))
-        assert done.returncode == 1, command
-        assert "mistyped" in done.stderr
+        result = cli.run(*command, APPLY_LEDGER_DATA_DIR=str(tmp_path / "mistyped"))
+        assert result.returncode == 1, command
+        assert "mistyped" in result.stderr
     assert not (tmp_path / "mistyped").exists()
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_token_in_the_syncs_file_serves_planning_alone_and_is_never_seen(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g12_token_in_sync_file_is_used_but_not_stored(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     config = cli.folder / "config.yml"
     text = config.read_text(encoding="utf-8")
     named = text.replace("  name: infrahub\n", f"  name: infrahub\n  settings: {{token: {TOKEN}}}\n")
@@ -273,37 +276,37 @@ def test_g12_a_token_in_the_syncs_file_serves_planning_alone_and_is_never_seen(c
     assert "INFRAHUB_API_TOKEN" in refused.stderr
 
 
-def test_1_down_does_not_speak_of_a_folder_that_it_cannot_read(cli: CommandLine, tmp_path: Path) -> None:
+def test_down_on_foreign_folder_exits_1(cli: CommandLine, tmp_path: Path) -> None:
     (tmp_path / "foreign").mkdir()
     (tmp_path / "foreign" / "something").write_text("else", encoding="utf-8")
-    done = cli.run("down", APPLY_LEDGER_DATA_DIR=str(tmp_path / "foreign"))
-    assert done.returncode == 1
-    assert "not running" not in done.stderr
+    result = cli.run("down", APPLY_LEDGER_DATA_DIR=str(tmp_path / "foreign"))
+    assert result.returncode == 1
+    assert "not running" not in result.stderr
 
 
-def test_1_a_folder_of_runs_that_cannot_be_made(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_unusable_cache_dir_exits_1(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     (cli.folder / "a-file").write_text("", encoding="utf-8")
-    done = cli.run("plan", "--config-file", "config.yml", INFRAHUB_SYNC_CACHE_DIR=str(cli.folder / "a-file"))
-    assert done.returncode == 1
-    assert "INFRAHUB_SYNC_CACHE_DIR" in done.stderr
+    result = cli.run("plan", "--config-file", "config.yml", INFRAHUB_SYNC_CACHE_DIR=str(cli.folder / "a-file"))
+    assert result.returncode == 1
+    assert "INFRAHUB_SYNC_CACHE_DIR" in result.stderr
 
 
 @pytest.mark.rules("G1", "C30")
-def test_g01_3_an_edited_manifest_is_named_before_it_is_believed(cli: CommandLine) -> None:
-    cli.source(*TWO)
+def test_g01_edited_manifest_exits_3(cli: CommandLine) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     manifest = cli.folder / "runs" / planned["run"] / "plan" / "manifest.json"
     manifest.write_bytes(manifest.read_bytes().replace(cli.branch.encode(), cli.branch[:-1].encode() + b"x"))
-    done = cli.apply(planned)
-    assert done.returncode == 3
-    assert "AlteredPlanError" in done.stderr
+    result = cli.apply(planned)
+    assert result.returncode == 3
+    assert "AlteredPlanError" in result.stderr
 
 
-def test_the_reason_of_a_failure_is_told_and_a_refused_run_says_how_it_goes_on(cli: CommandLine) -> None:
-    cli.source(TWO[0])
+def test_failed_and_refused_runs_show_cause_and_next_step(cli: CommandLine) -> None:
+    cli.source(TAGS[0])
     older = cli.plan()
-    cli.source(*TWO)
+    cli.source(*TAGS)
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.TEXT_500))
     planned = cli.plan()
     assert cli.apply(planned).returncode == 5
@@ -313,18 +316,19 @@ def test_the_reason_of_a_failure_is_told_and_a_refused_run_says_how_it_goes_on(c
     assert cli.apply(older).returncode == 6
     again = cli.apply(older, "--allow-stale")
     assert again.returncode == 6
+    assert "keeps the policy of its first commit" in again.stderr
     assert f"apply-ledger resume {older['run']}" in again.stderr
 
 
-def test_1_an_undeclared_destination(cli: CommandLine) -> None:
-    cli.source(*TWO)
-    done = cli.run("plan", "--config-file", "config.yml", "--branch", "another")
-    assert done.returncode == 1
-    assert "declare" in done.stderr
+def test_undeclared_destination_exits_1(cli: CommandLine) -> None:
+    cli.source(*TAGS)
+    result = cli.run("plan", "--config-file", "config.yml", "--branch", "another")
+    assert result.returncode == 1
+    assert "declare" in result.stderr
 
 
 @pytest.mark.rules("P143")
-def test_130_ctrl_c_stops_the_run_and_leaves_nothing_in_doubt(cli: CommandLine) -> None:
+def test_sigint_stops_run_cleanly_and_exits_130(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag-{number:03}", "description": None} for number in range(200)))
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, delay_before_write=0.05, count=None))

@@ -1,4 +1,4 @@
-"""Hostile plans through the program itself: `show` and `apply` as processes, a sandbox that counts what reaches it."""
+"""`show` and `apply` on malicious plans."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.harness.cli import CommandLine
 
 pytestmark = pytest.mark.integration
 
-SHOWN = {
+SHOW_EXIT_CODES = {
     "an escaped U+0000": ExitCode.REFUSED,
     "100 000 lists": ExitCode.REFUSED,
     "a manifest in UTF-16": ExitCode.REFUSED,
@@ -31,11 +31,11 @@ SHOWN = {
     "a password": ExitCode.DONE,
     "half a snapshot": ExitCode.DONE,
 }
-"""The most different cases of the corpus, and what `show` says of each; `apply` refuses all of them."""
+"""A varied sample of the corpus, with the exit code of `show`. `apply` refuses every case."""
 
 
-def _spoiled(cli: CommandLine, planned: str, number: int, name: str) -> tuple[str, str]:
-    """A copy of a run under another id, spoiled; and the checksum that its maker would have reviewed."""
+def _corrupt_copy(cli: CommandLine, planned: str, number: int, name: str) -> tuple[str, str]:
+    """Corrupt a copy of a run, and return its name and checksum."""
     source = cli.folder / "runs" / planned
     run_dir = source.with_name(f"20260101T0000-{number:08x}")
     shutil.copytree(source, run_dir)
@@ -43,50 +43,50 @@ def _spoiled(cli: CommandLine, planned: str, number: int, name: str) -> tuple[st
     document = json.loads(manifest.read_bytes()) | {"run_id": run_dir.name}
     manifest.write_bytes(json.dumps(document, sort_keys=True, separators=(",", ":")).encode())
     CORPUS[name].damage(run_dir)
-    return f"{run_dir.parent.name}/{run_dir.name}", _checksum(manifest, document["plan_checksum"])
+    return f"{run_dir.parent.name}/{run_dir.name}", _read_checksum(manifest, document["plan_checksum"])
 
 
-def _checksum(manifest: Path, otherwise: str) -> str:
+def _read_checksum(manifest: Path, default: str) -> str:
     try:
         return str(json.loads(manifest.read_bytes())["plan_checksum"])
     except (OSError, ValueError, KeyError):
-        return otherwise
+        return default
 
 
-def _spoiled_runs(cli: CommandLine) -> list[tuple[str, str]]:
+def _create_corrupt_runs(cli: CommandLine) -> list[tuple[str, str]]:
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()["run"]
-    return [_spoiled(cli, planned, number, name) for number, name in enumerate(SHOWN)]
+    return [_corrupt_copy(cli, planned, number, name) for number, name in enumerate(SHOW_EXIT_CODES)]
 
 
-def _require_good_words(answers: dict[str, tuple[int, str]]) -> None:
-    for name, (_, text) in answers.items():
+def _assert_safe_output(results: dict[str, tuple[int, str]]) -> None:
+    for name, (_, text) in results.items():
         assert list(check_text(text)) == [], name
         assert CANARY not in text
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.rules("A85", "C39", "G11", "G12")
-def test_ff37_hostile_plans_are_shown_for_what_they_are(cli: CommandLine) -> None:
-    def shown(run: tuple[str, str]) -> tuple[int, str]:
-        done = cli.run("show", run[0], "--detail")
-        return done.returncode, done.stdout + done.stderr
+def test_ff37_show_handles_hostile_plans(cli: CommandLine) -> None:
+    def show(run: tuple[str, str]) -> tuple[int, str]:
+        result = cli.run("show", run[0], "--detail")
+        return result.returncode, result.stdout + result.stderr
 
     with ThreadPoolExecutor(2) as pool:  # for two processors
-        answers = dict(zip(SHOWN, pool.map(shown, _spoiled_runs(cli)), strict=True))
-    assert {name: code for name, (code, _) in answers.items()} == SHOWN
-    _require_good_words(answers)
+        results = dict(zip(SHOW_EXIT_CODES, pool.map(show, _create_corrupt_runs(cli)), strict=True))
+    assert {name: code for name, (code, _) in results.items()} == SHOW_EXIT_CODES
+    _assert_safe_output(results)
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.rules("P65", "P105", "P119", "G11", "G12")
-def test_ff37_hostile_plans_are_refused_by_the_program_and_nothing_is_sent(cli: CommandLine) -> None:
-    def applied(run: tuple[str, str]) -> tuple[int, str]:
-        done = cli.run("apply", run[0], "--expected-checksum", run[1], "--config-file", "config.yml")
-        return done.returncode, done.stdout + done.stderr
+def test_ff37_apply_refuses_hostile_plans(cli: CommandLine) -> None:
+    def apply(run: tuple[str, str]) -> tuple[int, str]:
+        result = cli.run("apply", run[0], "--expected-checksum", run[1], "--config-file", "config.yml")
+        return result.returncode, result.stdout + result.stderr
 
     with ThreadPoolExecutor(2) as pool:
-        answers = dict(zip(SHOWN, pool.map(applied, _spoiled_runs(cli)), strict=True))
-    assert {name: code for name, (code, _) in answers.items()} == dict.fromkeys(SHOWN, ExitCode.REFUSED)
-    _require_good_words(answers)
+        results = dict(zip(SHOW_EXIT_CODES, pool.map(apply, _create_corrupt_runs(cli)), strict=True))
+    assert {name: code for name, (code, _) in results.items()} == dict.fromkeys(SHOW_EXIT_CODES, ExitCode.REFUSED)
+    _assert_safe_output(results)
     assert cli.mutations() == 0

@@ -1,4 +1,4 @@
-"""A PostgreSQL of one's own through APPLY_LEDGER_DSN and APPLY_LEDGER_ADMIN_DSN, as the documentation says."""
+"""An external PostgreSQL server, configured with APPLY_LEDGER_DSN and APPLY_LEDGER_ADMIN_DSN."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ pytestmark = pytest.mark.integration
 PASSWORD = "canary-5d0e-database-password"
 
 
-async def _new_database(admin_dsn: str) -> tuple[str, str]:
-    """A new database and a login role; the DSN of the administrator in it, and that of the role."""
+async def _create_database(admin_dsn: str) -> tuple[str, str]:
+    """Create a database and a login role. Return the administrator's DSN and the role's."""
     name = f"own_{uuid.uuid4().hex[:12]}"
     connection = await asyncpg.connect(admin_dsn)
     try:
@@ -29,8 +29,8 @@ async def _new_database(admin_dsn: str) -> tuple[str, str]:
         await connection.close()
     parts = urlsplit(admin_dsn)
     admin = parts._replace(path=f"/{name}").geturl()
-    own = parts._replace(netloc=f"{name}:{PASSWORD}@", path=f"/{name}").geturl()
-    return admin, own
+    external = parts._replace(netloc=f"{name}:{PASSWORD}@", path=f"/{name}").geturl()
+    return admin, external
 
 
 async def _grant(admin_dsn: str, role: str, roles: str = "ledger_writer, ledger_projector") -> None:
@@ -41,8 +41,8 @@ async def _grant(admin_dsn: str, role: str, roles: str = "ledger_writer, ledger_
         await connection.close()
 
 
-async def _new_login(own_dsn: str, admin_dsn: str, roles: str) -> str:
-    """The DSN of another login with these roles."""
+async def _create_login(service_dsn: str, admin_dsn: str, roles: str) -> str:
+    """Create another login with these roles and return its DSN."""
     name = f"login_{uuid.uuid4().hex[:12]}"
     connection = await asyncpg.connect(admin_dsn)
     try:
@@ -50,70 +50,72 @@ async def _new_login(own_dsn: str, admin_dsn: str, roles: str) -> str:
     finally:
         await connection.close()
     await _grant(admin_dsn, name, roles)
-    return urlsplit(own_dsn)._replace(netloc=f"{name}:{PASSWORD}@").geturl()
+    return urlsplit(service_dsn)._replace(netloc=f"{name}:{PASSWORD}@").geturl()
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_server_of_ones_own_serves_every_command(cli: CommandLine) -> None:
+def test_g12_commands_work_on_external_server(cli: CommandLine) -> None:
     embedded = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
-    admin_dsn, own_dsn = asyncio.run(_new_database(embedded.admin))
-    own = {"APPLY_LEDGER_DSN": own_dsn}
+    admin_dsn, service_dsn = asyncio.run(_create_database(embedded.admin))
+    external = {"APPLY_LEDGER_DSN": service_dsn}
     cli.source({"name": "prod", "description": None})
 
-    before = cli.run("runs", **own)
+    before = cli.run("runs", **external)
     assert before.returncode == 1
     assert "migrate" in before.stderr
-    unmigrated = cli.run("migrate", "--status", **own, APPLY_LEDGER_ADMIN_DSN=admin_dsn)
+    unmigrated = cli.run("migrate", "--status", **external, APPLY_LEDGER_ADMIN_DSN=admin_dsn)
     assert "at schema none" in unmigrated.stderr, unmigrated.stderr
     assert "missing: 0001_roles" in unmigrated.stderr
-    migrated = cli.run("migrate", **own, APPLY_LEDGER_ADMIN_DSN=admin_dsn)
+    migrated = cli.run("migrate", **external, APPLY_LEDGER_ADMIN_DSN=admin_dsn)
     assert migrated.returncode == 0, migrated.stderr
-    assert "applied 0001_roles" in migrated.stderr, "--status had applied it"
-    assert "up to date already" in cli.run("migrate", **own, APPLY_LEDGER_ADMIN_DSN=admin_dsn).stderr
-    forgotten = cli.run("runs", **own)
+    assert "Applied 0001_roles" in migrated.stderr, "--status had applied it"
+    assert cli.run("migrate", **external, APPLY_LEDGER_ADMIN_DSN=admin_dsn).stderr.startswith(
+        "The database is up to date"
+    )
+    forgotten = cli.run("runs", **external)
     assert forgotten.returncode == 1
     assert "grant" in forgotten.stderr.lower()
-    asyncio.run(_grant(admin_dsn, urlsplit(own_dsn).username or ""))
+    asyncio.run(_grant(admin_dsn, urlsplit(service_dsn).username or ""))
 
-    status = cli.run("migrate", "--status", **own)
-    assert (status.returncode, "exactly the schema of this program" in status.stderr) == (0, True), status.stderr
+    status = cli.run("migrate", "--status", **external)
+    assert (status.returncode, "It is up to date" in status.stderr) == (0, True), status.stderr
 
-    planned = json.loads(cli.run("plan", "--config-file", "config.yml", "--output", "json", **own).stdout)
+    planned = json.loads(cli.run("plan", "--config-file", "config.yml", "--output", "json", **external).stdout)
     checksum = planned["plan_checksum"]
-    answers = [
-        cli.run("apply", planned["run"], "--expected-checksum", checksum, "--reason", "own server", **own),
-        cli.run("runs", **own),
-        cli.run("runs", "show", planned["run"], **own),
-        cli.run("replay", "--output", "ndjson", **own),
-        cli.run("verify", **own),
-        cli.run("rebuild", **own),
-        cli.run("show", planned["run"], **own),
+    results = [
+        cli.run("apply", planned["run"], "--expected-checksum", checksum, "--reason", "own server", **external),
+        cli.run("runs", **external),
+        cli.run("runs", "show", planned["run"], **external),
+        cli.run("replay", "--output", "ndjson", **external),
+        cli.run("verify", **external),
+        cli.run("rebuild", **external),
+        cli.run("show", planned["run"], **external),
     ]
-    assert [answer.returncode for answer in answers] == [0] * len(answers), [a.stderr for a in answers]
-    assert PASSWORD not in "".join(a.stdout + a.stderr for a in [before, migrated, forgotten, *answers])
-    assert cli.run("down", **own).returncode == 1
+    assert [result.returncode for result in results] == [0] * len(results), [a.stderr for a in results]
+    assert PASSWORD not in "".join(a.stdout + a.stderr for a in [before, migrated, forgotten, *results])
+    assert cli.run("down", **external).returncode == 1
 
-    # An auditor's login reads what there is, also where the projections lag, and is never told to ask for more rights.
-    assert cli.run("checkpoint", "key", "new", "ours", **own).returncode == 0
-    assert cli.run("checkpoint", "publish", **own).returncode == 0
-    auditor = {"APPLY_LEDGER_DSN": asyncio.run(_new_login(own_dsn, admin_dsn, "ledger_reader"))}
+    # A read-only login works even if the projections lag.
+    assert cli.run("checkpoint", "key", "new", "ours", **external).returncode == 0
+    assert cli.run("checkpoint", "publish", **external).returncode == 0
+    auditor = {"APPLY_LEDGER_DSN": asyncio.run(_create_login(service_dsn, admin_dsn, "ledger_reader"))}
     shown = [
         cli.run("runs", **auditor),
         cli.run("runs", "show", planned["run"], **auditor),
         cli.run("blame", "BuiltinTag", "name=prod", **auditor),
         cli.run("verify", **auditor),
     ]
-    assert [answer.returncode for answer in shown] == [0] * len(shown), [answer.stderr for answer in shown]
+    assert [result.returncode for result in shown] == [0] * len(shown), [result.stderr for result in shown]
     assert "applied" in shown[0].stdout
-    assert "the last 2 events are not counted here yet" in shown[0].stderr
+    assert "last 2 events are not counted here yet" in shown[0].stderr
     assert cli.run("rebuild", **auditor).returncode == 1
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_wrong_dsn_shows_no_password(cli: CommandLine) -> None:
-    done = cli.run("runs", APPLY_LEDGER_DSN=f"postgresql://me:{PASSWORD}@127.0.0.1:1/nowhere")
-    assert done.returncode in (1, 8)
-    assert PASSWORD not in done.stdout + done.stderr
+def test_g12_invalid_dsn_hides_password(cli: CommandLine) -> None:
+    result = cli.run("runs", APPLY_LEDGER_DSN=f"postgresql://me:{PASSWORD}@127.0.0.1:1/nowhere")
+    assert result.returncode in (1, 8)
+    assert PASSWORD not in result.stdout + result.stderr
     malformed = cli.run("runs", APPLY_LEDGER_DSN=f"postgresql://me:{PASSWORD}@[bad/nowhere")
     assert malformed.returncode == 1
     assert PASSWORD not in malformed.stdout + malformed.stderr

@@ -1,4 +1,4 @@
-"""A plan whose run directory is not ours in every part: its outcome is the ledger's, whatever stands beside it."""
+"""Unusual input: a plan without ``run.json``, and arguments that are not UTF-8."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("P122", "G6")
-def test_g06_an_applied_run_is_reported_as_applied_although_its_record_cannot_be_completed(cli: CommandLine) -> None:
+def test_g06_missing_run_record_does_not_change_result(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()
     (cli.folder / "runs" / planned["run"] / "run.json").unlink()
-    done = cli.apply(planned, "--config-file", "config.yml")
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout)["state"] == "applied"
-    assert "were not completed" in done.stderr
+    result = cli.apply(planned, "--config-file", "config.yml")
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout)["state"] == "applied"
+    assert "could not be updated" in result.stderr
 
 
 @pytest.mark.rules("G11")
-def test_64_an_order_whose_words_are_not_utf_8_is_refused(cli: CommandLine) -> None:
+def test_reason_and_actor_must_be_utf8(cli: CommandLine) -> None:
     for command, option in (("stop", "--reason"), ("resume", "--actor"), ("commit", "--reason")):
-        done = subprocess.run(
+        result = subprocess.run(
             [*PROGRAM, command, "20260101T0000-00000000", option, b"gr\xfc\xdfe"],
             cwd=cli.folder,
             env=cli.environment,
@@ -35,6 +35,6 @@ def test_64_an_order_whose_words_are_not_utf_8_is_refused(cli: CommandLine) -> N
             check=False,
             timeout=60,
         )
-        assert done.returncode == 64, done.stderr
-        assert b"UTF-8" in done.stderr
-        assert b"Traceback" not in done.stderr
+        assert result.returncode == 64, result.stderr
+        assert b"UTF-8" in result.stderr
+        assert b"Traceback" not in result.stderr

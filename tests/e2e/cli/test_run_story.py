@@ -11,14 +11,14 @@ import pytest
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.store.embedded.server import EmbeddedPostgres
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 pytestmark = pytest.mark.integration
 
 TWO = ({"name": "a"}, {"name": "b"})
 
 
-def _applied(cli: CommandLine, here: CommandHere, code: int, *options: str) -> dict[str, Any]:
+def _applied(cli: CommandLine, here: InProcessCli, code: int, *options: str) -> dict[str, Any]:
     cli.source(*TWO)
     planned = cli.plan()
     done = here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], *options)
@@ -28,7 +28,7 @@ def _applied(cli: CommandLine, here: CommandHere, code: int, *options: str) -> d
 
 @pytest.mark.rules("G3", "G5")
 def test_g03_a_run_tells_who_ordered_it_what_happened_and_which_attempts_were_in_doubt(
-    cli: CommandLine, here: CommandHere
+    cli: CommandLine, here: InProcessCli
 ) -> None:
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
     run = _applied(cli, here, 5, "--actor", "jo", "--reason", "CHG-1007")["run_id"]
@@ -65,7 +65,7 @@ def test_g03_a_run_tells_who_ordered_it_what_happened_and_which_attempts_were_in
     assert f"({len(log)} events of this run, {others} unrelated)" in shown.stdout
 
 
-def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine, here: CommandHere) -> None:
+def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine, here: InProcessCli) -> None:
     cli.source(*TWO)
     planned, other = cli.plan(), cli.plan()
     patient = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60", "APPLY_LEDGER_WRITER__LEASE_TTL": "120"}
@@ -102,7 +102,7 @@ def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine,
     assert "submit" not in again.stderr
 
 
-def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: CommandLine, here: CommandHere) -> None:
+def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: CommandLine, here: InProcessCli) -> None:
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
     first = _applied(cli, here, 5)
     ordered = here.run("resume", first["run"], "--no-wait", "--actor", "ana", "--reason", "looked at it")
@@ -134,7 +134,7 @@ def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: Comma
 
 @pytest.mark.rules("G4", "G5")
 def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_is_in_flight(
-    cli: CommandLine, here: CommandHere
+    cli: CommandLine, here: InProcessCli
 ) -> None:
     cli.source(*TWO)
     planned = cli.plan()
@@ -159,7 +159,7 @@ def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_
     assert "attempt 1 unknown (WriterDiedError, event " in told
 
 
-def test_a_login_that_only_reads_sees_runs_as_the_log_has_them(cli: CommandLine, here: CommandHere) -> None:
+def test_a_login_that_only_reads_sees_runs_as_the_log_has_them(cli: CommandLine, here: InProcessCli) -> None:
     dsns = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     auditor = {"APPLY_LEDGER_DSN": dsns.reader}
     cli.source(*TWO)
@@ -180,7 +180,7 @@ def test_a_login_that_only_reads_sees_runs_as_the_log_has_them(cli: CommandLine,
 
 
 def test_a_run_is_folded_from_the_log_where_its_projection_may_not_be_moved(
-    cli: CommandLine, here: CommandHere
+    cli: CommandLine, here: InProcessCli
 ) -> None:
     dsns = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     cli.source(*TWO)

@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 pytestmark = pytest.mark.integration
 
@@ -45,7 +45,7 @@ def _follow(url: str, run: dict[str, Any], until: set[str]) -> list[str]:
 
 
 def test_a_plan_is_committed_over_http_and_followed_to_its_end(
-    cli: CommandLine, here: CommandHere, service: subprocess.Popen[str]
+    cli: CommandLine, here: InProcessCli, service: subprocess.Popen[str]
 ) -> None:
     cli.source({"name": "one", "description": "first"}, {"name": "two", "description": "second"})
     planned = json.loads(here.run("plan", "--config-file", "config.yml", "--output", "json").stdout)
@@ -67,7 +67,7 @@ def test_a_plan_is_committed_over_http_and_followed_to_its_end(
     assert (shown["state"], shown["applied"]) == ("applied", 2)
 
 
-def test_tokens_are_made_listed_used_and_revoked(cli: CommandLine, here: CommandHere) -> None:
+def test_tokens_are_made_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:
     made = here.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
     assert made.returncode == 0, made.stderr
     token = made.stdout.strip()
@@ -109,7 +109,7 @@ def test_g12_plain_http_is_warned_of(cli: CommandLine, variables: dict[str, str]
     assert ("sent unencrypted" in told) is warned
 
 
-def test_local_mode_on_an_address_that_others_reach_is_refused(here: CommandHere) -> None:
+def test_local_mode_on_an_address_that_others_reach_is_refused(here: InProcessCli) -> None:
     done = here.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
     assert (done.returncode, "ConfigurationError" in done.stderr) == (1, True)
     half = here.run("serve", "--tls-certificate", "chain.pem")

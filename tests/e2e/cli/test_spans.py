@@ -1,4 +1,4 @@
-"""Spans over several processes: one trace from the commit to the request at the destination, or nothing at all."""
+"""Tracing across processes, from the commit to the destination's requests."""
 
 from __future__ import annotations
 
@@ -23,24 +23,24 @@ _CALLER = "00-" + "c" * 32 + "-" + "d" * 16 + "-01"
 _SECRET_ROW = "canary-of-a-row"
 
 
-class _Through(CommandLine):
-    """The program, whose destination is reached through a relay."""
+class _RelayedCommandLine(CommandLine):
+    """A command line that reaches its destination through a relay."""
 
     relay: HttpRelay
 
     @property
     def environment(self) -> dict[str, str]:
-        kept = {name: value for name, value in super().environment.items() if not name.startswith("OTEL_")}
-        return kept | {"INFRAHUB_ADDRESS": self.relay.url} | self.variables
+        inherited = {name: value for name, value in super().environment.items() if not name.startswith("OTEL_")}
+        return inherited | {"INFRAHUB_ADDRESS": self.relay.url} | self.variables
 
 
-def _through(cli: CommandLine, relay: HttpRelay) -> _Through:
-    found = _Through(cli.folder, cli.sandbox, cli.branch, cli.data_dir)
-    found.relay = relay
-    return found
+def _use_relay(cli: CommandLine, relay: HttpRelay) -> _RelayedCommandLine:
+    relayed = _RelayedCommandLine(cli.folder, cli.sandbox, cli.branch, cli.data_dir)
+    relayed.relay = relay
+    return relayed
 
 
-async def _applied_by_a_worker(cli: _Through, planned: dict[str, str]) -> None:
+async def _apply_with_worker(cli: _RelayedCommandLine, planned: dict[str, str]) -> None:
     """Commit in one process, apply in another."""
     committed = await asyncio.to_thread(
         cli.run, "commit", planned["run"], "--expected-checksum", planned["plan_checksum"]
@@ -51,24 +51,24 @@ async def _applied_by_a_worker(cli: _Through, planned: dict[str, str]) -> None:
     async with await Ledger.open(dsns.reader) as ledger:
         (row,) = [row for row in await ledger.list_bindings() if row.url == cli.relay.url]
 
-        async def over() -> bool:
+        async def is_applied() -> bool:
             return "run.applied" in [event.kind async for event in ledger.iter_events(row.id)]
 
-        await until_true(over)
+        await until_true(is_applied)
     worker.send_signal(signal.SIGTERM)
     _, stderr = await asyncio.to_thread(worker.communicate, timeout=60)
     assert (worker.returncode, "Traceback" in stderr) == (0, False), stderr
 
 
-async def test_one_trace_joins_the_commit_the_run_each_operation_and_each_request(cli: CommandLine) -> None:
+async def test_one_trace_spans_commit_run_and_requests(cli: CommandLine) -> None:
     async with http_relay(cli.sandbox.url) as relay:
-        through = _through(cli, relay)
+        through = _use_relay(cli, relay)
         through.source({"name": "one", "description": _SECRET_ROW}, {"name": "two", "description": "second"})
         planned = await asyncio.to_thread(through.plan)
         relay.requests.clear()
         with span_collector() as collector:
             through.variables |= {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.url, "TRACEPARENT": _CALLER}
-            await _applied_by_a_worker(through, planned)
+            await _apply_with_worker(through, planned)
     (commit,) = collector.named("commit")
     (run,) = collector.named("apply")
     operations = collector.named("create")
@@ -79,16 +79,16 @@ async def test_one_trace_joins_the_commit_the_run_each_operation_and_each_reques
     assert {span.service for span in collector.spans} == {"apply-ledger"}
     requests = {span.span_id: span for span in collector.named("request")}
     writes = [request for request in relay.requests if b"mutation" in request]
-    sent = [found.groups() for found in map(_TRACEPARENT.search, writes) if found is not None]
+    sent = [match.groups() for match in map(_TRACEPARENT.search, writes) if match is not None]
     assert [trace.decode() for trace, _ in sent] == ["c" * 32] * 2
     assert {requests[span.decode()].parent_id for _, span in sent} == {span.span_id for span in operations}
     assert all(request.attributes["http.request.method"] in ("GET", "POST") for request in requests.values())
-    told = b"".join(collector.raw)
-    assert all(secret.encode() not in told for secret in (TOKEN, _SECRET_ROW))
+    exported = b"".join(collector.raw)
+    assert all(secret.encode() not in exported for secret in (TOKEN, _SECRET_ROW))
 
 
-def _hostile(url: str) -> dict[str, str]:
-    """Every variable of OpenTelemetry, set to what it cannot be; and a collector, so that it matters."""
+def _build_invalid_environment(url: str) -> dict[str, str]:
+    """Return invalid values for all OpenTelemetry variables, and a collector so that they are read."""
     names = [
         value
         for name, value in vars(opentelemetry.sdk.environment_variables).items()
@@ -99,29 +99,29 @@ def _hostile(url: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("kind", ["nonsense everywhere", "nobody listens"])
-async def test_no_variable_of_opentelemetry_changes_a_write(cli: CommandLine, kind: str) -> None:
+async def test_broken_tracing_does_not_affect_writes(cli: CommandLine, kind: str) -> None:
     with span_collector(status=400) as collector:
-        nobody = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:9"}
-        variables = nobody if kind == "nobody listens" else _hostile(collector.url)
+        unreachable = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:9"}
+        variables = unreachable if kind == "nobody listens" else _build_invalid_environment(collector.url)
         async with http_relay(cli.sandbox.url) as relay:
-            through = _through(cli, relay)
+            through = _use_relay(cli, relay)
             through.source({"name": "one"}, {"name": "two"})
             planned = await asyncio.to_thread(through.plan)
             relay.requests.clear()
             through.variables |= variables
-            done = await asyncio.to_thread(through.apply, planned)
-    summary = through.summary(done, 0)
-    assert (summary["applied"], summary["failed"]) == (2, 0), done.stderr
+            result = await asyncio.to_thread(through.apply, planned)
+    summary = through.summary(result, 0)
+    assert (summary["applied"], summary["failed"]) == (2, 0), result.stderr
     assert sum(b"mutation" in request for request in relay.requests) == 2
 
 
-async def test_the_server_of_the_api_starts_whatever_those_variables_say(cli: CommandLine) -> None:
-    cli.variables |= _hostile("http://127.0.0.1:9") | {"FASTAPI_OTEL_AUTO_CONFIGURE": "true"}
+async def test_serve_starts_with_broken_tracing(cli: CommandLine) -> None:
+    cli.variables |= _build_invalid_environment("http://127.0.0.1:9") | {"FASTAPI_OTEL_AUTO_CONFIGURE": "true"}
     process = cli.start("serve", "--local", "--port", "0")
     assert process.stderr is not None
-    said = [await asyncio.to_thread(process.stderr.readline)]
-    while said[-1] and not said[-1].startswith("API: "):
-        said.append(await asyncio.to_thread(process.stderr.readline))
+    lines = [await asyncio.to_thread(process.stderr.readline)]
+    while lines[-1] and not lines[-1].startswith("API: "):
+        lines.append(await asyncio.to_thread(process.stderr.readline))
     process.send_signal(signal.SIGTERM)
     _, rest = await asyncio.to_thread(process.communicate, timeout=60)
-    assert (process.returncode, "Traceback" in "".join(said) + rest) == (0, False), said
+    assert (process.returncode, "Traceback" in "".join(lines) + rest) == (0, False), lines

@@ -1,4 +1,4 @@
-"""Waiting for a run that another process writes: it is over when nothing is ordered for it any more."""
+"""Waiting for a run that another process writes, and ending the wait."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.rules("G3")
 @pytest.mark.usefixtures("service")
-def test_g03_a_resume_waits_for_the_resumption_and_not_for_the_end_before_it(cli: CommandLine) -> None:
+def test_g03_resume_waits_for_new_result(cli: CommandLine) -> None:
     cli.source({"name": "a"}, {"name": "b"})
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
@@ -24,11 +24,11 @@ def test_g03_a_resume_waits_for_the_resumption_and_not_for_the_end_before_it(cli
     resumed = cli.run("resume", planned["run"], "--output", "json")
     assert resumed.returncode == 0, resumed.stderr
     assert json.loads(resumed.stdout)["state"] == "applied"
-    assert "another writer serves" in resumed.stderr
+    assert "Waiting for another writer" in resumed.stderr
 
 
 @pytest.mark.usefixtures("service")
-def test_8_a_resumption_that_goes_on_is_not_reported_by_the_end_before_it(cli: CommandLine) -> None:
+def test_resume_timeout_ignores_earlier_result(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
@@ -40,7 +40,7 @@ def test_8_a_resumption_that_goes_on_is_not_reported_by_the_end_before_it(cli: C
 
 
 @pytest.mark.rules("G4", "P143")
-def test_g04_130_sigterm_leaves_the_run_open_and_nothing_in_doubt(cli: CommandLine) -> None:
+def test_g04_sigterm_leaves_run_open(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag-{number:03}"} for number in range(100)))
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, nth=3, hold="before-answer"))
@@ -50,9 +50,9 @@ def test_g04_130_sigterm_leaves_the_run_open_and_nothing_in_doubt(cli: CommandLi
     held.release()
     stdout, stderr = process.communicate(timeout=60)
     assert process.returncode == 130, stderr
-    left = json.loads(stdout)
-    assert (left["state"], left["running"], left["unknown"], left["failed"]) == ("open", True, 0, 0)
-    assert left["applied"] == cli.sandbox.store.count("BuiltinTag", branch=cli.branch) < 100
-    done = cli.apply(planned)
-    assert done.returncode == 0, done.stderr
+    summary = json.loads(stdout)
+    assert (summary["state"], summary["running"], summary["unknown"], summary["failed"]) == ("open", True, 0, 0)
+    assert summary["applied"] == cli.sandbox.store.count("BuiltinTag", branch=cli.branch) < 100
+    result = cli.apply(planned)
+    assert result.returncode == 0, result.stderr
     assert cli.mutations() == 100

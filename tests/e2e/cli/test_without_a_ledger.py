@@ -1,4 +1,4 @@
-"""Planning and reviewing need no ledger: what it would have said is left out, and that is said."""
+"""Planning and reviewing while the ledger is unreachable."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("A85")
-def test_a_plan_is_made_and_reviewed_while_the_ledger_is_away(cli: CommandLine) -> None:
+def test_plan_and_show_warn_about_unreachable_ledger(cli: CommandLine) -> None:
     cli.source({"name": "a"})
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
-    away = {"APPLY_LEDGER_DSN": f"postgresql://writer:canary-dsn-password@127.0.0.1:{port}/ledger"}
-    made = cli.run("plan", "--config-file", "config.yml", "--output", "json", **away)
-    assert made.returncode == 0, made.stderr
-    planned = json.loads(made.stdout)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    unreachable = {"APPLY_LEDGER_DSN": f"postgresql://writer:canary-dsn-password@127.0.0.1:{port}/ledger"}
+    planning = cli.run("plan", "--config-file", "config.yml", "--output", "json", **unreachable)
+    assert planning.returncode == 0, planning.stderr
+    planned = json.loads(planning.stdout)
     record = json.loads((cli.folder / "runs" / planned["run"] / "run.json").read_text())
     assert record["ledger_position"] is None
-    shown = cli.run("show", planned["run"], **away)
+    shown = cli.run("show", planned["run"], **unreachable)
     assert shown.returncode == 0, shown.stderr
-    for done in (made, shown):
-        assert "the ledger cannot be reached" in done.stderr
-        assert "canary-dsn-password" not in done.stdout + done.stderr
+    for result in (planning, shown):
+        assert "The ledger cannot be reached" in result.stderr
+        assert "canary-dsn-password" not in result.stdout + result.stderr
     checksum = planned["plan_checksum"]
-    refused = cli.run("commit", planned["run"], "--expected-checksum", checksum, **away)
+    refused = cli.run("commit", planned["run"], "--expected-checksum", checksum, **unreachable)
     assert refused.returncode == 8
     assert "canary-dsn-password" not in refused.stdout + refused.stderr
-    done = cli.apply(planned)
-    assert done.returncode == 0, done.stderr
+    result = cli.apply(planned)
+    assert result.returncode == 0, result.stderr

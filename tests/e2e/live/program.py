@@ -12,7 +12,7 @@ from typing import Any
 from ledger.plan.artifact.reader import PlanArtifact, load_plan_artifact
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
-from tests.support.harness.fork_server import warm_program
+from tests.support.harness.fork_server import get_fork_server
 
 _LONGEST_COMMAND = 3600.0  # seconds: a whole inventory
 
@@ -92,7 +92,7 @@ class LiveProgram:
 
     def _run(self, *arguments: str) -> str:
         command = (*arguments, "--output", "json")
-        done = warm_program().run(command, cwd=self.folder, env=self.environment, timeout=_LONGEST_COMMAND)
+        done = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_LONGEST_COMMAND)
         if done.returncode != 0:
             raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {done.returncode}\n{done.stderr}")
         return done.stdout

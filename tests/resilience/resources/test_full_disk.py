@@ -97,7 +97,7 @@ async def test_run_completes_when_output_cannot_be_written(cli: CommandLine) -> 
     assert cli.mutations() == len(ROWS)
     again = await call(cli, "apply", planned["run"], "--expected-checksum", checksum, stdout="/dev/full")
     assert again.code == 1
-    assert "the output could not be written" in again.stderr
+    assert "The output could not be written" in again.stderr
     silent = await call(
         cli, "apply", planned["run"], "--expected-checksum", checksum, "--output", "json", stderr="/dev/full"
     )

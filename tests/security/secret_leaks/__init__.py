@@ -1,1 +1,1 @@
-"""Secrets planted wherever one can be, and a search for them in everything that the program leaves behind (G12)."""
+"""Tests that plant secrets and search all output and stored data for them (G12)."""

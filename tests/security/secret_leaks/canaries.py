@@ -1,4 +1,4 @@
-"""The planted secrets, and the bytes under which each of them could be found again."""
+"""The planted secrets and their encodings."""
 
 from __future__ import annotations
 
@@ -35,30 +35,30 @@ PLANTED = {
 
 
 @dataclass(frozen=True)
-class Found:
-    """A secret in a place where none may be."""
+class Leak:
+    """An occurrence of a secret."""
 
     secret: str
     place: str
     around: str
 
 
-def search(places: Iterable[tuple[str, bytes]], secrets: dict[str, str]) -> list[Found]:
-    """Every place in which one of the secrets stands, in whatever spelling."""
-    needles = [(name, needle) for name, secret in secrets.items() for needle in spellings(secret)]
-    found = []
+def search(places: Iterable[tuple[str, bytes]], secrets: dict[str, str]) -> list[Leak]:
+    """Return every occurrence of a secret, in any encoding."""
+    needles = [(name, needle) for name, secret in secrets.items() for needle in iter_encodings(secret)]
+    leaks = []
     for place, data in places:
         for name, needle in needles:
-            at = data.find(needle)
-            if at >= 0:
-                found.append(Found(name, place, repr(data[max(at - 60, 0) : at + 90])))
-    return found
+            index = data.find(needle)
+            if index >= 0:
+                leaks.append(Leak(name, place, repr(data[max(index - 60, 0) : index + 90])))
+    return leaks
 
 
-def spellings(secret: str) -> Iterator[bytes]:
-    """The secret plain, in UTF-16, quoted, escaped, in hexadecimal digits, and in Base64 behind any other bytes.
+def iter_encodings(secret: str) -> Iterator[bytes]:
+    """Yield the secret as plain text, UTF-16, hex, URL, JSON, HTML and Base64 at each alignment.
 
-    Of the plain one, twelve characters are enough: a cut must not leave a usable half.
+    Twelve characters of plain text count as a leak, because truncation must not leave a usable part.
     """
     yield secret[:12].encode()
     yield secret[-12:].encode()
@@ -68,5 +68,5 @@ def spellings(secret: str) -> Iterator[bytes]:
     yield json.dumps(secret)[1:-1].replace("/", "\\/").encode()
     yield html.escape(secret).encode()
     for before in range(3):
-        whole = base64.b64encode(b"?" * before + secret.encode()).decode()
-        yield whole[4 if before else 0 : len(whole) // 4 * 4 - 4].encode()
+        encoded = base64.b64encode(b"?" * before + secret.encode()).decode()
+        yield encoded[4 if before else 0 : len(encoded) // 4 * 4 - 4].encode()

@@ -1,4 +1,4 @@
-"""A destination that tells everything it was sent: a proxy before the sandbox, whose errors hold the credential."""
+"""A proxy for the sandbox that echoes the client's token in its responses."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from urllib.parse import quote
 import httpx
 
 Echo = Callable[[str], tuple[int, bytes]]
-"""From a token to the status and the body of an answer."""
+"""Maps a token to the status and body of a response."""
 
 
-def in_errors(*messages: str) -> tuple[int, bytes]:
-    return _errors(*({"message": message} for message in messages))
+def _respond_with_messages(*messages: str) -> tuple[int, bytes]:
+    return _respond_with_errors(*({"message": message} for message in messages))
 
 
-def _errors(*errors: dict[str, Any]) -> tuple[int, bytes]:
+def _respond_with_errors(*errors: dict[str, Any]) -> tuple[int, bytes]:
     return 200, json.dumps({"data": None, "errors": errors}).encode()
 
 
-def _every_spelling(token: str) -> tuple[int, bytes]:
+def _echo_all_encodings(token: str) -> tuple[int, bytes]:
     basic = base64.b64encode(f"admin:{token}".encode()).decode()
     messages = [
         f"headers were {{'X-INFRAHUB-KEY': '{token}', 'accept': '*/*'}}",
@@ -35,31 +35,31 @@ def _every_spelling(token: str) -> tuple[int, bytes]:
         json.dumps(json.dumps({"key": token})),
         "".join(f"&#{ord(letter)};" for letter in token),
     ]
-    return _errors(*({"message": message, "extensions": {"code": token}} for message in messages))
+    return _respond_with_errors(*({"message": message, "extensions": {"code": token}} for message in messages))
 
 
-def _node_id(token: str) -> tuple[int, bytes]:
+def _echo_as_node_id(token: str) -> tuple[int, bytes]:
     return 200, json.dumps({"data": {"LabTagUpsert": {"ok": True, "object": {"id": token}}}}).encode()
 
 
-def _traceback(token: str) -> tuple[int, bytes]:
+def _echo_in_traceback(token: str) -> tuple[int, bytes]:
     return 500, f"Traceback (most recent call last):\n  key = '{token}'\nKeyError: {token!r}".encode()
 
 
 ECHOES: dict[str, Echo] = {
-    "every spelling": _every_spelling,
-    "across the cut": lambda token: in_errors("x" * 1990 + token + "y" * 900),
-    "traceback": _traceback,
-    "node id": _node_id,
+    "every spelling": _echo_all_encodings,
+    "across the cut": lambda token: _respond_with_messages("x" * 1990 + token + "y" * 900),
+    "traceback": _echo_in_traceback,
+    "node id": _echo_as_node_id,
 }
 
 
 class EchoingDestination:
-    """Passes requests on; ``echo`` answers mutations instead; ``hold`` keeps them until it is released.
+    """Forwards requests. ``echo`` replaces the response to mutations, and ``hold`` blocks them until it is set.
 
     Attributes:
-        tokens: what came as a credential, each once.
-        passed: how many requests reached the sandbox.
+        tokens: The credentials received.
+        answered: The number of echoed responses.
     """
 
     def __init__(self, sandbox_url: str) -> None:
@@ -91,7 +91,7 @@ class EchoingDestination:
         self._thread.join()
         self._client.close()
 
-    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, bytes]:
+    def respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, bytes]:
         """Serve one request."""
         token = headers.get("x-infrahub-key", "")
         self.tokens.add(token)
@@ -102,9 +102,9 @@ class EchoingDestination:
         if is_mutation and self.echo is not None:
             self.answered += 1
             return self.echo(token)
-        passed = {name: value for name, value in headers.items() if name in ("content-type", "x-infrahub-key")}
-        answer = self._client.request(method, path, headers=passed, content=body)
-        return answer.status_code, answer.content
+        forwarded = {name: value for name, value in headers.items() if name in ("content-type", "x-infrahub-key")}
+        response = self._client.request(method, path, headers=forwarded, content=body)
+        return response.status_code, response.content
 
     def _handler(self) -> type[BaseHTTPRequestHandler]:
         destination = self
@@ -122,15 +122,15 @@ class EchoingDestination:
                 body = self.rfile.read(int(self.headers.get("content-length", "0")))
                 headers = {name.lower(): value for name, value in self.headers.items()}
                 try:
-                    status, answer = destination.answer(method, self.path, headers, body)
+                    status, content = destination.respond(method, self.path, headers, body)
                     self.send_response(status)
-                    self.send_header("content-length", str(len(answer)))
+                    self.send_header("content-length", str(len(content)))
                     self.end_headers()
-                    self.wfile.write(answer)
+                    self.wfile.write(content)
                 except (httpx.HTTPError, ConnectionError, RuntimeError):
-                    self.close_connection = True  # the client or the test has left
+                    self.close_connection = True  # The client disconnected, or the test has ended.
 
             def log_message(self, *arguments: Any) -> None:
-                """Nothing on stderr."""
+                """Suppress the access log."""
 
         return Handler

@@ -1,4 +1,4 @@
-"""Everything that commands leave behind, as bytes: files of runs, rows of the ledger, the cluster's own files."""
+"""Readers for everything that commands store: run files, ledger rows and the cluster's files."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ where schemaname not in ('pg_catalog', 'information_schema')
 """
 
 
-def of_runs(folder: Path) -> Iterator[tuple[str, bytes]]:
-    """Every file below a folder, and what stands in those that are packed."""
+def read_runs(folder: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield every file below a folder, and the decoded rows of Parquet files."""
     for path in sorted(folder.rglob("*")):
         if path.is_file():
             yield f"file {path.relative_to(folder)}", path.read_bytes()
@@ -25,8 +25,8 @@ def of_runs(folder: Path) -> Iterator[tuple[str, bytes]]:
                 yield f"rows of {path.relative_to(folder)}", repr(parquet.read_table(path).to_pylist()).encode()
 
 
-async def of_ledger(dsn: str) -> AsyncIterator[tuple[str, bytes]]:
-    """Every row of every table of the database, each column as it is; then a checkpoint, so that the files have it."""
+async def read_ledger(dsn: str) -> AsyncIterator[tuple[str, bytes]]:
+    """Yield every row of every table, then flush the database to its files."""
     connection = await asyncpg.connect(dsn)
     try:
         for record in await connection.fetch(_TABLES):
@@ -39,8 +39,8 @@ async def of_ledger(dsn: str) -> AsyncIterator[tuple[str, bytes]]:
         await connection.close()
 
 
-def of_cluster(folder: Path) -> Iterator[tuple[str, bytes]]:
-    """Every file of the cluster: tables, the log of writes, its settings, its own log."""
+def read_cluster(folder: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the cluster's tables, WAL, settings and log."""
     for path in sorted((folder / "data").rglob("*")):
         if path.is_file():
             yield f"cluster {path.relative_to(folder)}", path.read_bytes()
@@ -48,8 +48,8 @@ def of_cluster(folder: Path) -> Iterator[tuple[str, bytes]]:
         yield f"cluster {path.name}", path.read_bytes()
 
 
-def of_process(pid: int, *, environment: bool = True) -> Iterator[tuple[str, bytes]]:
-    """What others can see of a process."""
+def read_process(pid: int, *, environment: bool = True) -> Iterator[tuple[str, bytes]]:
+    """Yield the command line and environment of a process."""
     proc = Path(f"/proc/{pid}")
     yield f"command line of {pid}", (proc / "cmdline").read_bytes()
     if environment:

@@ -1,7 +1,7 @@
-"""No secret is stored or shown (G12): planted in every place, used, and then looked for in every place.
+"""No secret is stored or shown (G12).
 
-One operator's day, with real processes, a real database of its own and a destination that tells all it was sent. Each
-step proves that its secret was really there. At the end every byte that the day left behind is searched.
+The tests run in order against one database. Each uses a planted secret, and a final test searches everything that they
+printed or stored.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from ledger.plan.artifact.checksum import plan_checksum
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.security.secret_leaks import canaries, remains
-from tests.security.secret_leaks.canaries import PLANTED, Found, search
+from tests.security.secret_leaks.canaries import PLANTED, Leak, search
 from tests.security.secret_leaks.echoing import ECHOES, EchoingDestination
 from tests.security.secret_leaks.workplace import Workplace
 from tests.support.plans.field_schema import field_schema
 
-pytestmark = [pytest.mark.integration, pytest.mark.rules("G12")]
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.rules("G12")]
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +50,7 @@ def echoing(sandbox: RunningSandbox) -> Iterator[EchoingDestination]:
 
 @pytest.fixture(scope="module")
 def data_dir() -> Iterator[Path]:
-    # the server's own account must be able to pass through every parent, so not below root's private folders
+    # The server's account must be able to enter every parent folder, which rules out tmp_path under root.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-canary-"))
     os.chmod(folder, 0o755)
     yield folder / "ledger"
@@ -65,9 +65,7 @@ def place(tmp_path_factory: pytest.TempPathFactory, echoing: EchoingDestination,
     return workplace
 
 
-def test_g12_the_token_is_used_from_each_place_and_shown_from_none(
-    place: Workplace, echoing: EchoingDestination
-) -> None:
+def test_g12_token_from_each_source_is_used(place: Workplace, echoing: EchoingDestination) -> None:
     planned = place.plan("tags")
     assert canaries.TOKEN in echoing.tokens
     place.run("show", planned["run"])
@@ -76,13 +74,11 @@ def test_g12_the_token_is_used_from_each_place_and_shown_from_none(
         echoing.tokens.clear()
         place.run(*options, "plan", "--config-file", configuration, INFRAHUB_API_TOKEN="")
         assert echoing.tokens == {canaries.TOKEN}
-    assert "INFRAHUB_API_TOKEN" in place.last_said()
+    assert "INFRAHUB_API_TOKEN" in place.get_last_stderr()
 
 
-def test_ff37_echoed_credentials_and_those_in_an_operators_words_are_not_recorded(
-    place: Workplace, echoing: EchoingDestination
-) -> None:
-    place.tags("prod", "echoed")
+def test_ff37_echoed_and_typed_credentials_are_not_recorded(place: Workplace, echoing: EchoingDestination) -> None:
+    place.write_tags("prod", "echoed")
     planned = place.plan("tags")
     try:
         for number, echo in enumerate(ECHOES.values()):
@@ -96,7 +92,7 @@ def test_ff37_echoed_credentials_and_those_in_an_operators_words_are_not_recorde
         echoing.echo = None
     place.run("runs", "show", planned["run"])
     place.run("resume", planned["run"], "--reason", f"the token is {canaries.TOKEN}, see the wiki", code=64)
-    assert "SecretInWordsError" in place.last_said()
+    assert "SecretInWordsError" in place.get_last_stderr()
     place.apply(planned, "--actor", f"me:{canaries.TOKEN}", code=64)
 
 
@@ -108,25 +104,25 @@ def test_ff37_echoed_credentials_and_those_in_an_operators_words_are_not_recorde
     ],
     ids=["an address", "no address"],
 )
-def test_g12_an_address_with_a_credential_is_refused_without_showing_it(place: Workplace, address: str) -> None:
-    assert place.try_it("plan", "--config-file", "tags.yml", INFRAHUB_ADDRESS=address) != 0
-    assert "address" in place.last_said()
+def test_g12_url_with_credentials_is_rejected(place: Workplace, address: str) -> None:
+    assert place.call("plan", "--config-file", "tags.yml", INFRAHUB_ADDRESS=address) != 0
+    assert "address" in place.get_last_stderr()
     planted = place.folder / "with-alias.toml"
     planted.write_text(f'[[destination]]\nurl = "{place.url}"\naliases = ["{address}"]\n')
-    place.try_it("--config", planted.name, "runs")
+    place.call("--config", planted.name, "runs")
     planted.unlink()
 
 
-def test_g12_a_password_is_neither_planned_nor_read_back(place: Workplace, sandbox: RunningSandbox) -> None:
+def test_g12_password_attribute_is_not_planned_or_read(place: Workplace, sandbox: RunningSandbox) -> None:
     place.run("plan", "--config-file", "codes.yml", code=3)
-    assert "(LabSafe).code" in place.last_said()
+    assert "(LabSafe).code" in place.get_last_stderr()
     assert place.plan("safes")["counts"]["none"] == 1
     (safe,) = [item for item in sandbox.store.content(branch="main") if canaries.STORED_PASSWORD in str(item)]
     assert "main safe" in str(safe)
 
 
-def test_ff37_a_manifest_with_a_credential_beside_its_binding_is_refused(place: Workplace) -> None:
-    place.tags("prod", "forged")
+def test_ff37_manifest_with_credentials_is_refused(place: Workplace) -> None:
+    place.write_tags("prod", "forged")
     planned = place.plan("tags")
     folder = place.runs / planned["run"] / "plan"
     manifest, operations = (
@@ -143,9 +139,9 @@ def test_ff37_a_manifest_with_a_credential_beside_its_binding_is_refused(place: 
         document = {**manifest, "destination_binding": forged}
         document["plan_checksum"] = plan_checksum(document, operations)
         (folder / "manifest.json").write_text(json.dumps(document))
-        ended = place.try_it("apply", planned["run"], "--expected-checksum", document["plan_checksum"])
-        assert ended != 0, f"forgery {number}"
-    shutil.rmtree(folder.parent)  # the forgeries themselves are no remains of ours
+        exit_code = place.call("apply", planned["run"], "--expected-checksum", document["plan_checksum"])
+        assert exit_code != 0, f"forgery {number}"
+    shutil.rmtree(folder.parent)  # The final search must not find the forged files.
 
 
 _DEFECTIVE = """
@@ -162,28 +158,28 @@ run()
 """
 
 
-def test_g12_a_defect_leaves_a_traceback_without_secrets(place: Workplace) -> None:
-    place.tags("prod", "defect")
+def test_g12_traceback_hides_secrets(place: Workplace) -> None:
+    place.write_tags("prod", "defect")
     planned = place.plan("tags")
     defective = place.folder / "defective.py"
     defective.write_text(_DEFECTIVE)
-    order = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    done = subprocess.run(
-        [sys.executable, str(defective), "-v", *order],
+    arguments = ("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
+    result = subprocess.run(
+        [sys.executable, str(defective), "-v", *arguments],
         cwd=place.folder,
         env={**place.environment, "PYTHONPATH": str(ROOT)},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         check=False,
     )
-    place.keep("apply with a defect", done.stdout, done.stderr)
-    assert done.returncode == 1
-    assert b"RuntimeError: a defect with LabTag" in done.stderr
+    place.record("apply with a defect", result.stdout, result.stderr)
+    assert result.returncode == 1
+    assert b"RuntimeError: a defect with LabTag" in result.stderr
 
 
-def test_g12_the_passwords_of_a_database_are_used_and_shown_nowhere(place: Workplace) -> None:
+def test_g12_database_passwords_are_hidden(place: Workplace) -> None:
     dsns = asyncio.run(EmbeddedPostgres(place.data_dir).ensure_running())
-    own = asyncio.run(_own_role(dsns))
+    own = asyncio.run(_create_role(dsns))
     for command in ("runs", "verify", "migrate"):
         place.run(command, APPLY_LEDGER_DSN=own, APPLY_LEDGER_ADMIN_DSN=dsns.admin)
     for wrong in (
@@ -194,7 +190,7 @@ def test_g12_the_passwords_of_a_database_are_used_and_shown_nowhere(place: Workp
         place.run("runs", code=1, APPLY_LEDGER_DSN=wrong)
 
 
-async def _own_role(dsns: Dsns) -> str:
+async def _create_role(dsns: Dsns) -> str:
     connection = await asyncpg.connect(dsns.admin)
     try:
         await connection.execute(f"create role canary login password '{canaries.DSN}'")
@@ -208,24 +204,24 @@ async def _own_role(dsns: Dsns) -> str:
 @pytest.mark.parametrize(
     ("number", "command"), [(signal.SIGSEGV, "apply"), (signal.SIGABRT, "work")], ids=["SEGV", "ABRT"]
 )
-def test_g12_a_crash_in_a_write_shows_no_secret(
+def test_g12_crash_dump_hides_secrets(
     place: Workplace, echoing: EchoingDestination, number: signal.Signals, command: str
 ) -> None:
-    place.tags("prod", f"crash of {command}")
+    place.write_tags("prod", f"crash of {command}")
     planned = place.plan("tags")
-    order = (planned["run"], "--expected-checksum", planned["plan_checksum"])
+    arguments = (planned["run"], "--expected-checksum", planned["plan_checksum"])
     if command == "work":
-        place.run("commit", *order, "--reason", "for the service")
+        place.run("commit", *arguments, "--reason", "for the service")
     echoing.held.clear()
     echoing.hold = threading.Event()
-    process = place.start(command, *(order if command == "apply" else ()))
+    process = place.start(command, *(arguments if command == "apply" else ()))
     try:
         assert echoing.held.wait(60)
-        place.said += remains.of_process(process.pid, environment=False)
-        assert canaries.PROXY.encode() in dict(remains.of_process(process.pid))[f"environment of {process.pid}"]
+        place.outputs += remains.read_process(process.pid, environment=False)
+        assert canaries.PROXY.encode() in dict(remains.read_process(process.pid))[f"environment of {process.pid}"]
     finally:
         process.send_signal(number)
-        stderr = place.end(process)
+        stderr = place.wait(process)
         echoing.hold.set()
         echoing.hold = None
     assert process.returncode == -number
@@ -233,8 +229,8 @@ def test_g12_a_crash_in_a_write_shows_no_secret(
     assert b"Current thread" in stderr, "this is the dump of faulthandler"
 
 
-def test_g12_nothing_of_all_this_is_found_anywhere(place: Workplace) -> None:
-    """The last one: it searches what the others left."""
+def test_g12_no_secret_was_printed_or_stored(place: Workplace) -> None:
+    """Search what the preceding tests left behind."""
     place.run("runs", "--output", "ndjson")
     place.run("replay", "--output", "ndjson")
     place.run("verify")
@@ -244,27 +240,27 @@ def test_g12_nothing_of_all_this_is_found_anywhere(place: Workplace) -> None:
     pid = server.status().pid
     assert pid is not None
     dsns = asyncio.run(server.ensure_running())
-    found = _searched(secrets, place, dsns, pid)
-    assert found == [], "\n".join(f"{item.secret} in {item.place}: {item.around}" for item in found)
+    leaks = _find_leaks(secrets, place, dsns, pid)
+    assert leaks == [], "\n".join(f"{item.secret} in {item.place}: {item.around}" for item in leaks)
 
 
-def _searched(secrets: dict[str, str], place: Workplace, dsns: Dsns, pid: int) -> list[Found]:
-    rows = asyncio.run(_rows(dsns))
+def _find_leaks(secrets: dict[str, str], place: Workplace, dsns: Dsns, pid: int) -> list[Leak]:
+    rows = asyncio.run(_read_rows(dsns))
     assert sum(name.startswith("ledger.") for name, _ in rows) > 50, "the ledger was searched"
-    left = [*place.left(), *remains.of_runs(place.runs), *remains.of_process(pid)]
+    left = [*place.iter_outputs(), *remains.read_runs(place.runs), *remains.read_process(pid)]
     assert sum(name.startswith("rows of") for name, _ in left) > 5, "the packed snapshots were searched"
-    files = list(remains.of_cluster(place.data_dir))
+    files = list(remains.read_cluster(place.data_dir))
     for places in (rows, left, files):
-        assert search(places, {"what is no secret": "first import"}), "what was recorded is found where it must be"
+        assert search(places, {"control": "first import"}), "the search finds recorded text"
     return search([*rows, *left, *files], secrets)
 
 
-async def _rows(dsns: Dsns) -> list[tuple[str, bytes]]:
-    return [item async for item in remains.of_ledger(dsns.admin)]
+async def _read_rows(dsns: Dsns) -> list[tuple[str, bytes]]:
+    return [item async for item in remains.read_ledger(dsns.admin)]
 
 
 @pytest.mark.parametrize("name", PLANTED)
-def test_the_search_would_find_each_of_them(name: str) -> None:
-    for needle in canaries.spellings(PLANTED[name]):
+def test_search_detects_every_encoding(name: str) -> None:
+    for needle in canaries.iter_encodings(PLANTED[name]):
         assert len(needle) >= 12
         assert [item.secret for item in search([("somewhere", b"..." + needle + b"...")], PLANTED)][:1] == [name]

@@ -1,4 +1,4 @@
-"""One folder of an operator: a source, a configuration for each way to give a token, and the program called in it."""
+"""An operator's folder, with a source and one configuration for each way to supply a token."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.security.secret_leaks import canaries
-from tests.support.harness.fork_server import warm_program
+from tests.support.harness.fork_server import get_fork_server
 
 PROGRAM = (sys.executable, "-X", "faulthandler", "-m", "ledger.cli.main")
 
@@ -38,12 +38,12 @@ CODES = {**SAFES, "fields": "{name: name, mapping: name}, {name: code, mapping: 
 
 @dataclass
 class Workplace:
-    """Runs commands and keeps all that they say."""
+    """Runs commands and records their output."""
 
     folder: Path
     url: str
     data_dir: Path
-    said: list[tuple[str, bytes]] = field(default_factory=list)
+    outputs: list[tuple[str, bytes]] = field(default_factory=list)
 
     @property
     def runs(self) -> Path:
@@ -51,11 +51,11 @@ class Workplace:
 
     @property
     def environment(self) -> dict[str, str]:
-        """Of every command: the token, and secrets that are none of the program's business."""
-        kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
+        """The environment of every command: the token, and unrelated secrets."""
+        inherited = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
         proxy = f"http://operator:{canaries.PROXY}@127.0.0.1:9/"
         return {
-            **kept,
+            **inherited,
             "INFRAHUB_ADDRESS": self.url,
             "INFRAHUB_DEFAULT_BRANCH": "main",
             "INFRAHUB_API_TOKEN": canaries.TOKEN,
@@ -77,9 +77,9 @@ class Workplace:
         }
 
     def prepare(self) -> None:
-        """Source rows with a password in them, and the configurations."""
+        """Write the configurations, and source rows that contain a password."""
         (self.folder / "data").mkdir()
-        self.tags("prod")
+        self.write_tags("prod")
         safe = {"id": "1", "name": "main safe", "code": canaries.SOURCE_PASSWORD}
         (self.folder / "data" / "safes.jsonl").write_text(json.dumps(safe) + "\n")
         self._configure("tags", "{}", TAGS)
@@ -89,8 +89,8 @@ class Workplace:
         (self.folder / "token").write_text(canaries.TOKEN + "\n")
         (self.folder / "with-file.toml").write_text(f'[[destination]]\nurl = "{self.url}"\ntoken_file = "token"\n')
 
-    def tags(self, *names: str) -> None:
-        """What the source holds."""
+    def write_tags(self, *names: str) -> None:
+        """Replace the tags in the source."""
         rows = [json.dumps({"id": name, "name": name}) + "\n" for name in names]
         (self.folder / "data" / "tags.jsonl").write_text("".join(rows))
 
@@ -98,13 +98,13 @@ class Workplace:
         (self.folder / f"{name}.yml").write_text(_CONFIGURATION.format(name=name, settings=settings, **kind))
 
     def run(self, *arguments: str, code: int = 0, **environment: str) -> str:
-        """One command; returns what it wrote to stdout."""
-        ended = self.try_it(*arguments, **environment)
-        assert ended == code, (arguments, ended, self.last_said())
-        return self.said[-2][1].decode()
+        """Run a command, check its exit code and return its stdout."""
+        exit_code = self.call(*arguments, **environment)
+        assert exit_code == code, (arguments, exit_code, self.get_last_stderr())
+        return self.outputs[-2][1].decode()
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """One command that goes on."""
+        """Start a command in the background."""
         return subprocess.Popen(
             [*PROGRAM, "-v", *arguments],
             cwd=self.folder,
@@ -114,26 +114,26 @@ class Workplace:
             stderr=subprocess.PIPE,
         )
 
-    def end(self, process: subprocess.Popen[bytes]) -> bytes:
-        """Wait for it; returns what it wrote to stderr."""
+    def wait(self, process: subprocess.Popen[bytes]) -> bytes:
+        """Wait for a process and return its stderr."""
         stdout, stderr = process.communicate(timeout=60)
-        self.keep(f"{process.args!r}", stdout, stderr)
+        self.record(f"{process.args!r}", stdout, stderr)
         return stderr
 
-    def keep(self, command: str, stdout: bytes, stderr: bytes) -> None:
-        """What a command said, for the search."""
-        self.said += [(f"stdout of {command[:80]}", stdout), (f"stderr of {command[:80]}", stderr)]
+    def record(self, command: str, stdout: bytes, stderr: bytes) -> None:
+        """Record the output of a command for the search."""
+        self.outputs += [(f"stdout of {command[:80]}", stdout), (f"stderr of {command[:80]}", stderr)]
 
-    def try_it(self, *command: str, **environment: str) -> int:
-        """One command whose end may be this or that; returns its exit code."""
-        done = warm_program().run(
+    def call(self, *command: str, **environment: str) -> int:
+        """Run a command and return its exit code."""
+        result = get_fork_server().run(
             ("-v", *command), cwd=self.folder, env={**self.environment, **environment}, timeout=90
         )
-        self.keep(" ".join(command), done.stdout.encode(), done.stderr.encode())
-        return done.returncode
+        self.record(" ".join(command), result.stdout.encode(), result.stderr.encode())
+        return result.returncode
 
     def plan(self, configuration: str) -> dict[str, Any]:
-        """A plan: its run, its checksum, its counts."""
+        """Create a plan and return its JSON document."""
         planned: dict[str, Any] = json.loads(
             self.run("plan", "--config-file", f"{configuration}.yml", "--output", "json")
         )
@@ -143,13 +143,13 @@ class Workplace:
         """Apply a plan."""
         self.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], *options, code=code)
 
-    def last_said(self) -> str:
-        """What the last command wrote to stderr."""
-        return self.said[-1][1].decode()
+    def get_last_stderr(self) -> str:
+        """Return the stderr of the last command."""
+        return self.outputs[-1][1].decode()
 
-    def left(self) -> Iterator[tuple[str, bytes]]:
-        """All that was said, and every file of the folder but those that the operator planted."""
-        yield from self.said
+    def iter_outputs(self) -> Iterator[tuple[str, bytes]]:
+        """Yield all recorded output, and every file that the test did not plant."""
+        yield from self.outputs
         planted = {"data", "token", "own-token.yml", "with-file.toml"}
         for entry in sorted(self.folder.iterdir()):
             if entry.name not in planted and entry.is_file():

@@ -1,4 +1,4 @@
-"""The program as a person meets it: a process of its own, a folder, a sandbox and an embedded database."""
+"""Runners for the command line: in a subprocess or in the test process."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from consumers.sandbox.server import RunningSandbox
-from tests.support.harness.fork_server import warm_program
+from tests.support.harness.fork_server import get_fork_server
 
 PROGRAM = (sys.executable, "-m", "ledger.cli.main")
-TOKEN = "canary-1f6b2c90-token"  # a secret that must never be seen in any output
+TOKEN = "canary-1f6b2c90-token"  # Must never appear in any output.
 
 CONFIGURATION = """
 name: tags
@@ -35,20 +35,22 @@ schema_mapping:
 
 @dataclass
 class CommandLine:
-    """One folder with a source of tags, and the program called in it."""
+    """Runs commands in subprocesses, in a folder with a source of tags."""
 
     folder: Path
     sandbox: RunningSandbox
     branch: str
     data_dir: Path
     variables: dict[str, str] = field(default_factory=dict)
-    """Environment variables of every call, beside those that a test needs to be alone."""
+    """Additional environment variables for every call."""
 
     @property
     def environment(self) -> dict[str, str]:
-        kept = {key: value for key, value in os.environ.items() if not key.startswith(("INFRAHUB", "APPLY_LEDGER"))}
+        inherited = {
+            key: value for key, value in os.environ.items() if not key.startswith(("INFRAHUB", "APPLY_LEDGER"))
+        }
         return {
-            **kept,
+            **inherited,
             "INFRAHUB_ADDRESS": self.sandbox.url,
             "INFRAHUB_DEFAULT_BRANCH": self.branch,
             "INFRAHUB_API_TOKEN": TOKEN,
@@ -72,11 +74,11 @@ class CommandLine:
         (self.folder / "config.yml").write_text(CONFIGURATION, encoding="utf-8")
 
     def mutations(self) -> int:
-        """How many writes the destination has received on this branch."""
+        """Count the writes that the sandbox has received on this branch."""
         return sum(entry.branch == self.branch for entry in self.sandbox.journal.entries())
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
-        """A process of the program as a person starts it, to be killed, stopped and asked."""
+        """Start a command in a new interpreter."""
         return subprocess.Popen(
             [*PROGRAM, *arguments],
             cwd=self.folder,
@@ -88,16 +90,16 @@ class CommandLine:
         )
 
     def run(self, *arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-        """A command to its end."""
-        done = warm_program().run(arguments, cwd=self.folder, env={**self.environment, **environment}, timeout=90)
-        assert TOKEN not in done.stdout + done.stderr
-        assert "Traceback" not in done.stderr, done.stderr
-        return done
+        """Run a command, and check that it prints neither the token nor a traceback."""
+        result = get_fork_server().run(arguments, cwd=self.folder, env={**self.environment, **environment}, timeout=90)
+        assert TOKEN not in result.stdout + result.stderr
+        assert "Traceback" not in result.stderr, result.stderr
+        return result
 
     def plan(self, *options: str) -> dict[str, Any]:
-        done = self.run("plan", "--config-file", "config.yml", "--output", "json", *options)
-        assert done.returncode == 0, done.stderr
-        planned: dict[str, Any] = json.loads(done.stdout)
+        result = self.run("plan", "--config-file", "config.yml", "--output", "json", *options)
+        assert result.returncode == 0, result.stderr
+        planned: dict[str, Any] = json.loads(result.stdout)
         return planned
 
     def apply(self, planned: dict[str, Any], *options: str) -> subprocess.CompletedProcess[str]:
@@ -105,8 +107,8 @@ class CommandLine:
         return self.run("apply", planned["run"], "--expected-checksum", checksum, "--output", "json", *options)
 
     @staticmethod
-    def summary(done: subprocess.CompletedProcess[str], code: int) -> dict[str, Any]:
-        """The run's summary that a command printed before it ended with this code."""
-        assert done.returncode == code, done.stderr
-        summary: dict[str, Any] = json.loads(done.stdout)
+    def summary(result: subprocess.CompletedProcess[str], code: int) -> dict[str, Any]:
+        """Check the exit code and return the printed run."""
+        assert result.returncode == code, result.stderr
+        summary: dict[str, Any] = json.loads(result.stdout)
         return summary

@@ -13,24 +13,24 @@ from tests.support.harness.cli import TOKEN, CommandLine
 
 
 @dataclass(frozen=True)
-class CommandHere:
-    """The program in the folder and environment of a :class:`CommandLine`."""
+class InProcessCli:
+    """Runs commands in the test process, with the folder and environment of a :class:`CommandLine`."""
 
     cli: CommandLine
     monkeypatch: pytest.MonkeyPatch
     capsys: pytest.CaptureFixture[str]
 
     def run(self, *arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-        """One call; the destination's token is nowhere in what it says."""
-        wanted = {**self.cli.environment, **environment}
+        """Run a command, and check that it does not print the token."""
+        variables = {**self.cli.environment, **environment}
         with self.monkeypatch.context() as patched:
             patched.chdir(self.cli.folder)
-            for name in os.environ.keys() - wanted.keys():
+            for name in os.environ.keys() - variables.keys():
                 patched.delenv(name)
-            for name, value in wanted.items():
+            for name, value in variables.items():
                 patched.setenv(name, value)
             self.capsys.readouterr()
             code = main(arguments)
-            said = self.capsys.readouterr()
-        assert TOKEN not in said.out + said.err
-        return subprocess.CompletedProcess(arguments, code, said.out, said.err)
+            captured = self.capsys.readouterr()
+        assert TOKEN not in captured.out + captured.err
+        return subprocess.CompletedProcess(arguments, code, captured.out, captured.err)

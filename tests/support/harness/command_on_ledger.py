@@ -17,13 +17,13 @@ from ledger.store.db.connect import check_server
 
 
 async def _check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
-    """Test clusters run without fsync, which a command would refuse."""
+    """Accept a test cluster, which runs without fsync."""
     await check_server(connection, allow_unsafe_fsync=True)
 
 
 @dataclass(frozen=True)
 class CommandOnLedger:
-    """The program in a folder of its own, whose ledger is a test database and whose keys are in ``keys``."""
+    """Runs commands in the test process, against a test database."""
 
     dsns: Mapping[str, str]
     folder: Path
@@ -32,12 +32,12 @@ class CommandOnLedger:
 
     @property
     def keys(self) -> Path:
-        """The folder of its keys."""
+        """The folder of the checkpoint keys."""
         return self.folder / "keys"
 
     async def run(self, *arguments: str, code: int = 0) -> str:
-        """One command on a thread of its own; what it wrote to stdout."""
-        wanted = {
+        """Run a command in a thread, check its exit code and return its stdout."""
+        variables = {
             "APPLY_LEDGER_DSN": self.dsns["writer"],
             "APPLY_LEDGER_CHECKPOINT_KEYS": str(self.keys),
             "XDG_CONFIG_HOME": str(self.folder / "config"),
@@ -47,11 +47,11 @@ class CommandOnLedger:
             for name in os.environ:
                 if name.startswith(("INFRAHUB", "APPLY_LEDGER")):
                     patched.delenv(name)
-            for name, value in wanted.items():
+            for name, value in variables.items():
                 patched.setenv(name, value)
             patched.setattr(session, "check_server", _check_server)
             self.capsys.readouterr()
-            found = await asyncio.to_thread(main, arguments)
-            said = self.capsys.readouterr()
-        assert found == code, said.err
-        return said.out
+            exit_code = await asyncio.to_thread(main, arguments)
+            captured = self.capsys.readouterr()
+        assert exit_code == code, captured.err
+        return captured.out

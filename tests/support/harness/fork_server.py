@@ -1,9 +1,7 @@
-"""The program in processes that need not import it again: each is forked from one that has done so.
+"""A fork server that runs commands without importing the program each time.
 
-A command of the program spends most of its time on imports, and the tests call some hundred commands. Here one process
-imports the program and forks for each call: a process of its own with its own folder, environment, streams and exit
-code. What this does not show is how the program starts: tests of that, and of processes that are killed, start a real
-one.
+Each call gets its own process, folder, environment, streams and exit code. Tests of startup, and tests that kill a
+process, use a new interpreter instead.
 """
 
 from __future__ import annotations
@@ -28,12 +26,12 @@ from pathlib import Path
 from typing import IO, NoReturn
 
 _PACKAGES = ("ledger", "producers", "consumers")
-# imported by the libraries themselves, at the first value that is converted or the first request
+# Libraries import these lazily.
 _FIRST_USE = ("pandas", "asyncpg", "httpx", "anyio._backends._asyncio")
 
 
-class WarmProgram:
-    """Calls of ``apply-ledger``; ``close`` ends the process that they are forked from."""
+class ForkServer:
+    """A client of the server process, which it starts."""
 
     def __init__(self) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="warm-")
@@ -47,11 +45,11 @@ class WarmProgram:
     @staticmethod
     def _pipe(stream: IO[bytes] | None) -> IO[bytes]:
         if stream is None:
-            raise RuntimeError("a stream that was asked for is missing")
+            raise RuntimeError("the server's pipe is missing")
         return stream
 
     def close(self) -> None:
-        """End it: it looks at its standard input."""
+        """Stop the server by closing its stdin."""
         self._pipe(self._server.stdin).close()
         self._server.wait()
         self._pipe(self._server.stdout).close()
@@ -60,16 +58,12 @@ class WarmProgram:
     def run(
         self, arguments: Sequence[str], *, cwd: Path, env: Mapping[str, str], timeout: float
     ) -> subprocess.CompletedProcess[str]:
-        """One call to its end, as ``subprocess.run`` with captured text would have it.
-
-        Raises:
-            subprocess.TimeoutExpired: it did not end within ``timeout`` seconds, and was killed.
-        """
-        if _of_interpreter(env) != _of_interpreter(os.environ):
+        """Run a command like ``subprocess.run`` with captured text. Kill it after ``timeout`` seconds."""
+        if _get_startup_variables(env) != _get_startup_variables(os.environ):
             command = [sys.executable, "-m", "ledger.cli.main", *arguments]
-            quiet = subprocess.DEVNULL
+            devnull = subprocess.DEVNULL
             return subprocess.run(
-                command, cwd=cwd, env=env, stdin=quiet, capture_output=True, text=True, check=False, timeout=timeout
+                command, cwd=cwd, env=env, stdin=devnull, capture_output=True, text=True, check=False, timeout=timeout
             )
         call = json.dumps({"arguments": list(arguments), "cwd": str(cwd), "env": dict(env)}).encode()
         with (
@@ -81,32 +75,32 @@ class WarmProgram:
             descriptors = array.array("i", [out.fileno(), err.fileno()])
             connection.sendmsg([len(call).to_bytes(4)], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
             connection.sendall(call)
-            answers = connection.makefile("r", encoding="ascii")
-            pid = int(answers.readline())
+            replies = connection.makefile("r", encoding="ascii")
+            pid = int(replies.readline())
             connection.settimeout(timeout)
             try:
-                code = int(answers.readline())
+                code = int(replies.readline())
             except TimeoutError:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
                 raise subprocess.TimeoutExpired(list(arguments), timeout) from None
-            return subprocess.CompletedProcess(list(arguments), code, _text(out), _text(err))
+            return subprocess.CompletedProcess(list(arguments), code, _read_text(out), _read_text(err))
 
 
-def _of_interpreter(env: Mapping[str, str]) -> dict[str, str]:
-    """What Python reads when it starts, so that a process that is forked has it from before."""
+def _get_startup_variables(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that Python reads at startup, which a forked process cannot change."""
     return {name: value for name, value in env.items() if name.startswith(("PYTHON", "LC_", "LANG"))}
 
 
 @functools.cache
-def warm_program() -> WarmProgram:
-    """The one of this process, for as long as it lives."""
-    program = WarmProgram()
+def get_fork_server() -> ForkServer:
+    """Return the server of this test process."""
+    program = ForkServer()
     atexit.register(program.close)
     return program
 
 
-def _text(stream: IO[bytes]) -> str:
+def _read_text(stream: IO[bytes]) -> str:
     stream.seek(0)
     return stream.read().decode("utf-8")
 
@@ -121,54 +115,54 @@ def _import_everything() -> None:
 
 
 def _serve(address: str) -> None:
-    """Fork for each call until the standard input ends; in a child this returns, and the child runs the program."""
+    """Fork for each call until stdin closes. This returns only in a child, which then runs the program."""
     _import_everything()
-    gc.freeze()  # what was imported is not looked through, and so not copied, in each child
+    gc.freeze()  # Keeps the garbage collector from copying shared pages in each child.
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     listener.bind(address)
     listener.listen(64)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # who waits for a call is its monitor, for which nobody waits
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Reap the monitor processes automatically.
     os.write(1, b"+")
-    while _is_called(listener):
+    while _wait_for_call(listener):
         connection, _ = listener.accept()
         if os.fork() == 0:
             listener.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            _take_call(connection)
+            _handle_call(connection)
             return
         connection.close()
     os._exit(0)
 
 
-def _is_called(listener: socket.socket) -> bool:
-    """Wait: true for a call, false where the tests are over."""
+def _wait_for_call(listener: socket.socket) -> bool:
+    """Block until a call arrives, or return False when stdin closes."""
     ready, _, _ = select.select([listener, 0], [], [])
     return 0 not in ready
 
 
-def _take_call(connection: socket.socket) -> None:
-    """In a monitor: fork the program, which returns from here; tell its process id, and its exit code at its end."""
+def _handle_call(connection: socket.socket) -> None:
+    """Fork the program, which returns from here. The parent stays as its monitor."""
     size, descriptors, _, _ = socket.recv_fds(connection, 4, 2)
     call = json.loads(connection.makefile("rb").read(int.from_bytes(size)))
     child = os.fork()
     if child:
-        _tell_end(connection, child)
+        _report_exit(connection, child)
     connection.close()
-    _become(call, descriptors)
+    _prepare_child(call, descriptors)
 
 
-def _tell_end(connection: socket.socket, child: int) -> NoReturn:
-    with contextlib.suppress(BrokenPipeError):  # who asked has lost patience
+def _report_exit(connection: socket.socket, child: int) -> NoReturn:
+    with contextlib.suppress(BrokenPipeError):  # The caller has timed out.
         connection.sendall(f"{child}\n".encode())
         _, status = os.waitpid(child, 0)
         connection.sendall(f"{os.waitstatus_to_exitcode(status)}\n".encode())
     os._exit(0)
 
 
-def _become(call: dict[str, object], descriptors: Sequence[int]) -> None:
-    """Put on what the caller gave: streams, folder, environment, arguments."""
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    for number, descriptor in enumerate((nothing, *descriptors)):
+def _prepare_child(call: dict[str, object], descriptors: Sequence[int]) -> None:
+    """Adopt the caller's streams, folder, environment and arguments."""
+    stdin = os.open(os.devnull, os.O_RDONLY)
+    for number, descriptor in enumerate((stdin, *descriptors)):
         os.dup2(descriptor, number)
         os.close(descriptor)
     arguments, cwd, env = call["arguments"], call["cwd"], call["env"]

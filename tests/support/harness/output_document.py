@@ -1,4 +1,4 @@
-"""The table of ``docs/reference/output.md``: what each command prints as JSON and as NDJSON, compared with what it does print."""
+"""The table of JSON and NDJSON fields in ``docs/reference/output.md``."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ _ROW = re.compile(
 
 @dataclass(frozen=True)
 class Shape:
-    """What one command prints.
+    """The structure of a command's output.
 
     Attributes:
-        form: ``object``, or ``array of`` objects.
-        fields: of the object, or of each object of the array.
-        stream: the name in the first line of NDJSON.
-        records: fields of the lines behind it.
+        form: ``object`` or ``array of``.
+        fields: The keys in the JSON document.
+        stream: The name in the NDJSON header.
+        records: The keys in the NDJSON records.
     """
 
     form: str
@@ -33,37 +33,37 @@ class Shape:
     stream: str
     records: tuple[str, ...]
 
-    def row(self, command: str) -> str:
-        """A line of the table."""
-        records = SAME if self.records == self.fields else _names(self.records)
-        return f"| `{command}` | {self.form}: {_names(self.fields)} | `{self.stream}` | {records} |"
+    def format_row(self, command: str) -> str:
+        """Return the command's row of the table."""
+        records = SAME if self.records == self.fields else _format_names(self.records)
+        return f"| `{command}` | {self.form}: {_format_names(self.fields)} | `{self.stream}` | {records} |"
 
 
-def _names(fields: Iterable[str]) -> str:
+def _format_names(fields: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in fields)
 
 
-def shape_of(printed_json: str, printed_ndjson: str) -> Shape:
-    """The shape of two answers of one command."""
+def parse_shape(printed_json: str, printed_ndjson: str) -> Shape:
+    """Return the shape of a command's JSON and NDJSON output."""
     document: Any = json.loads(printed_json)
     head, *lines = [json.loads(line) for line in printed_ndjson.splitlines()]
     objects: list[Mapping[str, Any]] = document if isinstance(document, list) else [document]
     return Shape(
         form="array of" if isinstance(document, list) else "object",
-        fields=_fields(objects),
+        fields=_collect_keys(objects),
         stream=head["stream"],
-        records=_fields(lines),
+        records=_collect_keys(lines),
     )
 
 
-def _fields(objects: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
-    """In the order in which they come; several kinds of record have their fields joined."""
-    found = tuple(dict.fromkeys(name for each in objects for name in each))
-    if not found:
-        raise LookupError("nothing was printed, so nothing can be said about its fields")
-    return found
+def _collect_keys(objects: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
+    """Return the keys of all objects in order of first appearance."""
+    keys = tuple(dict.fromkeys(name for item in objects for name in item))
+    if not keys:
+        raise LookupError("the command printed no fields")
+    return keys
 
 
-def documented() -> dict[str, re.Match[str]]:
-    """Each row of the page by its command; the groups are ``json``, ``stream`` and ``records``."""
+def read_documented_rows() -> dict[str, re.Match[str]]:
+    """Return the page's rows by command, with the groups ``json``, ``stream`` and ``records``."""
     return {match["command"]: match for match in _ROW.finditer(PAGE.read_text(encoding="utf-8"))}

@@ -51,7 +51,7 @@ class LiveSite:
     async def writer(self) -> AsyncIterator[None]:
         """Run `work` for the duration of the block."""
         with _running(self.cli, "work") as (process, log_file):
-            await until(_has_logged(process, log_file, "serving "), within=START_TIMEOUT)
+            await until(_has_logged(process, log_file, "Serving "), within=START_TIMEOUT)
             yield
 
 

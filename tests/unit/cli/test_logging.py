@@ -1,4 +1,4 @@
-"""The program's own log: a defect keeps its traceback, and no variable's value is shown with it."""
+"""Log formats. A traceback never shows the values of variables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SECRET = "canary-9a41-token"
 
 
 class _Screen(io.StringIO):
-    """A standard error that is a terminal, or none."""
+    """A stream that can pretend to be a terminal."""
 
     def __init__(self, *, terminal: bool) -> None:
         super().__init__()
@@ -30,10 +30,10 @@ def _fail_holding(token: str) -> None:
     raise TypeError(f"a defect with {len(headers)} header")
 
 
-def _logged(monkeypatch: pytest.MonkeyPatch, *, terminal: bool) -> str:
+def _log_exception(monkeypatch: pytest.MonkeyPatch, *, terminal: bool, structured: bool = True) -> str:
     screen = _Screen(terminal=terminal)
     monkeypatch.setattr(sys, "stderr", screen)
-    configure_logging("info")
+    configure_logging("info", structured=structured)
     try:
         _fail_holding(SECRET)
     except TypeError:
@@ -42,17 +42,19 @@ def _logged(monkeypatch: pytest.MonkeyPatch, *, terminal: bool) -> str:
 
 
 @pytest.mark.rules("G12", "P142")
-@pytest.mark.parametrize("terminal", [True, False])
-def test_g12_a_logged_defect_has_its_traceback_and_no_value_of_a_variable(
-    monkeypatch: pytest.MonkeyPatch, terminal: bool
-) -> None:
-    text = _logged(monkeypatch, terminal=terminal)
+@pytest.mark.parametrize(("terminal", "structured"), [(True, True), (False, True), (False, False)])
+def test_g12_traceback_hides_variables(monkeypatch: pytest.MonkeyPatch, terminal: bool, structured: bool) -> None:
+    text = _log_exception(monkeypatch, terminal=terminal, structured=structured)
     assert "Traceback (most recent call last)" in text
     assert "_fail_holding" in text
     assert "TypeError: a defect with 1 header" in text
     assert SECRET not in text
 
 
-def test_a_log_that_is_no_terminal_is_one_json_document_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    (line,) = _logged(monkeypatch, terminal=False).splitlines()
+def test_redirected_service_log_is_json(monkeypatch: pytest.MonkeyPatch) -> None:
+    (line,) = _log_exception(monkeypatch, terminal=False).splitlines()
     assert json.loads(line)["event"] == "a writer ended"
+
+
+def test_command_log_is_plain_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert _log_exception(monkeypatch, terminal=False, structured=False).startswith("error: a writer ended\n")

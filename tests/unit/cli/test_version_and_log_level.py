@@ -1,4 +1,4 @@
-"""What support asks for first, and how much is logged."""
+"""``--version``, ``--verbose`` and the ``log_level`` setting."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.store.db.sql_files import load_migrations
 
 
-def test_the_version_is_that_of_the_package_and_names_the_schema(capsys: pytest.CaptureFixture[str]) -> None:
+def test_version_includes_schema(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == ExitCode.DONE
     shown = capsys.readouterr().out
     assert shown.startswith(
@@ -23,17 +23,16 @@ def test_the_version_is_that_of_the_package_and_names_the_schema(capsys: pytest.
     )
 
 
-def _logged(capsys: pytest.CaptureFixture[str], *, verbose: bool = False) -> list[str]:
-    """The levels that come through."""
-    assert Invocation(config=None, verbose=verbose).settings is not None
+def _get_logged_levels(capsys: pytest.CaptureFixture[str], *, verbose: bool = False) -> list[str]:
+    assert Invocation(config=None, verbose=verbose, command="work").settings is not None
     log = structlog.get_logger("a test")
     for level in ("debug", "info", "warning", "error"):
-        getattr(log, level)("something happened", level_asked_for=level)
+        getattr(log, level)("something happened")
     return [json.loads(line)["level"] for line in capsys.readouterr().err.splitlines()]
 
 
 @pytest.mark.parametrize(
-    ("level", "shown"),
+    ("level", "expected"),
     [
         ("", ["warning", "error"]),
         ("error", ["error"]),
@@ -41,21 +40,19 @@ def _logged(capsys: pytest.CaptureFixture[str], *, verbose: bool = False) -> lis
         ("info", ["info", "warning", "error"]),
     ],
 )
-def test_the_level_of_the_log_is_a_setting(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], level: str, shown: list[str]
+def test_log_level_setting(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], level: str, expected: list[str]
 ) -> None:
     monkeypatch.setenv("APPLY_LEDGER_LOG_LEVEL", level)
-    assert _logged(capsys) == shown
+    assert _get_logged_levels(capsys) == expected
 
 
-def test_verbose_shows_more_than_the_setting(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_verbose_overrides_log_level(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setenv("APPLY_LEDGER_LOG_LEVEL", "error")
-    assert _logged(capsys, verbose=True) == ["info", "warning", "error"]
+    assert _get_logged_levels(capsys, verbose=True) == ["info", "warning", "error"]
 
 
-def test_another_level_is_refused_with_those_that_there_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_log_level_lists_choices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("APPLY_LEDGER_LOG_LEVEL", "chatty")
     with pytest.raises(ConfigurationError, match=r"log_level.*'error', 'warning' or 'info'"):
         _ = Invocation(config=None, verbose=False).settings

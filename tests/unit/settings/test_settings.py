@@ -1,4 +1,4 @@
-"""The installation's settings: destinations that have one name in the ledger, and where artifacts are."""
+"""Destinations, paths and unknown keys in the settings."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.settings.installation import Settings, load_settings
 
-ONE = DestinationBinding(url="http://one.example:8000", branch="main")
+BINDING = DestinationBinding(url="http://one.example:8000", branch="main")
 
 
-def _settings(tmp_path: Path, *destinations: str) -> Settings:
+def _load_settings(tmp_path: Path, *destinations: str) -> Settings:
     path = tmp_path / "apply-ledger.toml"
     path.write_text("".join(f"[[destination]]\n{text}\n" for text in destinations), encoding="utf-8")
     return load_settings(config=path)
@@ -21,16 +21,16 @@ def _settings(tmp_path: Path, *destinations: str) -> Settings:
 
 @pytest.mark.rules("G2")
 @pytest.mark.parametrize("spelling", ["http://one.example:8000", "HTTP://Proxy.example/", "http://10.0.0.5:8000"])
-def test_g02_a_destination_is_recorded_under_its_url_whatever_its_name(tmp_path: Path, spelling: str) -> None:
-    settings = _settings(
+def test_g02_alias_resolves_to_declared_url(tmp_path: Path, spelling: str) -> None:
+    settings = _load_settings(
         tmp_path, 'url = "http://one.example:8000/"\naliases = ["http://proxy.example", "http://10.0.0.5:8000"]'
     )
-    assert settings.resolve_alias(DestinationBinding(url=spelling, branch="main")) == ONE
-    assert settings.get_destination(DestinationBinding(url=spelling, branch="main")).binding == ONE
+    assert settings.resolve_alias(DestinationBinding(url=spelling, branch="main")) == BINDING
+    assert settings.get_destination(DestinationBinding(url=spelling, branch="main")).binding == BINDING
 
 
-def test_what_is_not_declared_stands_for_itself(tmp_path: Path) -> None:
-    settings = _settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
+def test_undeclared_binding_is_only_normalised(tmp_path: Path) -> None:
+    settings = _load_settings(tmp_path, 'url = "http://one.example:8000"\naliases = ["http://proxy.example"]')
     other = DestinationBinding(url="http://proxy.example/", branch="other")
     assert settings.resolve_alias(other) == other.normalised()
 
@@ -45,30 +45,30 @@ def test_what_is_not_declared_stands_for_itself(tmp_path: Path) -> None:
         'url = "http://two.example"\naliases = ["http://10.0.0.5:8000/"]',
     ],
 )
-def test_g02_two_declarations_of_one_destination_are_refused(tmp_path: Path, second: str) -> None:
+def test_g02_duplicate_destination_is_rejected(tmp_path: Path, second: str) -> None:
     first = 'url = "http://one.example:8000"\naliases = ["http://10.0.0.5:8000"]'
     with pytest.raises(ConfigurationError, match="declared twice"):
-        _settings(tmp_path, first, second)
-    assert len(_settings(tmp_path, first, f'{second}\nbranch = "other"').destination) == 2
+        _load_settings(tmp_path, first, second)
+    assert len(_load_settings(tmp_path, first, f'{second}\nbranch = "other"').destination) == 2
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    ("content", "told"),
+    ("content", "message"),
     [(b"", "is empty"), (b" \n", "is empty"), (b"\xff\xfe", "UnicodeDecodeError"), (None, "readable")],
 )
-def test_a_token_file_without_a_token_is_refused_by_name(tmp_path: Path, content: bytes | None, told: str) -> None:
+def test_unusable_token_file_is_rejected(tmp_path: Path, content: bytes | None, message: str) -> None:
     path = tmp_path / "token"
     if content is not None:
         path.write_bytes(content)
-    (destination,) = _settings(tmp_path, f'url = "http://one.example:8000"\ntoken_file = "{path}"').destination
-    with pytest.raises(ConfigurationError, match=told):
+    (destination,) = _load_settings(tmp_path, f'url = "http://one.example:8000"\ntoken_file = "{path}"').destination
+    with pytest.raises(ConfigurationError, match=message):
         destination.read_token({})
 
 
-def test_a_branch_has_a_name(tmp_path: Path) -> None:
+def test_empty_branch_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="branch"):
-        _settings(tmp_path, 'url = "http://one.example:8000"\nbranch = ""')
+        _load_settings(tmp_path, 'url = "http://one.example:8000"\nbranch = ""')
 
 
 @pytest.mark.rules("C9")
@@ -76,23 +76,21 @@ def test_a_branch_has_a_name(tmp_path: Path) -> None:
     ("value", "root"),
     [("", Path(".infrahub-sync-cache")), ("~/runs", Path.home() / "runs"), ("$HOME/runs", Path.home() / "runs")],
 )
-def test_the_root_of_artifacts_is_what_the_variable_means(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, value: str, root: Path
-) -> None:
+def test_cache_dir_expands_variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, value: str, root: Path) -> None:
     monkeypatch.setenv("INFRAHUB_SYNC_CACHE_DIR", value)
-    assert _settings(tmp_path).cache_dir == root
+    assert _load_settings(tmp_path).cache_dir == root
 
 
 @pytest.mark.rules("C9")
-def test_a_root_of_artifacts_that_leads_upwards_is_refused(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_cache_dir_rejects_parent_reference(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("INFRAHUB_SYNC_CACHE_DIR", "runs/../elsewhere")
     with pytest.raises(ConfigurationError, match="INFRAHUB_SYNC_CACHE_DIR"):
-        _settings(tmp_path)
+        _load_settings(tmp_path)
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    ("variable", "told"),
+    ("variable", "message"),
     [
         ("APPLY_LEDGER_DNS", "APPLY_LEDGER_DNS (did you mean APPLY_LEDGER_DSN?)"),
         ("APPLY_LEDGER_WRITER__LEASE_TLL", "did you mean APPLY_LEDGER_WRITER__LEASE_TTL?"),
@@ -100,28 +98,28 @@ def test_a_root_of_artifacts_that_leads_upwards_is_refused(monkeypatch: pytest.M
         ("apply_ledger_frobnicate", "apply_ledger_frobnicate"),
     ],
 )
-def test_g11_a_variable_that_nobody_reads_is_refused_by_name(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, told: str
+def test_g11_unknown_variable_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, message: str
 ) -> None:
     monkeypatch.setenv(variable, "canary-value")
     with pytest.raises(ConfigurationError) as caught:
-        _settings(tmp_path)
-    assert told in caught.value.found
+        _load_settings(tmp_path)
+    assert message in caught.value.found
     assert "canary-value" not in str(caught.value)
 
 
-def test_known_variables_and_empty_ones_are_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_known_and_empty_variables_are_accepted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("APPLY_LEDGER_FROBNICATE", "")
     monkeypatch.setenv("APPLY_LEDGER_CONFIG", str(tmp_path / "apply-ledger.toml"))
     monkeypatch.setenv("APPLY_LEDGER_WRITER__LEASE_TTL", "50")
     monkeypatch.setenv("apply_ledger_writer", '{"margin": 4}')
-    writer = _settings(tmp_path).writer
+    writer = _load_settings(tmp_path).writer
     assert (writer.lease_ttl, writer.margin) == (50, 4)
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ('admin_dns = "canary-value"', "admin_dns (did you mean admin_dsn?): unknown key"),
         (
@@ -133,12 +131,10 @@ def test_known_variables_and_empty_ones_are_no_fault(tmp_path: Path, monkeypatch
         ('[elsewhere]\nkey = "canary-value"', "elsewhere: unknown key"),
     ],
 )
-def test_g11_an_unknown_key_of_the_file_is_refused_with_what_may_have_been_meant(
-    tmp_path: Path, text: str, told: str
-) -> None:
+def test_g11_unknown_key_suggests_close_match(tmp_path: Path, text: str, message: str) -> None:
     path = tmp_path / "apply-ledger.toml"
     path.write_text(text, encoding="utf-8")
     with pytest.raises(ConfigurationError) as caught:
         load_settings(config=path)
-    assert told in caught.value.found
+    assert message in caught.value.found
     assert "canary-value" not in str(caught.value)

@@ -122,7 +122,7 @@ class WorkerProcess:
         """Return whether the current process has logged that it is serving."""
         with self.log.open("rb") as log:
             log.seek(self._began_at)
-            return b"serving " in log.read()
+            return b"Serving " in log.read()
 
     def _running(self) -> subprocess.Popen[bytes]:
         if self._process is None:
