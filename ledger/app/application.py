@@ -7,6 +7,7 @@ from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Self
 
+import structlog
 from ledger.app.context import Context, Reporter
 from ledger.settings.installation import Settings, load_settings
 
@@ -44,6 +45,10 @@ class Application:
         Raises:
             ConfigurationError: The settings are invalid.
         """
+        if not structlog.is_configured():  # By default, structlog would print every entry to stdout.
+            renderer = structlog.processors.KeyValueRenderer(key_order=["event"])
+            processors: list[structlog.typing.Processor] = [structlog.processors.format_exc_info, renderer]
+            structlog.configure(processors, logger_factory=structlog.stdlib.LoggerFactory())
         async with aclosing(Context(settings or load_settings(), reporter)) as context:
             yield cls(context)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import CommandHere
+from tests.support.harness.command_here import InProcessCli
 
 pytestmark = pytest.mark.integration
 
@@ -38,7 +38,7 @@ def corrupt_run_file(run_dir: Path) -> None:
     [(delete_snapshot, 3), (reformat_manifest, 3), (change_run_id, 3), (corrupt_run_file, 1)],
 )
 def test_g01_show_and_apply_refuse_damaged_run(
-    cli: CommandLine, here: CommandHere, damage: Callable[[Path], None], apply_status: int
+    cli: CommandLine, here: InProcessCli, damage: Callable[[Path], None], apply_status: int
 ) -> None:
     cli.source({"name": "a"})
     plan = json.loads(here.run("plan", "--config-file", "config.yml", "--output", "json").stdout)
