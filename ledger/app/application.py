@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Self
 
 import structlog
+
 from ledger.app.context import Context, Reporter
 from ledger.settings.installation import Settings, load_settings
 

@@ -12,8 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ledger.audit.checkpoints.signed_note import SigningKey
-from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 

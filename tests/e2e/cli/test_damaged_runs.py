@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 

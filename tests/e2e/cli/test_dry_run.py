@@ -18,8 +18,7 @@ from consumers.sandbox.server import RunningSandbox
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
 
 SCHEMA = ROOT / "examples/data/schema-api.json"
 pytestmark = pytest.mark.integration

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from scripts.paths import ROOT
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import InProcessCli
 from tests.support.harness.output_document import parse_shape, read_documented_rows
 
 pytestmark = pytest.mark.integration

@@ -12,8 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 

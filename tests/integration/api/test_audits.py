@@ -20,7 +20,7 @@ from ledger.audit.checkpoints.signed_note import SigningKey
 from ledger.events.catalog import PlanSealed, new_event
 from ledger.settings.api import ApiLimits
 from ledger.store.ledger import Ledger
-from tests.support.harness.command_on_ledger import CommandOnLedger
+from tests.support.harness.cli import CommandOnLedger
 from tests.support.ledgers.audit_scenario import UPDATED
 from tests.support.ledgers.store import connection_to, until
 from tests.support.ledgers.tampering import unguarded

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.app.queries.runs import load_run_detail
 from ledger.app.tokens import Role
-from tests.support.harness.command_on_ledger import CommandOnLedger
+from tests.support.harness.cli import CommandOnLedger
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.web.api import BASE, Served
 

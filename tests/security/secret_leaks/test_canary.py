@@ -26,7 +26,8 @@ from consumers.sandbox.server import RunningSandbox
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
-from tests.security.secret_leaks import canaries, remains
+from tests.security.secret_leaks import canaries
+from tests.security.secret_leaks import stored_data as remains
 from tests.security.secret_leaks.canaries import PLANTED, Leak, search
 from tests.security.secret_leaks.echoing import ECHOES, EchoingDestination
 from tests.security.secret_leaks.workplace import Workplace

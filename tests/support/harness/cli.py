@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
 import sys
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from consumers.sandbox.server import RunningSandbox
+from ledger.cli.main import main
+from ledger.store.db import pool as session
+from ledger.store.db.connect import check_server
 from tests.support.harness.fork_server import get_fork_server
 
 PROGRAM = (sys.executable, "-m", "ledger.cli.main")
@@ -112,3 +119,68 @@ class CommandLine:
         assert result.returncode == code, result.stderr
         summary: dict[str, Any] = json.loads(result.stdout)
         return summary
+
+
+@dataclass(frozen=True)
+class InProcessCli:
+    """Runs commands in the test process, with the folder and environment of a :class:`CommandLine`."""
+
+    cli: CommandLine
+    monkeypatch: pytest.MonkeyPatch
+    capsys: pytest.CaptureFixture[str]
+
+    def run(self, *arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
+        """Run a command, and check that it does not print the token."""
+        variables = {**self.cli.environment, **environment}
+        with self.monkeypatch.context() as patched:
+            patched.chdir(self.cli.folder)
+            for name in os.environ.keys() - variables.keys():
+                patched.delenv(name)
+            for name, value in variables.items():
+                patched.setenv(name, value)
+            self.capsys.readouterr()
+            code = main(arguments)
+            captured = self.capsys.readouterr()
+        assert TOKEN not in captured.out + captured.err
+        return subprocess.CompletedProcess(arguments, code, captured.out, captured.err)
+
+
+async def _check_server(connection: Any, *, allow_unsafe_fsync: bool) -> None:
+    """Accept a test cluster, which runs without fsync."""
+    await check_server(connection, allow_unsafe_fsync=True)
+
+
+@dataclass(frozen=True)
+class CommandOnLedger:
+    """Runs commands in the test process, against a test database."""
+
+    dsns: Mapping[str, str]
+    folder: Path
+    monkeypatch: pytest.MonkeyPatch
+    capsys: pytest.CaptureFixture[str]
+
+    @property
+    def keys(self) -> Path:
+        """The folder of the checkpoint keys."""
+        return self.folder / "keys"
+
+    async def run(self, *arguments: str, code: int = 0) -> str:
+        """Run a command in a thread, check its exit code and return its stdout."""
+        variables = {
+            "APPLY_LEDGER_DSN": self.dsns["writer"],
+            "APPLY_LEDGER_CHECKPOINT_KEYS": str(self.keys),
+            "XDG_CONFIG_HOME": str(self.folder / "config"),
+        }
+        with self.monkeypatch.context() as patched:
+            patched.chdir(self.folder)
+            for name in os.environ:
+                if name.startswith(("INFRAHUB", "APPLY_LEDGER")):
+                    patched.delenv(name)
+            for name, value in variables.items():
+                patched.setenv(name, value)
+            patched.setattr(session, "check_server", _check_server)
+            self.capsys.readouterr()
+            exit_code = await asyncio.to_thread(main, arguments)
+            captured = self.capsys.readouterr()
+        assert exit_code == code, captured.err
+        return captured.out

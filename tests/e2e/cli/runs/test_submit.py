@@ -2,28 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
-import httpx
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import asdict
-from pathlib import Path
 
+import httpx
 import pytest
 
 from consumers.sandbox.server import RunningSandbox
-from ledger.app import Application, load_settings
-from ledger.app.submit import Submitter
-from ledger.app.tokens import Role
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.format.canonical import canonical_json_bytes
 from scripts.paths import ROOT
 from tests.e2e.cli.conftest import SCHEMA
-from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 

@@ -8,8 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
 from tests.support.proxies.http import HttpRelay, http_relay
 
 SUMMARY, SCHEMA = "/api/schema/summary", "/api/schema"

@@ -10,8 +10,7 @@ import pytest
 
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.store.embedded.server import EmbeddedPostgres
-from tests.support.harness.cli import CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 

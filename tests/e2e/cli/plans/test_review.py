@@ -11,8 +11,7 @@ import pytest
 
 from consumers.sandbox.faults import FaultRule
 from ledger.destination import IncompleteExtractionError
-from tests.support.harness.cli import CONFIGURATION, CommandLine
-from tests.support.harness.command_here import InProcessCli
+from tests.support.harness.cli import CONFIGURATION, CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 
