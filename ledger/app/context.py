@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -172,14 +172,6 @@ def is_occupied(folder: Path) -> bool:
         return False
     except OSError:
         return True
-
-
-@asynccontextmanager
-async def open_ledger(settings: Settings) -> AsyncIterator[ApiLedger]:
-    """Open a separate connection pool to the ledger."""
-    dsns = await get_dsns(settings)
-    async with await ApiLedger.open(dsns.writer) as ledger:
-        yield ledger
 
 
 def build_infrahub_settings(

@@ -29,7 +29,7 @@ from ledger.app.queries.models import Receipt
 from ledger.app.queries.runs import build_open_command, is_served
 from ledger.app.validation import validate_command
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.runtime import spans
 from ledger.store.queries import records
@@ -221,6 +221,12 @@ class Submitter:
                 found=str(original),
                 next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
             )
+        try:
+            self._settings.get_destination(target)
+        except ConfigurationError as exc:  # The caller chose this destination, so the installation is not at fault.
+            raise UsageError(
+                exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
+            ) from None
         self._reporter.warning(f"The plan was created for {original} and goes to {target} instead.")
         return target
 

@@ -26,7 +26,7 @@ token_commands = typer.Typer(help="Create, list and revoke tokens of the HTTP AP
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("serve", short_help="Serve the dashboard and the HTTP API.")(serve)
+    app.command("serve")(serve)
     app.add_typer(token_commands, name="token")
 
 

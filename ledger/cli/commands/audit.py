@@ -18,8 +18,8 @@ from ledger.core.exit_codes import ExitCode
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("verify", short_help="Check the ledger for tampering.")(verify)
-    app.command("rebuild", short_help="Recompute the projections from the events.")(rebuild)
+    app.command("verify")(verify)
+    app.command("rebuild")(rebuild)
 
 
 def verify(

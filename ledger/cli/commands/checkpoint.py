@@ -26,7 +26,7 @@ checkpoint.add_typer(key, name="key")
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.add_typer(checkpoint, name="checkpoint", short_help="Sign checkpoints and manage their keys.")
+    app.add_typer(checkpoint, name="checkpoint")
 
 
 @checkpoint.command("publish")

@@ -167,7 +167,7 @@ def resume(
         receipt = await app.runs.resume(run, reason=reason, actor=actor, policy=policy, url=url, branch=branch)
         if wait:
             return await wait_and_print(app, receipt, run, actor, wait_timeout, output)
-        _print_receipt(receipt, "resume", f"Run {receipt.run_id} is queued to resume.", output)
+        _print_receipt(receipt, f"Run {receipt.run_id} is queued to resume.", output)
         return ExitCode.DONE
 
     return call_app(context, submit, traced=True)
@@ -184,7 +184,7 @@ def stop(
 ) -> None:
     """Stop a run after the current operation. Nothing is rolled back, and `resume` continues the run."""
     receipt = call_app(context, lambda app: app.runs.stop(run, reason=reason, actor=actor, url=url, branch=branch))
-    _print_receipt(receipt, "stop", f"Run {receipt.run_id} will stop after the current operation.", output)
+    _print_receipt(receipt, f"Run {receipt.run_id} will stop after the current operation.", output)
 
 
 async def wait_and_print(
@@ -221,8 +221,8 @@ def _print_commit(receipt: Receipt, run: str, policy: Policy, output: OutputForm
         stderr.print("      or leave it to `apply-ledger work`", style="dim")
 
 
-def _print_receipt(receipt: Receipt, stream: str, confirmation: str, output: OutputFormat) -> None:
-    write_result(receipt.model_dump(mode="json"), output, stream=stream)
+def _print_receipt(receipt: Receipt, confirmation: str, output: OutputFormat) -> None:
+    write_result(receipt.model_dump(mode="json"), output, stream="commit")
     if receipt.first:
         stderr.print(confirmation)
     if not receipt.served:

@@ -20,8 +20,8 @@ from ledger.plan.storage.files import write_durably
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("export", short_help="Export events, runs and plans to files.")(export)
-    app.command("prove", short_help="Write a proof of one operation's outcome.")(prove)
+    app.command("export")(export)
+    app.command("prove")(prove)
 
 
 def export(

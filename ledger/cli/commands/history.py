@@ -36,8 +36,8 @@ FOLDED = ("attribute", "value", "changes", "reason", "in_doubt")
 
 def register(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    app.command("history", short_help="Show every write of one object.")(history)
-    app.command("blame", short_help="Show which run set each value of one object.")(blame)
+    app.command("history")(history)
+    app.command("blame")(blame)
 
 
 def history(

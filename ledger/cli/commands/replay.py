@@ -52,7 +52,7 @@ LimitOption = Annotated[
 
 def register(app: typer.Typer) -> None:
     """Add the command of this module."""
-    app.command("replay", short_help="List events, or the state of objects.")(replay)
+    app.command("replay")(replay)
 
 
 def replay(

@@ -12,12 +12,12 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import structlog
 import typer
@@ -71,17 +71,6 @@ def call_app(
 
     with export_spans(os.environ) if traced else nullcontext():
         return asyncio.run(call())
-
-
-def run_async(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine. To be removed: use ``call_app``."""
-    return asyncio.run(work)
-
-
-def run_traced(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine and export its spans. To be removed: use ``call_app``."""
-    with export_spans(os.environ):
-        return asyncio.run(work)
 
 
 def create_stop_event(*signals: signal.Signals) -> asyncio.Event:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from rich.progress import (
@@ -39,20 +39,15 @@ class TerminalReporter:
         """Print a warning."""
         print_warning(message)
 
-    def progress(self, unit: str) -> AbstractContextManager[ProgressCallback]:
-        """Show progress while the block runs."""
-        return progress(unit)
-
-
-@contextmanager
-def progress(unit: str) -> Iterator[ProgressCallback]:
-    """Show progress while the block runs. ``unit`` names what is counted."""
-    if not stderr.is_terminal:
-        yield _ProgressLines(unit).report
-        return
-    columns = (TextColumn("{task.description}"), BarColumn(24), MofNCompleteColumn(), _RateColumn())
-    with Progress(*columns, TimeRemainingColumn(), console=stderr, transient=True) as bars:
-        yield _ProgressBars(bars).report
+    @contextmanager
+    def progress(self, unit: str) -> Iterator[ProgressCallback]:
+        """Show progress while the block runs. ``unit`` names what is counted."""
+        if not stderr.is_terminal:
+            yield _ProgressLines(unit).report
+            return
+        columns = (TextColumn("{task.description}"), BarColumn(24), MofNCompleteColumn(), _RateColumn())
+        with Progress(*columns, TimeRemainingColumn(), console=stderr, transient=True) as bars:
+            yield _ProgressBars(bars).report
 
 
 class _RateColumn(ProgressColumn):

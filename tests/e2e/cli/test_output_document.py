@@ -111,6 +111,6 @@ def test_documented_fields_match_output(here: InProcessCli) -> None:
 
 
 def test_every_stream_is_documented() -> None:
-    source = "".join(path.read_text(encoding="utf-8") for path in sorted(CLI.glob("*.py")))
+    source = "".join(path.read_text(encoding="utf-8") for path in sorted(CLI.rglob("*.py")))
     named = set(re.findall(r'(?:stream=|_Shape\(|^STREAM = )"([a-z-]+)"', source, re.MULTILINE))
     assert {row["stream"] for row in read_documented_rows().values()} == named

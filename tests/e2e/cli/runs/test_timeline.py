@@ -1,4 +1,4 @@
-"""What the commands tell of a run: who ordered it and why, what happened to it, and what waits for a writer."""
+"""What commands show about a run: its actors, timeline and queued commands."""
 
 from __future__ import annotations
 
@@ -14,33 +14,31 @@ from tests.support.harness.cli import CommandLine, InProcessCli
 
 pytestmark = pytest.mark.integration
 
-TWO = ({"name": "a"}, {"name": "b"})
+TAGS = ({"name": "a"}, {"name": "b"})
 
 
-def _applied(cli: CommandLine, here: InProcessCli, code: int, *options: str) -> dict[str, Any]:
-    cli.source(*TWO)
+def _apply(cli: CommandLine, here: InProcessCli, code: int, *options: str) -> dict[str, Any]:
+    cli.source(*TAGS)
     planned = cli.plan()
-    done = here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], *options)
-    assert done.returncode == code, done.stderr
+    result = here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"], *options)
+    assert result.returncode == code, result.stderr
     return planned
 
 
 @pytest.mark.rules("G3", "G5")
-def test_g03_a_run_tells_who_ordered_it_what_happened_and_which_attempts_were_in_doubt(
-    cli: CommandLine, here: InProcessCli
-) -> None:
+def test_g03_run_shows_actors_timeline_and_attempts(cli: CommandLine, here: InProcessCli) -> None:
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
-    run = _applied(cli, here, 5, "--actor", "jo", "--reason", "CHG-1007")["run_id"]
+    run = _apply(cli, here, 5, "--actor", "jo", "--reason", "CHG-1007")["run_id"]
     resumed = here.run("resume", run, "--actor", "ana", "--reason", "looked at it")
     assert resumed.returncode == 0, resumed.stderr
     shown = here.run("runs", "show", run)
-    assert shown.stdout == resumed.stdout  # what the end of a command tells, the run tells for good
+    assert shown.stdout == resumed.stdout
     lines = [" ".join(line.split()) for line in shown.stdout.splitlines()]
-    told = {line.split()[0]: line for line in lines}
-    assert told["committed"].endswith("by jo: CHG-1007")
-    assert told["resumed"].endswith("from operation 0 on, by ana: looked at it")
-    assert "at operation 0 (op_" in told["interrupted"]
-    assert told["committed"].split()[1].endswith("Z")
+    steps = {line.split()[0]: line for line in lines}
+    assert steps["committed"].endswith("by jo: CHG-1007")
+    assert steps["resumed"].endswith("from operation 0 on, by ana: looked at it")
+    assert "at operation 0 (op_" in steps["interrupted"]
+    assert steps["committed"].split()[1].endswith("Z")
     (attempts,) = [line for line in lines if line.startswith("operation 0 (op_")]
     assert "attempt 1 unknown (" in attempts
     assert "attempt 2 applied (event " in attempts
@@ -64,11 +62,11 @@ def test_g03_a_run_tells_who_ordered_it_what_happened_and_which_attempts_were_in
     assert f"({len(log)} events of this run, {others} unrelated)" in shown.stdout
 
 
-def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine, here: InProcessCli) -> None:
-    cli.source(*TWO)
+def test_stopped_run_shows_actor_and_reason(cli: CommandLine, here: InProcessCli) -> None:
+    cli.source(*TAGS)
     planned, other = cli.plan(), cli.plan()
-    patient = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60", "APPLY_LEDGER_WRITER__LEASE_TTL": "120"}
-    cli.variables.update(patient)  # the answer is held until everything was looked at
+    timeouts = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "60", "APPLY_LEDGER_WRITER__LEASE_TTL": "120"}
+    cli.variables.update(timeouts)  # The response is held until all checks are done.
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, hold="before-answer"))
     applying = cli.start("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
     assert held.wait_reached(60)
@@ -80,33 +78,33 @@ def test_130_a_run_that_somebody_else_stopped_says_who_and_why(cli: CommandLine,
     assert stopped.returncode == 0, stopped.stderr
     assert "warning" not in stopped.stderr
     behind = here.run("commit", other["run"], "--expected-checksum", other["plan_checksum"])
-    assert f"next: apply-ledger runs show {other['run_id']} " in behind.stderr
+    assert f"next: apply-ledger runs show {other['run_id']}\n" in behind.stderr
     again = here.run("stop", planned["run"], "--actor", "otto", "--reason", "withdrawn")
-    assert "a stop was ordered before, " in again.stderr
-    assert "by ana: CAB call: freeze; nothing changed, and this reason is not recorded" in again.stderr
-    asked = here.run("runs", "show", planned["run_id"]).stdout
-    assert "waiting: stop, submitted " in asked
+    assert "was already requested" in again.stderr
+    assert "by ana: CAB call: freeze). This request was not recorded." in again.stderr
+    pending = here.run("runs", "show", planned["run_id"]).stdout
+    assert "waiting: stop, submitted " in pending
     held.release()
     stdout, stderr = applying.communicate(timeout=60)
     assert applying.returncode == 130, stderr
-    for told in (stdout, here.run("runs", "show", planned["run_id"]).stdout):
-        (line,) = [line for line in told.splitlines() if line.startswith("  stopped ")]
+    for text in (stdout, here.run("runs", "show", planned["run_id"]).stdout):
+        (line,) = [line for line in text.splitlines() if line.startswith("  stopped ")]
         assert line.endswith("after operation 0, by ana: CAB call: freeze")
 
     again = here.run("stop", planned["run"])
     assert again.returncode != 0
-    assert f"the order to stop run {planned['run_id']}" in again.stderr
+    assert f"stop run {planned['run_id']}" in again.stderr
     assert "apply-ledger resume" in again.stderr
     assert "LG0" not in again.stderr
     assert "submit" not in again.stderr
 
 
-def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: CommandLine, here: InProcessCli) -> None:
+def test_queued_command_is_shown_until_executed(cli: CommandLine, here: InProcessCli) -> None:
     cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, answer=FaultAnswer.DROP, write=True))
-    first = _applied(cli, here, 5)
-    ordered = here.run("resume", first["run"], "--no-wait", "--actor", "ana", "--reason", "looked at it")
-    assert ordered.returncode == 0
-    assert "warning: no process serves" in ordered.stderr
+    first = _apply(cli, here, 5)
+    queued = here.run("resume", first["run"], "--no-wait", "--actor", "ana", "--reason", "looked at it")
+    assert queued.returncode == 0
+    assert "warning: No worker serves" in queued.stderr
     shown, listed = here.run("runs", "show", first["run_id"]), here.run("runs")
     assert "waiting: resume, submitted " in shown.stdout
     assert "by ana: looked at it" in shown.stdout
@@ -114,28 +112,26 @@ def test_an_order_that_nobody_carries_out_is_told_until_somebody_does(cli: Comma
     (row,) = [line for line in listed.stdout.splitlines() if first["run_id"] in line]
     assert "interrupted" in row
     assert "resume by ana" in row
-    (place,) = [line for line in listed.stderr.splitlines() if f"[{cli.branch}]" in line]
-    assert place.endswith("no active writer · 1 open command")
+    (status,) = [line for line in listed.stderr.splitlines() if f"[{cli.branch}]" in line]
+    assert status.endswith("no active writer · 1 open command")
     (record,) = [r for r in json.loads(here.run("runs", "-o", "json").stdout) if r["run"] == first["run_id"]]
     assert (record["state"], record["running"]) == ("interrupted", False)
-    assert [(order["kind"], order["by"]) for order in record["open_commands"]] == [("resume", "ana")]
+    assert [(command["kind"], command["by"]) for command in record["open_commands"]] == [("resume", "ana")]
 
-    cli.source(*TWO, {"name": "c"})
+    cli.source(*TAGS, {"name": "c"})
     second = cli.plan()
-    done = here.run("apply", second["run"], "--expected-checksum", second["plan_checksum"], "--allow-stale")
-    assert done.returncode == 0, done.stderr
-    assert f"waiting: run {first['run_id']} of tags comes first: its resume was ordered " in done.stderr
-    assert "looked at it" in done.stderr
+    result = here.run("apply", second["run"], "--expected-checksum", second["plan_checksum"], "--allow-stale")
+    assert result.returncode == 0, result.stderr
+    assert f"Waiting for run {first['run_id']} of tags, which is ahead in the queue (resume at " in result.stderr
+    assert "looked at it" in result.stderr
     later = here.run("runs")
     assert "resume by ana" not in later.stdout
     assert not any("waits" in line for line in later.stderr.splitlines() if f"[{cli.branch}]" in line)
 
 
 @pytest.mark.rules("G4", "G5")
-def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_is_in_flight(
-    cli: CommandLine, here: InProcessCli
-) -> None:
-    cli.source(*TWO)
+def test_g04_killed_writer_leaves_operation_in_flight(cli: CommandLine, here: InProcessCli) -> None:
+    cli.source(*TAGS)
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(kind="BuiltinTag", branch=cli.branch, nth=2, hold="before-answer"))
     process = cli.start("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
@@ -144,7 +140,7 @@ def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_
     process.communicate(timeout=60)
     held.release()
     shown = here.run("runs", "show", planned["run_id"])
-    while "no active writer" not in shown.stdout:  # until the lease of the dead has run out
+    while "no active writer" not in shown.stdout:  # Wait for the lease to expire.
         assert f"run {planned['run_id']} running" in shown.stdout
         shown = here.run("runs", "show", planned["run_id"])
     assert f"run {planned['run_id']} open" in shown.stdout
@@ -153,36 +149,34 @@ def test_g04_a_run_whose_writer_was_killed_is_open_in_every_list_and_names_what_
     listed = here.run("runs").stdout.splitlines()[1:]
     assert any(line.split()[:2] == [planned["run_id"], "open"] for line in listed)
     assert here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
-    told = here.run("runs", "show", planned["run_id"]).stdout
-    assert "by writer: take-over after the writer's end" in told
-    assert "attempt 1 unknown (WriterDiedError, event " in told
+    text = here.run("runs", "show", planned["run_id"]).stdout
+    assert "by writer: take-over after the writer's end" in text
+    assert "attempt 1 unknown (WriterDiedError, event " in text
 
 
-def test_a_login_that_only_reads_sees_runs_as_the_log_has_them(cli: CommandLine, here: InProcessCli) -> None:
+def test_read_only_login_sees_same_run(cli: CommandLine, here: InProcessCli) -> None:
     dsns = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     auditor = {"APPLY_LEDGER_DSN": dsns.reader}
-    cli.source(*TWO)
+    cli.source(*TAGS)
     planned = cli.plan()
     commit = here.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--reason", "CHG-1")
     assert commit.returncode == 0, commit.stderr
     behind = here.run("runs", **auditor)
     assert behind.returncode == 0, behind.stderr
-    assert "events are not counted here yet: this login may only read" in behind.stderr
+    assert "events are not counted here yet" in behind.stderr
     assert here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
-    told = here.run("runs", "show", planned["run_id"]).stdout
+    expected = here.run("runs", "show", planned["run_id"]).stdout
     seen = here.run("runs", "show", planned["run_id"], **auditor)
-    assert (seen.returncode, seen.stdout) == (0, told)
+    assert (seen.returncode, seen.stdout) == (0, expected)
     listed = here.run("runs", **auditor)
     assert "not counted here yet" not in listed.stderr
     assert planned["run_id"] in listed.stdout
     assert here.run("rebuild", **auditor).returncode == 1
 
 
-def test_a_run_is_folded_from_the_log_where_its_projection_may_not_be_moved(
-    cli: CommandLine, here: InProcessCli
-) -> None:
+def test_read_only_login_reads_run_from_log(cli: CommandLine, here: InProcessCli) -> None:
     dsns = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
-    cli.source(*TWO)
+    cli.source(*TAGS)
     planned = cli.plan()
     commit = here.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--reason", "CHG-1")
     assert commit.returncode == 0, commit.stderr
