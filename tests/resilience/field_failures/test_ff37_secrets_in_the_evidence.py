@@ -21,6 +21,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.format.canonical import canonical_json_bytes
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, applied, graphql, text
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.real_writer import REAL_SCHEMA, RealWriter
@@ -205,7 +206,7 @@ async def test_ff37_a_plan_whose_address_carries_one_is_not_taken_apart_in_publi
     run_dir = tmp_path / FORGED
     (run_dir / "plan").mkdir(parents=True)
     document = manifest_document(b"", destination_binding={"url": address, "branch": "main"})
-    (run_dir / "plan" / "manifest.json").write_text(json.dumps(document))
+    (run_dir / "plan" / "manifest.json").write_bytes(canonical_json_bytes(document))
     (run_dir / "plan" / "operations.jsonl").write_bytes(b"")
     with pytest.raises(ApplyLedgerError) as refused:
         load_plan_artifact(run_dir)

@@ -24,6 +24,7 @@ import pytest
 
 from consumers.sandbox.server import RunningSandbox
 from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres
 from scripts.paths import ROOT
 from tests.security.secret_leaks import canaries
@@ -139,7 +140,7 @@ def test_ff37_manifest_with_credentials_is_refused(place: Workplace) -> None:
     for number, forged in enumerate(forgeries):
         document = {**manifest, "destination_binding": forged}
         document["plan_checksum"] = plan_checksum(document, operations)
-        (folder / "manifest.json").write_text(json.dumps(document))
+        (folder / "manifest.json").write_bytes(canonical_json_bytes(document))
         exit_code = place.call("apply", planned["run"], "--expected-checksum", document["plan_checksum"])
         assert exit_code != 0, f"forgery {number}"
     shutil.rmtree(folder.parent)  # The final search must not find the forged files.

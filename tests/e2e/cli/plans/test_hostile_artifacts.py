@@ -20,16 +20,16 @@ SHOW_EXIT_CODES = {
     "an escaped U+0000": ExitCode.REFUSED,
     "100 000 lists": ExitCode.REFUSED,
     "a manifest in UTF-16": ExitCode.REFUSED,
-    "a format of tomorrow": ExitCode.REFUSED,
+    "a future format": ExitCode.REFUSED,
     "an address with a password": ExitCode.REFUSED,
     "an unknown action": ExitCode.REFUSED,
     "a pipe in the place of plan/operations.jsonl": ExitCode.REFUSED,
     "no plan at all": ExitCode.REFUSED,
     "a line twice": ExitCode.REFUSED,
-    # What only the destination's schema or the snapshots can tell, a review of files does not know.
-    "a kind that nobody has": ExitCode.DONE,
+    "half a snapshot": ExitCode.REFUSED,
+    # Detecting these needs the schema of the destination, which a review does not read.
+    "a kind that is unknown": ExitCode.DONE,
     "a password": ExitCode.DONE,
-    "half a snapshot": ExitCode.DONE,
 }
 """A varied sample of the corpus, with the exit code of `show`. `apply` refuses every case."""
 

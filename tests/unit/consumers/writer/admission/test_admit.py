@@ -71,7 +71,7 @@ async def test_g01_reformatted_manifest_fails_digest_check(bench: WriterHarness)
     path = bench.root / "sync/run-1/plan/manifest.json"
     path.write_bytes(json.dumps(json.loads(path.read_bytes()), indent=1).encode())
     outcome = await bench.drain()
-    assert _list_codes(outcome) == ["ArtifactDigestMismatchError"]
+    assert _list_codes(outcome) == ["ArtifactDigestMismatchError", "manifest"]
     assert outcome.exit_code is ExitCode.REFUSED
     assert _nothing_happened(bench)
     assert bench.ledger.get_state(bench.ledger.orders[0]) == "refused"
