@@ -167,8 +167,8 @@ LINES = (
         "consumers/intake/consumer.py",
         "await consumer.commit(tagged)",
         "await consumer.commit()",
-        "tests/resilience/field_failures/broker/test_ff31_offsets.py::test_ff31_an_end_in_the_middle_of_a_batch_commits_what_was_"
-        "taken_and_nothing_that_was_only_fetched",
+        "tests/resilience/field_failures/broker/test_ff31_offsets.py::"
+        "test_ff31_stop_mid_batch_commits_only_handled_messages",
     ),
     LoadBearing(
         "G8 relay cursor: where it goes on",

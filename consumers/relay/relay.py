@@ -44,9 +44,9 @@ class RelayLedger(Protocol):
 
     async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102 - see the class
 
-    def iter_events(
+    def iter_events(  # noqa: D102
         self, binding_id: int, *, after: int = 0, until: int | None = None
-    ) -> AsyncIterator[StoredEvent]: ...  # noqa: D102
+    ) -> AsyncIterator[StoredEvent]: ...
 
     async def claim_relay(self, binding_id: int, topic: str, *, owner: str, ttl: float) -> RelayClaim: ...  # noqa: D102
 
@@ -166,8 +166,10 @@ class Relay:
     def _report_problem(self, row: BindingRow, error: Exception) -> None:
         """Expose the error to health checks, and log it unless it is a repeat."""
         if self._problems.get(row.id) != str(error):
-            log = _log.warning if isinstance(error, _TRANSIENT_ERRORS) else _log.error
-            log("relay paused", binding=str(row.binding), error=str(error))
+            if isinstance(error, _TRANSIENT_ERRORS):
+                _log.warning("relay paused", binding=str(row.binding), error=str(error))
+            else:
+                _log.error("relay paused", binding=str(row.binding), error=str(error))
         self._problems[row.id] = str(error)
 
     async def _read_batch(self, binding_id: int, position: int) -> list[StoredEvent]:

@@ -142,8 +142,14 @@ class BindingWriter:
             except _RECLAIM_ERRORS as exc:
                 if _describe_wait(exc) != last_logged:
                     last_logged = _describe_wait(exc)
-                    log = _log.info if isinstance(exc, LeaseHeldError) else _log.warning  # Standing by is normal.
-                    log("waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc))
+                    if isinstance(exc, LeaseHeldError):  # Standing by is normal.
+                        _log.info(
+                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                        )
+                    else:
+                        _log.warning(
+                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                        )
                 self._observe(WriterProgress("claiming", seconds=_get_lease_remaining(exc), detail=str(exc)))
                 await _wait(stop, self._settings.poll_interval)
 
@@ -319,8 +325,10 @@ class BindingWriter:
             "ending": outcome.ending,
             **({"findings": findings} if findings else {}),
         }
-        log = _log.info if outcome.ending in ("run.applied", "left_open") else _log.warning
-        log("run ended", **fields)
+        if outcome.ending in ("run.applied", "left_open"):
+            _log.info("run ended", **fields)
+        else:
+            _log.warning("run ended", **fields)
 
     async def _fetch_next_command(self, executor: CommandExecutor, *, until: str | None = None) -> RunCommand | None:
         """Return the next command. With ``until``, return None once that run has no open command."""

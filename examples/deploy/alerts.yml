@@ -41,7 +41,7 @@ groups:
           summary: An order for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
           description: >-
             Either its run takes that long (`apply-ledger runs show RUN`), or it waits: the worker logs
-            "orders wait" with the reason.
+            "command postponed" with the reason.
 
       - alert: ApplyLedgerNoWriter
         expr: >-

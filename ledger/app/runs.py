@@ -185,7 +185,9 @@ class Runs(Submitter):
             row = await ledger.get_binding(receipt.binding)
             if row is not None and await ledger.get_run_commit(row.id, receipt.run_id) is not None:
                 return row
-            if receipt.message and (reason := await ledger.get_message_refusal(_parse_location(receipt.message))):
+            if receipt.message and (
+                reason := await ledger.get_message_refusal(_parse_location(receipt.message), receipt.message_body)
+            ):
                 raise PublishedCommitRefusedError(
                     f"The intake rejected {subject}.",
                     checked=subject,

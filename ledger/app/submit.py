@@ -312,6 +312,7 @@ class Submitter:
             first=None,
             position=None,
             message=str(location),
+            message_body=commit.canonical_bytes(),
             served=None,
         )
 

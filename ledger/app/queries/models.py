@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Annotated, Any, Generic, Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
+from pydantic.json_schema import SkipJsonSchema
 
 from ledger.core.binding import DestinationBinding
 from ledger.projections.binding_status import LifecycleEvent
@@ -173,4 +174,5 @@ class Receipt(View):
     first: bool | None = Field(description="false if the command is a duplicate and had no effect.")
     position: int | None
     message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
+    message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
     served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")

@@ -55,7 +55,7 @@ async def read_events(ledger: Ledger, binding_id: int) -> list[StoredEvent]:
 
 async def get_cursor(ledger: Ledger, topic: str, binding_id: int) -> int:
     return next(
-        each.relayed_position for each in await ledger.list_relay_cursors(topic) if each.binding_id == binding_id
+        item.relayed_position for item in await ledger.list_relay_cursors(topic) if item.binding_id == binding_id
     )
 
 
@@ -82,36 +82,36 @@ async def run_relay(
 async def relay_everything(settings: RelaySettings, ledger: Ledger, sink: EventSink | None = None) -> None:
     async def is_done() -> bool:
         cursors = await ledger.list_relay_cursors(settings.topic)
-        return all(each.relayed_position == each.head_position for each in cursors)
+        return all(item.relayed_position == item.head_position for item in cursors)
 
     async with run_relay(settings, ledger, sink):
         await until_true(is_done)
 
 
 async def test_g08_topic_verifies_up_to_ledger_head(settings: RelaySettings, inbox: Ledger) -> None:
-    one, two = await fill(inbox, 20), await fill(inbox, 9, OTHER, first=100)
+    first, second = await fill(inbox, 20), await fill(inbox, 9, OTHER, first=100)
 
     await relay_everything(settings, inbox)
 
     audit = await audit_topic(settings)
     assert audit.is_intact
     assert audit.messages == 29
-    for binding_id, binding in ((one, BINDING), (two, OTHER)):
-        found = audit.bindings[binding.url, binding.branch].to_dict()
+    for binding_id, binding in ((first, BINDING), (second, OTHER)):
+        summary = audit.bindings[binding.url, binding.branch].to_dict()
         head = (await read_events(inbox, binding_id))[-1]
-        assert (found["events"], found["repeats"]) == (head.position, 0)
-        assert (found["head_position"], found["head_hash"]) == (head.position, head.hash.hex())
+        assert (summary["events"], summary["repeats"]) == (head.position, 0)
+        assert (summary["head_position"], summary["head_hash"]) == (head.position, head.hash.hex())
 
 
 async def test_g10_new_events_and_bindings_are_relayed(settings: RelaySettings, inbox: Ledger) -> None:
     async with run_relay(settings, inbox):
-        one, two = await fill(inbox, 3), await fill(inbox, 2, OTHER, first=100)
+        first, second = await fill(inbox, 3), await fill(inbox, 2, OTHER, first=100)
 
         async def is_done() -> bool:
             cursors = {
-                each.binding_id: each.relayed_position for each in await inbox.list_relay_cursors(settings.topic)
+                item.binding_id: item.relayed_position for item in await inbox.list_relay_cursors(settings.topic)
             }
-            return (cursors[one], cursors[two]) == (3, 2)
+            return (cursors[first], cursors[second]) == (3, 2)
 
         await until_true(is_done)
     assert (await audit_topic(settings)).messages == 5
@@ -138,8 +138,8 @@ async def test_g10_unacknowledged_batch_is_resent(settings: RelaySettings, inbox
     await fill(inbox, 20)
     sender = EventSender(settings)
     try:
-        patient = settings.model_copy(update={"retry_wait": 3600.0})
-        async with run_relay(patient, inbox, LossySink(sender, 1)):
+        retrying = settings.model_copy(update={"retry_wait": 3600.0})
+        async with run_relay(retrying, inbox, LossySink(sender, 1)):
 
             async def has_sent_two() -> bool:
                 return (await audit_topic(settings)).messages == 14
@@ -152,8 +152,8 @@ async def test_g10_unacknowledged_batch_is_resent(settings: RelaySettings, inbox
     await relay_everything(settings, inbox)
 
     audit = await audit_topic(settings)
-    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
-    assert (audit.is_intact, found["events"], found["repeats"], audit.messages) == (True, 20, 7, 27)
+    summary = audit.bindings[BINDING.url, BINDING.branch].to_dict()
+    assert (audit.is_intact, summary["events"], summary["repeats"], audit.messages) == (True, 20, 7, 27)
 
 
 class FrozenSink:
@@ -193,8 +193,8 @@ async def test_g08_frozen_relay_cannot_move_cursor(
         assert await get_cursor(inbox, settings.topic, binding_id) == 10
     await sender.close()
     audit = await audit_topic(settings)
-    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
-    assert (audit.is_intact, found["events"], found["repeats"]) == (True, 10, 7)
+    summary = audit.bindings[BINDING.url, BINDING.branch].to_dict()
+    assert (audit.is_intact, summary["events"], summary["repeats"]) == (True, 10, 7)
 
 
 async def test_g08_claim_is_exclusive_and_cursor_only_advances(inbox: Ledger) -> None:

@@ -34,15 +34,15 @@ WRONG = SECURITY.model_copy(update={"password": SecretStr("canary-0000-another")
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Create the broker's key and self-signed certificate."""
-    found = tmp_path_factory.mktemp("kafka")
-    keys = ["-alias", "broker", "-keystore", str(found / "broker.p12"), "-storepass", "changeit"]
+    directory = tmp_path_factory.mktemp("kafka")
+    keys = ["-alias", "broker", "-keystore", str(directory / "broker.p12"), "-storepass", "changeit"]
     names = ["-dname", "CN=127.0.0.1", "-ext", "SAN=IP:127.0.0.1", "-ext", "BC=ca:true"]
-    made = ["-genkeypair", "-keyalg", "RSA", "-storetype", "PKCS12", "-validity", "2"]
-    subprocess.run(["keytool", *made, *keys, *names], check=True, capture_output=True)
+    created = ["-genkeypair", "-keyalg", "RSA", "-storetype", "PKCS12", "-validity", "2"]
+    subprocess.run(["keytool", *created, *keys, *names], check=True, capture_output=True)
     subprocess.run(
-        ["keytool", "-exportcert", "-rfc", *keys, "-file", str(found / "ca.pem")], check=True, capture_output=True
+        ["keytool", "-exportcert", "-rfc", *keys, "-file", str(directory / "ca.pem")], check=True, capture_output=True
     )
-    return found
+    return directory
 
 
 @pytest.fixture(scope="module")

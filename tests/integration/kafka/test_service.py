@@ -42,10 +42,10 @@ def through_kafka(cli: CommandLine, kafka: KafkaCluster) -> CommandLine:
 @pytest.mark.rules("G11", "G12")
 def test_g11_doctor_reports_missing_topics(through_kafka: CommandLine) -> None:
     cli = through_kafka
-    found = {check["check"]: check["verdict"] for check in _kafka_checks(cli)}
-    assert found["brokers"] == "good"
-    assert found["the number of brokers"] == "warning"
-    assert "failure" not in found.values()
+    verdicts = {check["check"]: check["verdict"] for check in _kafka_checks(cli)}
+    assert verdicts["brokers"] == "good"
+    assert verdicts["the number of brokers"] == "warning"
+    assert "failure" not in verdicts.values()
     cli.variables["APPLY_LEDGER_KAFKA__EVENTS_TOPIC"] = "no-such-topic"
     (missing,) = [check for check in _kafka_checks(cli) if check["verdict"] == "failure"]
     assert (missing["check"], missing["next_action"]) == ("the topic no-such-topic", "apply-ledger kafka init")
@@ -111,7 +111,7 @@ def test_g08_run_through_kafka_verifies_from_topic(through_kafka: CommandLine, p
     assert 'apply_ledger_intake_messages_total{outcome="taken"} 1.0' in metrics
     assert f'apply_ledger_lease_held{{branch="{cli.branch}"' in metrics
     named = {"url": cli.sandbox.url, "branch": cli.branch}
-    wanted: list[tuple[str, dict[str, str], float]] = [
+    expected: list[tuple[str, dict[str, str], float]] = [
         ("apply_ledger_operations_total", named | {"outcome": "applied"}, 2),
         ("apply_ledger_runs_total", named | {"ending": "applied"}, 1),
         ("apply_ledger_head_position", named, recorded["head_position"]),
@@ -119,30 +119,30 @@ def test_g08_run_through_kafka_verifies_from_topic(through_kafka: CommandLine, p
         ("apply_ledger_database_up", {}, 1),
     ]
     deadline = time.monotonic() + 60  # Ledger metrics are sampled every few seconds.
-    while (measured := _read_metrics(port, wanted)) != [
-        [value] for *_, value in wanted
+    while (measured := _read_metrics(port, expected)) != [
+        [value] for *_, value in expected
     ] and time.monotonic() < deadline:
         pass
-    assert measured == [[value] for *_, value in wanted]
+    assert measured == [[value] for *_, value in expected]
     assert httpx.get(f"http://127.0.0.1:{port}/healthz", trust_env=False).json()["ok"] is True
 
 
-def _read_metrics(port: int, wanted: list[tuple[str, dict[str, str], float]]) -> list[list[float]]:
+def _read_metrics(port: int, expected: list[tuple[str, dict[str, str], float]]) -> list[list[float]]:
     """Return the current samples of each metric."""
     metrics = httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text
     samples = [sample for family in text_string_to_metric_families(metrics) for sample in family.samples]
     return [
         [sample.value for sample in samples if (sample.name, sample.labels) == (name, labels)]
-        for name, labels, _ in wanted
+        for name, labels, _ in expected
     ]
 
 
 def _until_ended(cli: CommandLine, port: int) -> None:
     """Wait until the worker has applied a run."""
     deadline = time.monotonic() + 60
-    wanted = f'apply_ledger_runs_total{{branch="{cli.branch}",ending="applied",url="{cli.sandbox.url}"}} 1.0'
-    while wanted not in httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text:
-        assert time.monotonic() < deadline, f"never applied: {wanted}"
+    expected = f'apply_ledger_runs_total{{branch="{cli.branch}",ending="applied",url="{cli.sandbox.url}"}} 1.0'
+    while expected not in httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text:
+        assert time.monotonic() < deadline, f"never applied: {expected}"
 
 
 def _until_relayed(cli: CommandLine, port: int) -> None:
@@ -153,9 +153,9 @@ def _until_relayed(cli: CommandLine, port: int) -> None:
         for report in json.loads(cli.run("verify", "--output", "json").stdout)
         if report["branch"] == cli.branch
     )
-    wanted = f'apply_ledger_relay_position{{branch="{cli.branch}",url="{cli.sandbox.url}"}} {float(head)}'
-    while wanted not in httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text:
-        assert time.monotonic() < deadline, f"never relayed: {wanted}"
+    expected = f'apply_ledger_relay_position{{branch="{cli.branch}",url="{cli.sandbox.url}"}} {float(head)}'
+    while expected not in httpx.get(f"http://127.0.0.1:{port}/metrics", trust_env=False).text:
+        assert time.monotonic() < deadline, f"never relayed: {expected}"
 
 
 @pytest.mark.rules("G7", "G11")
@@ -230,10 +230,10 @@ def test_g11_missing_kafka_settings_are_reported(
 
 def _ready(port: int) -> tuple[int, dict[str, str]]:
     try:
-        answer = httpx.get(f"http://127.0.0.1:{port}/readyz", trust_env=False)
+        response = httpx.get(f"http://127.0.0.1:{port}/readyz", trust_env=False)
     except httpx.TransportError:
         return 0, {}
-    return answer.status_code, answer.json()["parts"]
+    return response.status_code, response.json()["parts"]
 
 
 @pytest.mark.rules("G2", "G4")

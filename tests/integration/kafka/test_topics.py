@@ -42,12 +42,12 @@ async def make(settings: TopicSettings, name: str, **configs: Any) -> None:
 
 @pytest.mark.rules("G7", "G8", "G10")
 async def test_g10_topics_are_created_once_with_required_settings(settings: TopicSettings) -> None:
-    made = await create_topics(settings)
-    assert [(state.name, state.state, state.partitions) for state in made] == [
+    created = await create_topics(settings)
+    assert [(state.name, state.state, state.partitions) for state in created] == [
         (settings.commits_topic, "created", 3),
         (settings.events_topic, "created", 3),
     ]
-    commits, events = (state.settings for state in made)
+    commits, events = (state.settings for state in created)
     assert commits["retention.ms"] == str(30 * 24 * 3600 * 1000)
     assert (events["retention.ms"], events["retention.bytes"], events["cleanup.policy"]) == ("-1", "-1", "delete")
     assert int(commits["max.message.bytes"]) > 256 * 1024 < int(events["max.message.bytes"])
@@ -93,6 +93,6 @@ async def test_g11_missing_topic_and_failed_creation_are_reported(settings: Topi
     ]
     with pytest.raises(TopicNotCreatedError, match="replication"):
         await create_topics(settings.model_copy(update={"replication": 2}))
-    nobody = settings.model_copy(update={"brokers": "127.0.0.1:1", "call_within": 2.0})
+    unreachable = settings.model_copy(update={"brokers": "127.0.0.1:1", "call_within": 2.0})
     with pytest.raises(BrokerUnavailableError, match=r"127\.0\.0\.1:1"):
-        await check_topics(nobody)
+        await check_topics(unreachable)

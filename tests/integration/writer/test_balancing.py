@@ -20,50 +20,49 @@ from tests.support.harness.real_writer import TOKEN, opener_for, short_times
 from tests.support.ledgers.store import BINDING
 from tests.support.waiting import until, until_true
 
-pytestmark = [pytest.mark.integration, pytest.mark.rules("G2")]
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.rules("G2")]
 
 BINDINGS = [BINDING.model_copy(update={"branch": f"b{number}"}) for number in range(4)]
-TIMES = BalancerSettings(
-    beat_interval=0.05, beat_ttl=10.0, grace=10.0
-)  # Long enough that a slow machine does not look like a dead worker.
+# A slow machine must not look like a dead worker, and a binding that returns must be able to move again.
+TIMES = BalancerSettings(beat_interval=0.25, beat_ttl=10.0, grace=10.0, keep_returned=1.0)
 
 
 @pytest.fixture
 async def ledger(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Ledger]:
-    async with await Ledger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as found:
-        yield found
+    async with await Ledger.open(postgres18_ledger_dsns["writer"], allow_unsafe_fsync=True) as result:
+        yield result
 
 
 @asynccontextmanager
 async def run_worker(dsn: str, ledger: Ledger, root: Path) -> AsyncIterator[LoadBalancer]:
     """Run a worker for all bindings for the duration of the block."""
     settings = short_times(root, lease_ttl=60.0)  # Bindings must move by release, not by expiry.
-    share, stop = LoadBalancer(BINDINGS, TIMES), asyncio.Event()
-    writers = [_writer(dsn, binding, share, settings) for binding in BINDINGS]
+    balancer, stop = LoadBalancer(BINDINGS, TIMES), asyncio.Event()
+    writers = [_writer(dsn, binding, balancer, settings) for binding in BINDINGS]
     tasks = [
-        asyncio.create_task(share.run_until(ledger, stop)),
+        asyncio.create_task(balancer.run_until(ledger, stop)),
         asyncio.create_task(Worker(writers).run_until(stop)),
     ]
     try:
-        yield share
+        yield balancer
     finally:
         stop.set()
         await asyncio.gather(*tasks)
 
 
-def _writer(dsn: str, binding: DestinationBinding, share: LoadBalancer, settings: WriterSettings) -> BindingWriter:
+def _writer(dsn: str, binding: DestinationBinding, balancer: LoadBalancer, settings: WriterSettings) -> BindingWriter:
     return BindingWriter(
         dsn,
         binding,
         opener_for("http://127.0.0.1:1", binding.branch, TOKEN, settings.request_timeout),
         settings,
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        balancer=share,
+        balancer=balancer,
     )
 
 
-def held(*shares: LoadBalancer) -> list[int]:
-    return sorted(len(share.held) for share in shares)
+def held(*balancers: LoadBalancer) -> list[int]:
+    return sorted(len(balancer.held) for balancer in balancers)
 
 
 async def leases(ledger: Ledger) -> Sequence[bool]:

@@ -17,17 +17,17 @@ pytestmark = [pytest.mark.integration]
 @pytest.mark.rules("G10")
 async def test_g10_notification_wakes_idle_writer(real: RealWriter) -> None:
     real.changes["poll_interval"] = 3600.0
-    bell, stop = CommandListener(real.dsn), asyncio.Event()
+    listener, stop = CommandListener(real.dsn), asyncio.Event()
     tasks = [
-        asyncio.create_task(bell.run_until(stop)),
-        asyncio.create_task(real.writer(bell=bell).run_until(stop)),
+        asyncio.create_task(listener.run_until(stop)),
+        asyncio.create_task(real.writer(listener=listener).run_until(stop)),
     ]
 
     async def is_served() -> bool:
         row = await real.ledger.get_binding(real.binding)
         return row is not None and row.has_live_lease
 
-    await until(lambda: bell.is_listening)
+    await until(lambda: listener.is_listening)
     await until_true(is_served)
     for number in range(2):
         await real.commit(f"run-{number}", [manufacturer(f"Maker {number}")], position=await real.head())

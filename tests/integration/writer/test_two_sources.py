@@ -37,8 +37,8 @@ async def test_second_run_records_overlaps(real: RealWriter) -> None:
     )
     assert (await real.writer().drain("demo-1", by="ada")).ending == "run.applied"
 
-    order = [(e.kind, e.run_id) for e in await real.events() if e.kind in ("run.started", "run.applied")]
-    assert order == [
+    command = [(e.kind, e.run_id) for e in await real.events() if e.kind in ("run.started", "run.applied")]
+    assert command == [
         ("run.started", "library-1"),
         ("run.applied", "library-1"),
         ("run.started", "demo-1"),

@@ -50,13 +50,13 @@ async def test_g03_open_run_is_finished_by_new_version_only(
     real: RealWriter, postgres18_admin_dsn: str, newer_version: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await real.commit("run-1", OPERATIONS)
-    leave = asyncio.Event()
-    old = await real.writer(pause=_shut_down_after(real, 1, leave)).drain("run-1", by="ada", shutdown=leave)
+    shutdown = asyncio.Event()
+    old = await real.writer(failpoints=_shut_down_after(real, 1, shutdown)).drain("run-1", by="ada", shutdown=shutdown)
     assert old.ending == "left_open"
     done = len(await real.outcomes("run-1"))
     assert 0 < done < len(OPERATIONS)
 
-    assert await migrate(postgres18_admin_dsn, folder=newer_version) == [NEWER]
+    assert await migrate(postgres18_admin_dsn, folder=newer_version / "migrations") == [NEWER]
     head = await real.head()
     with pytest.raises(NewerDatabaseError) as refused:
         await real.writer().drain("run-1", by="ada")
@@ -77,10 +77,10 @@ async def test_connected_worker_finishes_run_during_migration(
 
     async def upgrade() -> None:
         if not applied:
-            applied.extend(await migrate(postgres18_admin_dsn, folder=newer_version))
+            applied.extend(await migrate(postgres18_admin_dsn, folder=newer_version / "migrations"))
 
     pauses = ScriptedFailpoints({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
-    assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
     assert applied == [NEWER]
     with pytest.raises(NewerDatabaseError):
         await real.writer().drain("run-1", by="ada")
@@ -107,7 +107,7 @@ async def test_writer_role_can_read_migration_status(
     known = tuple(migration.version for migration in load_migrations())
     state = await get_schema_state(real.dsn)
     assert (state.applied, state.missing, state.unknown) == (known, (), ())
-    await migrate(postgres18_admin_dsn, folder=newer_version)
+    await migrate(postgres18_admin_dsn, folder=newer_version / "migrations")
     assert (await get_schema_state(real.dsn)).unknown == (NEWER,)
     monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_version)
     assert (await get_schema_state(real.dsn)).missing == ()

@@ -187,7 +187,7 @@ async def test_ff26_append_survives_lost_connection(real: RealWriter, postgres18
         assert ended
 
     pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = end_the_backend
-    assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [(e.operation_id, e.kind, e.attempt) for e in await real.events("run-1") if e.operation_id]
     assert outcomes == [(operation.operation_id, "operation.applied", 1) for operation in operations]
 

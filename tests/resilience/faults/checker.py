@@ -51,8 +51,8 @@ class Violation:
 
 def violations(facts: Facts) -> list[Violation]:
     """Run all checks."""
-    found = [violation for check in CHECKS for violation in check(facts)]
-    return found + [Violation("end state", text) for text in end_state_violations(facts, strays(facts))]
+    result = [violation for check in CHECKS for violation in check(facts)]
+    return result + [Violation("end state", text) for text in end_state_violations(facts, strays(facts))]
 
 
 def g1_reviewed_is_applied(facts: Facts) -> Violations:
@@ -142,14 +142,14 @@ def strays(facts: Facts) -> list[Request]:
 
     Each freeze excuses one request. So does CPU starvation, see :func:`starved`.
     """
-    found: dict[Freeze, Request] = {}
+    result: dict[Freeze, Request] = {}
     for request in _late(facts):
         for freeze in facts.freezes:
             checked_before = request.guarded_at <= freeze.since + _SIGNAL_TOLERANCE
             sent_after = request.received_at >= freeze.until - _SIGNAL_TOLERANCE
             if freeze.writer == request.writer and checked_before and sent_after:
-                found.setdefault(freeze, request)
-    return [*found.values(), *starved(facts)]
+                result.setdefault(freeze, request)
+    return [*result.values(), *starved(facts)]
 
 
 def starved(facts: Facts) -> list[Request]:
@@ -219,10 +219,10 @@ def _end_adds_up(
     if kind == "run.interrupted" and failed not in doubt:
         yield Violation("G3", f"{where}: {failed} is not in doubt")
     counts = Counter(done.values())
-    told = (body["applied"], body["skipped"], body["not_attempted"])
-    left = len(planned) - len(done) - (failed is not None)
-    if told != (counts["operation.applied"], counts["operation.skipped"], left):
-        yield Violation("G3", f"{where}: told {told}, recorded {dict(counts)} of {len(planned)}")
+    reported = (body["applied"], body["skipped"], body["not_attempted"])
+    remaining = len(planned) - len(done) - (failed is not None)
+    if reported != (counts["operation.applied"], counts["operation.skipped"], remaining):
+        yield Violation("G3", f"{where}: told {reported}, recorded {dict(counts)} of {len(planned)}")
 
 
 def g4_doubt_is_bounded(facts: Facts) -> Violations:
@@ -232,16 +232,16 @@ def g4_doubt_is_bounded(facts: Facts) -> Violations:
     for (place, attempt), count in requests.items():
         if count > 1:
             yield Violation("G4", f"{place} attempt {attempt}: {count} requests in one attempt")
-    left: dict[int, set[object]] = {}
+    remaining: dict[int, set[object]] = {}
     for request in facts.requests:
         outcome = outcomes.get((request.place, request.attempt))
         if outcome is None:
             yield Violation("G4", f"{request.place} attempt {request.attempt} was sent and has no outcome")
         elif outcome["writer_epoch"] != request.epoch:
-            left.setdefault(request.epoch, set()).add((request.place, request.attempt))
+            remaining.setdefault(request.epoch, set()).add((request.place, request.attempt))
             if facts.body(outcome).get("error") != "WriterDiedError":
                 yield Violation("G4", f"{request.place}: the outcome is of another writer, which did not say so")
-    for epoch, places in left.items():
+    for epoch, places in remaining.items():
         if len(places) > 1:
             yield Violation("G4", f"epoch {epoch} left {len(places)} operations in doubt")
     died = Counter(e["writer_epoch"] for e in facts.outcomes() if facts.body(e).get("error") == "WriterDiedError")
@@ -359,8 +359,8 @@ def at_rest(facts: Facts) -> Violations:
             finding["name"] in ("StalePlanError", "OverlapRefusedError") for finding in facts.body(ends[-1])["findings"]
         )
         if not (kind == "run.applied" or at_doomed or stale):
-            told = json.dumps(facts.body(ends[-1]))[:400] if ends else ""
-            yield Violation("at rest", f"run {run.run_id} ended with {kind} {told}")
+            reported = json.dumps(facts.body(ends[-1]))[:400] if ends else ""
+            yield Violation("at rest", f"run {run.run_id} ended with {kind} {reported}")
 
 
 CHECKS: tuple[Callable[[Facts], Violations], ...] = (

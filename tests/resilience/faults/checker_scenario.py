@@ -50,9 +50,9 @@ class Scenario:
     in_flight: str | None = None
     doomed: str | None = None
 
-    def event(self, kind: str, epoch: int | None = None, place: int | None = None, **more: Any) -> dict[str, Any]:
+    def event(self, kind: str, epoch: int | None = None, place: int | None = None, **overrides: Any) -> dict[str, Any]:
         """Append an event; outcomes name their ordinal as ``place`` and their ``attempt``."""
-        attempt = more.pop("attempt", 1)
+        attempt = overrides.pop("attempt", 1)
         event = {
             "kind": kind,
             "writer_epoch": epoch,
@@ -60,12 +60,12 @@ class Scenario:
             "operation_id": None if place is None else f"op_{place}",
             "ordinal": place,
             "attempt": None if place is None else attempt,
-            "body": more,
+            "body": overrides,
         }
         self.events.append(event)
         return event
 
-    def request(self, place: int, sent: dict[str, Any], at: float, **more: Any) -> Request:
+    def request(self, place: int, sent: dict[str, Any], at: float, **overrides: Any) -> Request:
         """Add a mutation that arrives at ``at`` and, by default, is written 0.1 s later."""
         values: dict[str, Any] = {
             "sent": sent,
@@ -82,7 +82,7 @@ class Scenario:
             "place": (RUN, place),
             "attempt": 1,
         }
-        self.requests.append(Request(**(values | more)))
+        self.requests.append(Request(**(values | overrides)))
         return self.requests[-1]
 
     def facts(self) -> Facts:
@@ -125,32 +125,32 @@ class Scenario:
 
 def build_valid_scenario() -> Scenario:
     """Build the scenario: epoch 1 dies during a create, and epoch 2 records that, retries and finishes."""
-    world = Scenario()
-    world.inbox.append({"kind": "commit", "run_id": RUN, "inbox_id": 1, "state": "done"})
-    world.before = {"old": Node(MAKER, {"name": "Old", "description": None}, {})}
-    world.after = {
+    scenario = Scenario()
+    scenario.inbox.append({"kind": "commit", "run_id": RUN, "inbox_id": 1, "state": "done"})
+    scenario.before = {"old": Node(MAKER, {"name": "Old", "description": None}, {})}
+    scenario.after = {
         "old": Node(MAKER, {"name": "Old", "description": "of run 1"}, {}),
         "type": Node(TYPE, {"name": "T", "description": "of run 1"}, {"manufacturer": ("old",)}),
         "port": Node(PORT, {"name": "P"}, {"device_type": ("type",)}),
     }
     type_sent = {"name": {"value": "T"}, "description": TEXT, "manufacturer": {"id": "old"}}
-    world.event("plan.committed")
-    world.event("writer.opened", 1)
-    world.event("run.started", 1)
-    world.request(0, {"id": "old", "name": {"value": "Old"}, "description": TEXT}, 3.2)
-    world.event("operation.applied", 1, 0, node_id="old")
-    world.request(1, type_sent, 4.2, node_id="type")
-    world.event("writer.opened", 2)
-    world.event("operation.unknown", 2, 1, error="WriterDiedError", wrote=None, sent=True)
+    scenario.event("plan.committed")
+    scenario.event("writer.opened", 1)
+    scenario.event("run.started", 1)
+    scenario.request(0, {"id": "old", "name": {"value": "Old"}, "description": TEXT}, 3.2)
+    scenario.event("operation.applied", 1, 0, node_id="old")
+    scenario.request(1, type_sent, 4.2, node_id="type")
+    scenario.event("writer.opened", 2)
+    scenario.event("operation.unknown", 2, 1, error="WriterDiedError", wrote=None, sent=True)
     ended: dict[str, Any] = {"applied": 1, "skipped": 0, "not_attempted": 2, "failed_operation": "op_1"}
-    world.event("run.interrupted", 2, **ended)
-    world.event("run.resumed", 2)
+    scenario.event("run.interrupted", 2, **ended)
+    scenario.event("run.resumed", 2)
     second: dict[str, Any] = {"epoch": 2, "writer": "second"}
-    world.request(1, type_sent, 8.2, node_id="type", attempt=2, **second)
-    world.event("operation.applied", 2, 1, attempt=2, node_id="type")
-    world.event("operation.skipped", 2, 2)
+    scenario.request(1, type_sent, 8.2, node_id="type", attempt=2, **second)
+    scenario.event("operation.applied", 2, 1, attempt=2, node_id="type")
+    scenario.event("operation.skipped", 2, 2)
     port = {"id": "port", "name": {"value": "P"}, "device_type": {"id": "type"}}
-    world.request(3, port, 10.2, form="Create", node_id="port", **second)
-    world.event("operation.applied", 2, 3, node_id="port")
-    world.event("run.applied", 2, applied=3, skipped=1, not_attempted=0, failed_operation=None)
-    return world
+    scenario.request(3, port, 10.2, form="Create", node_id="port", **second)
+    scenario.event("operation.applied", 2, 3, node_id="port")
+    scenario.event("run.applied", 2, applied=3, skipped=1, not_attempted=0, failed_operation=None)
+    return scenario

@@ -23,8 +23,8 @@ def end_state_violations(facts: Facts, strays: Sequence[Request]) -> Iterator[st
             allowed.setdefault((request.node_id or "", name), []).append(value)
     for (node_id, name), values in allowed.items():
         node = facts.after.get(node_id)
-        if node is not None and (found := _value(node, name)) not in values:
-            yield f"{node.kind} {node_id}: {name} is {found!r}, applied was {values!r}"
+        if node is not None and (matches := _value(node, name)) not in values:
+            yield f"{node.kind} {node_id}: {name} is {matches!r}, applied was {values!r}"
     yield from _unexplained(facts, strays)
     yield from _find_duplicates(facts)
     yield from _wrong_peers(facts)
@@ -85,9 +85,9 @@ def _find_duplicates(facts: Facts) -> Iterator[str]:
         if event["kind"] != "operation.applied" or name in seen:
             continue
         seen.add(name)
-        found = [i for i, node in facts.after.items() if _matches(facts.after, node, line["kind"], line["identity"])]
-        if len(found) != 1 or found != [facts.body(event)["node_id"]]:
-            yield f"{name} is there as {found}, applied to {facts.body(event)['node_id']}"
+        matches = [i for i, node in facts.after.items() if _matches(facts.after, node, line["kind"], line["identity"])]
+        if len(matches) != 1 or matches != [facts.body(event)["node_id"]]:
+            yield f"{name} is there as {matches}, applied to {facts.body(event)['node_id']}"
 
 
 def _wrong_peers(facts: Facts) -> Iterator[str]:

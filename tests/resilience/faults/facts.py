@@ -135,7 +135,7 @@ async def fetch_rows(dsn: str, url: str, branch: str) -> dict[str, Any]:
             rows = {name: await connection.fetch(text, binding["id"]) for name, text in _TABLES.items()}
     finally:
         await connection.close()
-    return {"binding": dict(binding)} | {name: [dict(row) for row in found] for name, found in rows.items()}
+    return {"binding": dict(binding)} | {name: [dict(row) for row in result] for name, result in rows.items()}
 
 
 def parse_request(entry: Mapping[str, Any]) -> Request:

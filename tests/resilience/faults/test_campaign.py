@@ -15,6 +15,7 @@ EPISODES, SEED, LANES = 25, 20261129, 4
 @pytest.mark.integration
 @pytest.mark.timeout(900)  # Generous, for slow machines.
 @pytest.mark.rules("G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8")
+@pytest.mark.slow
 async def test_g04_guarantees_hold_in_crash_campaign(tmp_path: Path) -> None:
     report = await run_campaign(range(EPISODES), seed=SEED, lanes=LANES, folder=tmp_path / "campaign")
     print("\n".join(report.lines()))

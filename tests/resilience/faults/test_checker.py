@@ -13,101 +13,101 @@ from tests.resilience.faults.checker import chain_hash, starved, strays, violati
 from tests.resilience.faults.checker_scenario import MAKER, RUN, TYPE, Scenario, build_valid_scenario
 from tests.resilience.faults.facts import Facts, Freeze, Node, parse_request
 
-Doctor = Callable[[Scenario], object]
+Corruption = Callable[[Scenario], object]
 
 
 def test_valid_scenario_has_no_violation() -> None:
     assert violations(build_valid_scenario().facts()) == []
 
 
-def _change(number: int, **more: Any) -> Doctor:
-    def doctor(world: Scenario) -> None:
-        world.requests[number] = replace(world.requests[number], **more)
+def _change(number: int, **overrides: Any) -> Corruption:
+    def corrupt(scenario: Scenario) -> None:
+        scenario.requests[number] = replace(scenario.requests[number], **overrides)
 
-    return doctor
-
-
-def _body(place: int, **more: Any) -> Doctor:
-    return lambda world: world.events[place]["body"].update(more)
+    return corrupt
 
 
-def _event(place: int, **more: Any) -> Doctor:
-    return lambda world: world.events[place].update(more)
+def _body(place: int, **overrides: Any) -> Corruption:
+    return lambda scenario: scenario.events[place]["body"].update(overrides)
 
 
-def _without(*places: int) -> Doctor:
-    def doctor(world: Scenario) -> None:
-        world.events = [event for number, event in enumerate(world.events) if number not in places]
-
-    return doctor
+def _event(place: int, **overrides: Any) -> Corruption:
+    return lambda scenario: scenario.events[place].update(overrides)
 
 
-def _node(name: str, **more: Any) -> Doctor:
-    def doctor(world: Scenario) -> None:
-        node = world.after[name]
-        world.after[name] = replace(node, values={**node.values, **more})
+def _without(*places: int) -> Corruption:
+    def corrupt(scenario: Scenario) -> None:
+        scenario.events = [event for number, event in enumerate(scenario.events) if number not in places]
 
-    return doctor
-
-
-def _sent(place: int, **more: Any) -> Doctor:
-    def doctor(world: Scenario) -> None:
-        request = world.requests[place]
-        sent = {name: value for name, value in {**request.sent, **more}.items() if value is not None}
-        world.requests[place] = replace(request, sent=sent)
-
-    return doctor
+    return corrupt
 
 
-def _twice(world: Scenario) -> None:
-    world.requests.insert(1, replace(world.requests[0], received_at=3.4, decided_at=3.5))
+def _node(name: str, **overrides: Any) -> Corruption:
+    def corrupt(scenario: Scenario) -> None:
+        node = scenario.after[name]
+        scenario.after[name] = replace(node, values={**node.values, **overrides})
+
+    return corrupt
 
 
-def _second_success(world: Scenario) -> None:
-    world.event("operation.applied", 2, 0, attempt=2, node_id="old")
-    world.events.append(world.events.pop(-2))
+def _sent(place: int, **overrides: Any) -> Corruption:
+    def corrupt(scenario: Scenario) -> None:
+        request = scenario.requests[place]
+        sent = {name: value for name, value in {**request.sent, **overrides}.items() if value is not None}
+        scenario.requests[place] = replace(request, sent=sent)
+
+    return corrupt
 
 
-def _failed_though_written(world: Scenario) -> None:
+def _twice(scenario: Scenario) -> None:
+    scenario.requests.insert(1, replace(scenario.requests[0], received_at=3.4, decided_at=3.5))
+
+
+def _second_success(scenario: Scenario) -> None:
+    scenario.event("operation.applied", 2, 0, attempt=2, node_id="old")
+    scenario.events.append(scenario.events.pop(-2))
+
+
+def _failed_though_written(scenario: Scenario) -> None:
     """Record a written attempt as proven unwritten."""
-    _event(5, kind="operation.failed")(world)
-    _body(5, error="StaleDestinationIdError", wrote=False)(world)
-    _event(5, writer_epoch=1)(world)
-    world.events[4], world.events[5] = world.events[5], world.events[4]
+    _event(5, kind="operation.failed")(scenario)
+    _body(5, error="StaleDestinationIdError", wrote=False)(scenario)
+    _event(5, writer_epoch=1)(scenario)
+    scenario.events[4], scenario.events[5] = scenario.events[5], scenario.events[4]
 
 
-def _frozen_before_its_check(world: Scenario) -> None:
+def _frozen_before_its_check(scenario: Scenario) -> None:
     """Send after a thaw without checking the lease."""
-    world.freezes.append(Freeze("first", 4.3, 8.0))
-    _change(1, received_at=8.05, decided_at=8.1, guarded_at=8.04)(world)
+    scenario.freezes.append(Freeze("first", 4.3, 8.0))
+    _change(1, received_at=8.05, decided_at=8.1, guarded_at=8.04)(scenario)
 
 
-def _unrecorded_crash(world: Scenario) -> None:
+def _unrecorded_crash(scenario: Scenario) -> None:
     """Send the operation in flight again under the same marker, without recording the first attempt."""
-    _without(5, 6, 7)(world)
-    world.requests[2] = replace(world.requests[2], attempt=1)
-    _event(5, attempt=1)(world)
+    _without(5, 6, 7)(scenario)
+    scenario.requests[2] = replace(scenario.requests[2], attempt=1)
+    _event(5, attempt=1)(scenario)
 
 
-def _stopped_in_doubt(world: Scenario) -> None:
-    world.events[6] = {**world.events[6], "kind": "run.stopped"}
+def _stopped_in_doubt(scenario: Scenario) -> None:
+    scenario.events[6] = {**scenario.events[6], "kind": "run.stopped"}
 
 
-def _two_in_doubt(world: Scenario) -> None:
-    world.requests.append(replace(world.requests[3], epoch=1, writer="first", received_at=4.4, decided_at=4.5))
-    world.requests.pop(3)
-    world.requests.sort(key=lambda request: request.received_at)
+def _two_in_doubt(scenario: Scenario) -> None:
+    scenario.requests.append(replace(scenario.requests[3], epoch=1, writer="first", received_at=4.4, decided_at=4.5))
+    scenario.requests.pop(3)
+    scenario.requests.sort(key=lambda request: request.received_at)
 
 
-def _doubled(world: Scenario) -> None:
-    world.after["copy"] = world.after["type"]
+def _doubled(scenario: Scenario) -> None:
+    scenario.after["copy"] = scenario.after["type"]
 
 
-def _out_of_order(world: Scenario) -> None:
-    world.events[8], world.events[10] = world.events[10], world.events[8]
+def _out_of_order(scenario: Scenario) -> None:
+    scenario.events[8], scenario.events[10] = scenario.events[10], scenario.events[8]
 
 
-DOCTORED: list[tuple[str, str, Doctor]] = [
+DOCTORED: list[tuple[str, str, Corruption]] = [
     ("G1", "the stored lines are not", lambda world: setattr(world, "stored", b"{}\n")),
     ("G1", "another value", _sent(0, description={"value": "of another run"})),
     ("G1", "another value", _sent(0, surplus={"value": 1})),
@@ -164,13 +164,15 @@ DOCTORED: list[tuple[str, str, Doctor]] = [
 
 
 @pytest.mark.parametrize(
-    ("guarantee", "expected", "corrupt"), DOCTORED, ids=[f"{g}-{words}-{n}" for n, (g, words, _) in enumerate(DOCTORED)]
+    ("guarantee", "expected", "corrupt"),
+    DOCTORED,
+    ids=[f"{g}-{attributions}-{n}" for n, (g, attributions, _) in enumerate(DOCTORED)],
 )
-def test_each_violation_is_detected(guarantee: str, expected: str, corrupt: Doctor) -> None:
-    world = build_valid_scenario()
-    corrupt(world)
-    found = [str(violation) for violation in violations(world.facts()) if violation.guarantee == guarantee]
-    assert any(expected in text for text in found), found
+def test_each_violation_is_detected(guarantee: str, expected: str, corrupt: Corruption) -> None:
+    scenario = build_valid_scenario()
+    corrupt(scenario)
+    detected = [str(violation) for violation in violations(scenario.facts()) if violation.guarantee == guarantee]
+    assert any(expected in text for text in detected), detected
 
 
 def _tampered(field: str, value: Any) -> Facts:
@@ -197,8 +199,8 @@ def test_g08_changed_event_is_detected(field: str, value: Any) -> None:
 
 def test_g08_removed_event_is_detected() -> None:
     facts = build_valid_scenario().facts()
-    found = {v.guarantee for v in violations(replace(facts, events=[*facts.events[:5], *facts.events[6:]]))}
-    assert "G8" in found
+    detected = {v.guarantee for v in violations(replace(facts, events=[*facts.events[:5], *facts.events[6:]]))}
+    assert "G8" in detected
 
 
 def test_g08_hash_matches_published_vectors() -> None:
@@ -236,42 +238,44 @@ def test_g08_hash_matches_published_vectors() -> None:
 
 
 def test_g02_freeze_excuses_exactly_one_request() -> None:
-    world = build_valid_scenario()
-    world.freezes.append(Freeze("first", 4.2, 8.0))
-    late = replace(world.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
-    world.requests[1] = late
-    assert strays(world.facts()) == [late]
-    assert violations(world.facts()) == []
-    world.requests.insert(2, replace(late, received_at=8.03, decided_at=8.04, guarded_at=4.19))
-    assert "G2" in {violation.guarantee for violation in violations(world.facts())}
+    scenario = build_valid_scenario()
+    scenario.freezes.append(Freeze("first", 4.2, 8.0))
+    late = replace(scenario.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
+    scenario.requests[1] = late
+    assert strays(scenario.facts()) == [late]
+    assert violations(scenario.facts()) == []
+    scenario.requests.insert(2, replace(late, received_at=8.03, decided_at=8.04, guarded_at=4.19))
+    assert "G2" in {violation.guarantee for violation in violations(scenario.facts())}
 
 
 def test_g02_starved_request_is_distinguished_from_frozen() -> None:
     """The writer was also frozen, but at a different time."""
-    world = build_valid_scenario()
-    world.freezes.append(Freeze("first", 2.1, 2.9))
-    late = replace(world.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
-    world.requests[1] = late
-    assert starved(world.facts()) == [late]
-    assert violations(world.facts()) == []
-    world.requests[1] = replace(late, guarded_at=7.9)
-    assert starved(world.facts()) == []
-    assert "G2" in {violation.guarantee for violation in violations(world.facts())}
+    scenario = build_valid_scenario()
+    scenario.freezes.append(Freeze("first", 2.1, 2.9))
+    late = replace(scenario.requests[1], received_at=8.01, decided_at=8.02, guarded_at=4.19)
+    scenario.requests[1] = late
+    assert starved(scenario.facts()) == [late]
+    assert violations(scenario.facts()) == []
+    scenario.requests[1] = replace(late, guarded_at=7.9)
+    assert starved(scenario.facts()) == []
+    assert "G2" in {violation.guarantee for violation in violations(scenario.facts())}
 
 
 def test_operation_in_doubt_allows_both_states() -> None:
     """The last attempt is unknown, so the object may or may not exist."""
-    world = build_valid_scenario()
-    _without(8, 9, 10, 11)(world)
-    world.requests = [replace(world.requests[2], attempt=2) if n == 2 else r for n, r in enumerate(world.requests[:3])]
-    world.event("operation.unknown", 2, 1, attempt=2, error="AnswerLostError", wrote=None, sent=True)
+    scenario = build_valid_scenario()
+    _without(8, 9, 10, 11)(scenario)
+    scenario.requests = [
+        replace(scenario.requests[2], attempt=2) if n == 2 else r for n, r in enumerate(scenario.requests[:3])
+    ]
+    scenario.event("operation.unknown", 2, 1, attempt=2, error="AnswerLostError", wrote=None, sent=True)
     ended: dict[str, Any] = {"applied": 1, "skipped": 0, "not_attempted": 2, "failed_operation": "op_1"}
-    world.event("run.interrupted", 2, **ended)
-    del world.after["port"]
-    texts = [str(violation) for violation in violations(world.facts())]
+    scenario.event("run.interrupted", 2, **ended)
+    del scenario.after["port"]
+    texts = [str(violation) for violation in violations(scenario.facts())]
     assert [text for text in texts if "at rest" not in text] == []
-    world.after["type"] = Node(TYPE, {"name": "T", "description": "of nobody"}, {"manufacturer": ("old",)})
-    assert any("'of nobody'" in str(violation) for violation in violations(world.facts()))
+    scenario.after["type"] = Node(TYPE, {"name": "T", "description": "of nobody"}, {"manufacturer": ("old",)})
+    assert any("'of nobody'" in str(violation) for violation in violations(scenario.facts()))
 
 
 def test_g04_request_without_marker_is_rejected() -> None:

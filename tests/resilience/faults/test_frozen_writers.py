@@ -25,10 +25,12 @@ POINTS = [
     (Failpoint.AFTER_APPEND, 3),
     (Failpoint.BEFORE_TERMINAL, 1),
 ]
+FAST_POINT = (Failpoint.BEFORE_DISPATCH, 3)
+CASES = [pytest.param(*point, marks=() if point == FAST_POINT else pytest.mark.slow) for point in POINTS]
 
 
 @pytest.mark.rules("G2", "G3", "G5", "G7")
-@pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
+@pytest.mark.parametrize(("point", "occurrence"), CASES, ids=str)
 async def test_g02_thawed_writer_appends_and_sends_nothing(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:

@@ -36,10 +36,12 @@ POINTS = [
     (Failpoint.AFTER_TERMINAL, 1),
     (Failpoint.BEFORE_RELEASE, 1),
 ]
+FAST_POINT = (Failpoint.AFTER_WRITE_BEFORE_APPEND, 2)
+CASES = [pytest.param(*point, marks=() if point == FAST_POINT else pytest.mark.slow) for point in POINTS]
 
 
 @pytest.mark.rules("G3", "G4", "G5", "G6", "G7", "P124")
-@pytest.mark.parametrize(("point", "occurrence"), POINTS, ids=lambda value: str(value))
+@pytest.mark.parametrize(("point", "occurrence"), CASES, ids=str)
 async def test_g04_successor_recovers_after_kill_at_failpoint(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint, occurrence: int
 ) -> None:
@@ -59,6 +61,7 @@ async def test_g04_successor_recovers_after_kill_at_failpoint(
     "point",
     [Failpoint.AFTER_CLAIM, Failpoint.AT_TAKEOVER, Failpoint.AFTER_TAKEOVER, Failpoint.BEFORE_RUN_STARTED],
 )
+@pytest.mark.slow
 async def test_g04_successor_recovers_after_kill_during_takeover(
     disturbed: RealWriter, undisturbed: Content, start_writer: StartWriter, point: Failpoint
 ) -> None:

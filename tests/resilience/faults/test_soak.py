@@ -24,49 +24,50 @@ SECONDS, SEED = 18.0, 3
 @pytest.mark.integration
 @pytest.mark.timeout(600)  # Generous, for slow machines.
 @pytest.mark.rules("G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8", "G10")
+@pytest.mark.slow
 async def test_g10_guarantees_hold_in_soak(tmp_path: Path) -> None:
     report = await Soak(generate_script(SEED, SECONDS), tmp_path).run()
     print("\n".join(report.lines()))
-    assert report.wrong == []
+    assert report.violations == []
     # The result means nothing without faults and work.
     for what in ("worker kill", "worker freeze", "broker kill", "database kill all", "answer", "recorded refusals"):
         assert report.counts[what] > 0, what
     assert report.counts["distinct commits"] == report.counts["run.applied"] > 0
 
 
-def _late(world: Scenario) -> None:
+def _late(scenario: Scenario) -> None:
     """Deliver the first writer's request after the takeover."""
-    world.requests[1] = replace(world.requests[1], received_at=5.5, decided_at=5.6)
+    scenario.requests[1] = replace(scenario.requests[1], received_at=5.5, decided_at=5.6)
 
 
-def _late_after_a_freeze(world: Scenario) -> None:
-    world.freezes.append(Freeze("worker-0", 4.0, 5.4))
-    _late(world)
+def _late_after_a_freeze(scenario: Scenario) -> None:
+    scenario.freezes.append(Freeze("worker-0", 4.0, 5.4))
+    _late(scenario)
 
 
-def _twice_after_a_freeze(world: Scenario) -> None:
-    _late_after_a_freeze(world)
-    world.requests.insert(2, replace(world.requests[1], received_at=5.7, decided_at=5.8))
+def _twice_after_a_freeze(scenario: Scenario) -> None:
+    _late_after_a_freeze(scenario)
+    scenario.requests.insert(2, replace(scenario.requests[1], received_at=5.7, decided_at=5.8))
 
 
-def _twice(world: Scenario) -> None:
-    world.requests.insert(1, replace(world.requests[0], received_at=3.4, decided_at=3.5))
+def _twice(scenario: Scenario) -> None:
+    scenario.requests.insert(1, replace(scenario.requests[0], received_at=3.4, decided_at=3.5))
 
 
-def _overlapping(world: Scenario) -> None:
-    world.requests[0] = replace(world.requests[0], decided_at=4.3)
+def _overlapping(scenario: Scenario) -> None:
+    scenario.requests[0] = replace(scenario.requests[0], decided_at=4.3)
 
 
-def _decreasing_epoch(world: Scenario) -> None:
-    world.events[8]["writer_epoch"] = 1
+def _decreasing_epoch(scenario: Scenario) -> None:
+    scenario.events[8]["writer_epoch"] = 1
 
 
 def test_valid_binding_and_one_stray_request_pass() -> None:
     assert check_binding(build_valid_scenario().facts())[0] == []
-    world = build_valid_scenario()
-    _late_after_a_freeze(world)
-    found, counts = check_binding(world.facts())
-    assert (found, counts["requests that a frozen worker had begun"]) == ([], 1)
+    scenario = build_valid_scenario()
+    _late_after_a_freeze(scenario)
+    detected, counts = check_binding(scenario.facts())
+    assert (detected, counts["requests that a frozen worker had begun"]) == ([], 1)
 
 
 @pytest.mark.parametrize(
@@ -84,8 +85,8 @@ def test_valid_binding_and_one_stray_request_pass() -> None:
 def test_binding_violations_are_detected(expected: str, corrupt: Callable[[Scenario], object]) -> None:
     world = build_valid_scenario()
     corrupt(world)
-    found = [str(violation) for violation in check_binding(world.facts())[0]]
-    assert any(expected in text for text in found), found
+    detected = [str(violation) for violation in check_binding(world.facts())[0]]
+    assert any(expected in text for text in detected), detected
 
 
 GOOD, BAD = b"a commit", b"no commit"
@@ -114,13 +115,13 @@ def _topic() -> list[Message]:
 def test_g10_each_message_must_be_stored_or_refused(
     inbox: list[dict[str, Any]], refusals: list[dict[str, Any]], words: str | None
 ) -> None:
-    found = [str(violation) for violation in check_commits(_topic(), {GOOD: "c1"}, inbox, refusals)]
-    assert found == [] if words is None else any(words in text for text in found), found
+    detected = [str(violation) for violation in check_commits(_topic(), {GOOD: "c1"}, inbox, refusals)]
+    assert detected == [] if words is None else any(words in text for text in detected), detected
 
 
 def test_g10_commit_missing_from_topic_is_detected() -> None:
-    found = [str(violation) for violation in check_commits(_topic()[2:], {GOOD: "c1"}, [ROW], [REFUSED])]
-    assert any("is not on the topic" in text for text in found), found
+    detected = [str(violation) for violation in check_commits(_topic()[2:], {GOOD: "c1"}, [ROW], [REFUSED])]
+    assert any("is not on the topic" in text for text in detected), detected
 
 
 def _encode_events(facts: Facts) -> list[Message]:
@@ -163,5 +164,5 @@ def test_g08_complete_topic_with_duplicates_passes() -> None:
     ],
 )
 def test_g08_topic_violations_are_detected(expected: str, change: Callable[[list[Message]], object]) -> None:
-    found = _find_event_violations(change)
-    assert any(expected in text for text in found), found
+    detected = _find_event_violations(change)
+    assert any(expected in text for text in detected), detected

@@ -99,11 +99,11 @@ async def _work(task: Task, connection: Connection) -> str:
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
         failpoints=FaultHook(task, connection),
     )
-    leave = asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leave.set)
+    shutdown = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, shutdown.set)
     while True:
         try:
-            return (await writer.drain(task.run_id, by="the test", shutdown=leave)).ending
+            return (await writer.drain(task.run_id, by="the test", shutdown=shutdown)).ending
         except LeaseHeldError:
             await asyncio.sleep(0.05)
         except _LOST as lost:

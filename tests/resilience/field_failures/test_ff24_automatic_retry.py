@@ -160,7 +160,7 @@ async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_
         gone.stop()
 
     pauses.actions[Failpoint.AFTER_RUN_STARTED] = stop
-    outcome = await real.writer(pause=pauses).drain("run-1", by="ada")
+    outcome = await real.writer(failpoints=pauses).drain("run-1", by="ada")
     assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert len(gone.journal) == 0
     with RunningSandbox(REAL_SCHEMA, token=TOKEN, port=port) as back:

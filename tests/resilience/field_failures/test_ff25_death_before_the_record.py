@@ -171,7 +171,7 @@ async def _cancelled(real: RealWriter, point: Failpoint | str) -> asyncio.Task[o
 
     if isinstance(point, Failpoint):
         pauses.actions[point] = hold
-        draining: asyncio.Task[object] = asyncio.create_task(real.writer(pause=pauses).drain("run-1", by="ada"))
+        draining: asyncio.Task[object] = asyncio.create_task(real.writer(failpoints=pauses).drain("run-1", by="ada"))
         await reached.wait()
         draining.cancel()
         return draining

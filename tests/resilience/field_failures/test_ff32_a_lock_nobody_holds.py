@@ -100,7 +100,7 @@ async def test_ff32_the_lease_does_not_go_with_the_sessions_of_its_holder(
         assert ended
 
     pauses.actions[Failpoint.BEFORE_DISPATCH] = end_all
-    assert (await real.writer(pause=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
     assert await real.outcomes("run-1") == [(ordinal, "applied", 1) for ordinal in range(3)]
     assert (await claims(real), len(real.sent())) == (1, 3)
 
@@ -166,7 +166,7 @@ async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
         assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
 
     pauses.actions[Failpoint.BEFORE_DISPATCH] = sleep_and_lose
-    writer = real.writer(pause=pauses, clock=lambda: suspend_clock() + slept[0])
+    writer = real.writer(failpoints=pauses, clock=lambda: suspend_clock() + slept[0])
     with pytest.raises((FencedWriterError, LeaseLostError)):
         await writer.drain("run-1", by="ada")
     outcomes = await real.outcomes("run-1")
@@ -249,5 +249,5 @@ async def test_ff32_a_check_at_the_start_is_not_what_protects(
 
     pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = lose
     with pytest.raises(FencedWriterError):
-        await real.writer(pause=pauses).drain("run-1", by="ada")
+        await real.writer(failpoints=pauses).drain("run-1", by="ada")
     assert {"position": await real.head(), "requests": len(real.sent())} == seen

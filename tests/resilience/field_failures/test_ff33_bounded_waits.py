@@ -138,7 +138,7 @@ async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: 
         pauses.actions[point] = go_away
         async with asyncio.timeout(GENEROUS):
             with pytest.raises((StoreError, LeaseLostError)) as refused:
-                await real.writer(dsn=dsn, pause=pauses).drain("run-1", by="ada")
+                await real.writer(dsn=dsn, failpoints=pauses).drain("run-1", by="ada")
         assert refused.value.exit_code is ExitCode.BUSY
         assert real.sent() == []
         trouble[0].cancel()

@@ -80,7 +80,7 @@ async def test_ff36_an_older_plan_is_stale_unless_a_person_overrides_it_and_then
     }
     assert said["b"] is None
     assert newer.run_id in str(said["a"])
-    assert "was there" in str(said["a"])
+    assert "already existed" in str(said["a"])
     [overlap] = (await real.body(older.run_id, "run.started"))["overlaps"]
     assert (overlap["identity"], overlap["fields"], overlap["run_id"]) == ({"name": "a"}, ["description"], newer.run_id)
 

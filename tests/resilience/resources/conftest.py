@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from tests.e2e.cli.conftest import cli, cli_database, cli_sandbox, service
 from tests.resilience.field_failures.conftest import branch, real, sandbox
-from tests.unit.consumers.conftest import bench
+from tests.unit.consumers.conftest import harness
 
-__all__ = ["bench", "branch", "cli", "cli_database", "cli_sandbox", "real", "sandbox", "service"]
+__all__ = ["branch", "cli", "cli_database", "cli_sandbox", "harness", "real", "sandbox", "service"]

@@ -87,8 +87,8 @@ async def test_g04_full_database_disk_leaves_at_most_one_unknown(
     pauses = _run_at(Failpoint.BEFORE_DISPATCH, 3, run_out)
     stop = asyncio.Event()
     with capture_logs() as logs:
-        serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
-        await until(lambda: any(entry["event"] == "not writing now" for entry in logs))
+        serving = asyncio.create_task(small.writer(failpoints=pauses).run_until(stop))
+        await until(lambda: any(entry["event"] == "waiting for the lease" for entry in logs))
         sent = len(small.sent())
         await database.free()
         if panic:
@@ -114,7 +114,7 @@ async def test_g04_writer_recovers_from_server_resource_error(
             if state == "53300":  # transient: retried until the lease expires
                 await until(lambda: len(real.sent()) == 1)
             else:
-                await until(lambda: any(entry["event"] == "not writing now" for entry in logs))
+                await until(lambda: any(entry["event"] == "waiting for the lease" for entry in logs))
             assert "operation.applied" not in await real.kinds("run-1")
         await until_true(lambda: _is_applied(real))
         stop.set()
@@ -159,7 +159,7 @@ async def test_g04_no_writes_while_database_is_paused(small: RealWriter, databas
             frozen.set()
 
         pauses = _run_at(Failpoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
-        serving = asyncio.create_task(small.writer(pause=pauses).run_until(stop))
+        serving = asyncio.create_task(small.writer(failpoints=pauses).run_until(stop))
         await frozen.wait()
         frozen_until = loop.time() + (small.settings.lease_ttl + 0.3 if longer else 0.2)
         await until(lambda: loop.time() >= frozen_until)

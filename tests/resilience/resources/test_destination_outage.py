@@ -115,7 +115,7 @@ async def test_g10_commands_wait_until_destination_is_back(real: RealWriter, out
         opener = RedirectedOpener(real, url)
         with capture_logs() as logs:
             serving = asyncio.create_task(real.writer(opener).run_until(stop))
-            await until(lambda: any(entry["event"] == "orders wait" for entry in logs))
+            await until(lambda: any(entry["event"] == "command postponed" for entry in logs))
             with pytest.raises(DestinationUnavailableError) as raised:
                 await _open(opener, real)
             assert await real.kinds("run-1") == ["plan.committed"]
@@ -127,7 +127,7 @@ async def test_g10_commands_wait_until_destination_is_back(real: RealWriter, out
             await until_true(applied)
             stop.set()
             await serving
-    assert len([entry for entry in logs if entry["event"] == "orders wait"]) == 1
+    assert len([entry for entry in logs if entry["event"] == "command postponed"]) == 1
     assert raised.value.exit_code is ExitCode.BUSY
     assert len(real.sent()) == 1
 

@@ -116,7 +116,7 @@ async def test_command_waits_for_space_for_private_copy(
         disk.fill()
         monkeypatch.setenv("TMPDIR", str(disk.folder if disk.mounted else disk.folder / "nowhere"))
         serving = asyncio.create_task(real.writer().run_until(stop))
-        await until(lambda: any(entry["event"] == "orders wait" for entry in logs))
+        await until(lambda: any(entry["event"] == "command postponed" for entry in logs))
         assert await real.kinds("run-1") == ["plan.committed"]
         monkeypatch.setenv("TMPDIR", str(tmp_path))
         disk.free()
@@ -127,7 +127,7 @@ async def test_command_waits_for_space_for_private_copy(
         await until_true(applied)
         stop.set()
         await serving
-    (logged,) = [entry for entry in logs if entry["event"] == "orders wait"]
+    (logged,) = [entry for entry in logs if entry["event"] == "command postponed"]
     assert "private copy" in logged["error"]
     assert len(real.sent()) == 2
 

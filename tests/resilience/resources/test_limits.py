@@ -75,25 +75,25 @@ async def test_commands_report_too_many_open_files(cli: CommandLine, open_files:
 
 
 @pytest.mark.rules("G3", "G4", "G5")
-async def test_g04_run_recovers_after_memory_error(bench: WriterHarness) -> None:
+async def test_g04_run_recovers_after_memory_error(harness: WriterHarness) -> None:
     """As after a kill, the operation in flight is unknown and a resume completes the run."""
-    operations = bench.commit([tag("a"), tag("b"), tag("c")])
-    bench.destination.answers[operations[1].operation_id] = [MemoryError()]
+    operations = harness.commit([tag("a"), tag("b"), tag("c")])
+    harness.destination.answers[operations[1].operation_id] = [MemoryError()]
     with pytest.raises(MemoryError):
-        await bench.drain()
-    assert bench.ledger.kinds("run-1")[-3:] == ["operation.applied", "operation.unknown", "run.interrupted"]
-    bench.ledger.resume("run-1")
-    await bench.drain()
-    kinds = bench.ledger.kinds("run-1")
+        await harness.drain()
+    assert harness.ledger.kinds("run-1")[-3:] == ["operation.applied", "operation.unknown", "run.interrupted"]
+    harness.ledger.resume("run-1")
+    await harness.drain()
+    kinds = harness.ledger.kinds("run-1")
     assert (kinds.count("operation.applied"), kinds.count("operation.unknown"), kinds[-1]) == (3, 1, "run.applied")
 
 
 @pytest.mark.rules("G3", "G10")
 @pytest.mark.parametrize("missing", [MemoryError(), OSError(24, "Too many open files"), OSError(28, "No space left")])
 async def test_g10_resource_error_in_admission_is_logged_once_and_retried(
-    bench: WriterHarness, missing: Exception
+    harness: WriterHarness, missing: Exception
 ) -> None:
-    bench.commit([tag("a")])
+    harness.commit([tag("a")])
     tries: list[int] = []
 
     def fail() -> None:
@@ -101,30 +101,30 @@ async def test_g10_resource_error_in_admission_is_logged_once_and_retried(
         if len(tries) < 4:
             raise missing
 
-    bench.destination.before_open = fail
+    harness.destination.before_open = fail
     stop = asyncio.Event()
     with capture_logs() as logs:
-        serving = asyncio.create_task(Worker([bench.writer()]).run_until(stop))
-        await until(lambda: "run.applied" in bench.ledger.kinds("run-1"))
+        serving = asyncio.create_task(Worker([harness.writer()]).run_until(stop))
+        await until(lambda: "run.applied" in harness.ledger.kinds("run-1"))
         stop.set()
         await serving
-    assert "plan.refused" not in bench.ledger.kinds("run-1")
-    assert [entry["event"] for entry in logs if entry["log_level"] == "error"] == ["orders wait"]
+    assert "plan.refused" not in harness.ledger.kinds("run-1")
+    assert [entry["event"] for entry in logs if entry["log_level"] == "error"] == ["command postponed"]
 
 
 @pytest.mark.rules("G3", "G11")
-async def test_g03_worker_restarts_writer_after_resource_error(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
+async def test_g03_worker_restarts_writer_after_resource_error(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
     stop = asyncio.Event()
 
     async def fail() -> None:
-        bench.pauses.actions.clear()
+        harness.pauses.actions.clear()
         raise OSError(12, "Cannot allocate memory")
 
-    bench.pauses.actions[Failpoint.AFTER_RUN_STARTED] = fail
+    harness.pauses.actions[Failpoint.AFTER_RUN_STARTED] = fail
     with capture_logs() as logs:
-        serving = asyncio.create_task(Worker([bench.writer()], restart_delay=0.001).run_until(stop))
-        await until(lambda: "run.applied" in bench.ledger.kinds("run-1"))
+        serving = asyncio.create_task(Worker([harness.writer()], restart_delay=0.001).run_until(stop))
+        await until(lambda: "run.applied" in harness.ledger.kinds("run-1"))
         stop.set()
         await serving
     (logged,) = [entry for entry in logs if entry["log_level"] == "error"]
@@ -256,4 +256,4 @@ def test_g11_connection_error_distinguishes_local_limits(
 def test_other_exceptions_are_not_resource_errors(error: Exception) -> None:
     assert find_resource_error(error) is None
     if not isinstance(error, ApplyLedgerError):
-        assert "defect of the program" in str(classify_exception(error, sent=True).body)
+        assert "internal error" in str(classify_exception(error, sent=True).body)

@@ -94,16 +94,16 @@ class MemoryLedger:
 
     def commit(self, commit: PlanCommit) -> RunCommand:
         """Submit a commit, ignoring duplicates."""
-        for order in self.orders:
-            if order.kind == "commit" and order.run_id == commit.run_id:
-                return order
+        for command in self.orders:
+            if command.kind == "commit" and command.run_id == commit.run_id:
+                return command
         return self._add_command("commit", commit.run_id, commit.model_dump(mode="json"))
 
     def resume(self, run_id: str, policy: Policy | None = None, by: str = "ada", reason: str = "fixed") -> RunCommand:
         """Submit a resume command without validation, and close any obsolete stop command."""
-        for order in self.orders:
-            if (order.run_id, order.kind, order.state) == (run_id, "stop", "open"):
-                self._close(order.inbox_id, "done")
+        for command in self.orders:
+            if (command.run_id, command.kind, command.state) == (run_id, "stop", "open"):
+                self._close(command.inbox_id, "done")
         body = {"by": by, "reason": reason, "policy": (policy or Policy()).model_dump()}
         return self._add_command("resume", run_id, body)
 
@@ -112,7 +112,7 @@ class MemoryLedger:
         return self._add_command("stop", run_id, {"by": by, "reason": reason})
 
     def _add_command(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
-        order = RunCommand(
+        command = RunCommand(
             inbox_id=len(self.orders) + 1,
             command_id=uuid.uuid4(),
             kind=kind,
@@ -122,15 +122,15 @@ class MemoryLedger:
             position=len(self.log),
             received_at=_EPOCH,
         )
-        self.orders.append(order)
-        return order
+        self.orders.append(command)
+        return command
 
     def get_state(self, order: RunCommand) -> str:
         """Return the current state of a command."""
         return self.orders[order.inbox_id - 1].state
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
-        return [order for order in self.orders if order.state == "open"]
+        return [command for command in self.orders if command.state == "open"]
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
         return next(
@@ -138,9 +138,9 @@ class MemoryLedger:
         )
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
-        found = (o for o in self.orders if o.kind == "commit" and o.run_id == run_id)
-        order = next(found, None)
-        return None if order is None else PlanCommit.model_validate(dict(order.body))
+        result = (o for o in self.orders if o.kind == "commit" and o.run_id == run_id)
+        command = next(result, None)
+        return None if command is None else PlanCommit.model_validate(dict(command.body))
 
     # --- reading
 
@@ -169,8 +169,8 @@ class MemoryLedger:
 
     def body(self, kind: str, index: int = -1) -> dict[str, Any]:
         """Return the body of an event of this kind, by default the last."""
-        found: dict[str, Any] = json.loads([event.body for event in self.log if event.kind == kind][index])
-        return found
+        result: dict[str, Any] = json.loads([event.body for event in self.log if event.kind == kind][index])
+        return result
 
     async def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
         for line in self.plans[checksum]:
@@ -223,8 +223,10 @@ class MemoryLedger:
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
     ) -> Lease:
         if self.owner is not None and self.expires > self.clock.now:
-            left = self.expires - self.clock.now
-            raise _build_error(LeaseHeldError, f"held by {self.owner} for {left} s", owner=self.owner, seconds=left)
+            remaining = self.expires - self.clock.now
+            raise _build_error(
+                LeaseHeldError, f"held by {self.owner} for {remaining} s", owner=self.owner, seconds=remaining
+            )
         self.epoch += 1
         self.owner, self.expires = owner, self.clock.now + ttl
         if self.in_flight is not None:

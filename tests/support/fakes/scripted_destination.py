@@ -42,10 +42,10 @@ PORT = Kind(
 SCHEMA = DestinationSchema(kinds={kind.kind: kind for kind in (TAG, PORT)})
 
 
-def unknown(*, sent: bool = True, found: str = "HTTP 500", **more: Any) -> OutcomeUnknownError:
+def unknown(*, sent: bool = True, found: str = "HTTP 500", **overrides: Any) -> OutcomeUnknownError:
     """Build an error with an unknown outcome."""
     return OutcomeUnknownError(
-        checked="the write", expected="ok: true", found=found, next_action="look", sent=sent, **more
+        checked="the write", expected="ok: true", found=found, next_action="look", sent=sent, **overrides
     )
 
 
@@ -98,12 +98,12 @@ class ScriptedDestination(PlannedWriteDestination):
         self.received.append(operation.operation_id)
         script = self.answers.get(operation.operation_id)
         if script:
-            answer = script.pop(0)
-            if isinstance(answer, Exception):
-                raise answer
-            if isinstance(answer, str):
-                return answer
-            return await answer(operation)
+            response = script.pop(0)
+            if isinstance(response, Exception):
+                raise response
+            if isinstance(response, str):
+                return response
+            return await response(operation)
         return self.write(operation)
 
     def write(self, operation: PlannedOperation) -> str:

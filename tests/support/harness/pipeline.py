@@ -78,9 +78,9 @@ class Pipeline:
 
     def values(self, kind: str, **identity: Any) -> dict[str, Any]:
         """Return the stored values of the only matching object."""
-        found = self._nodes(kind, identity)
-        assert len(found) == 1, f"{len(found)} objects of {kind} with {identity}"
-        return dict(found[0].values)
+        matches = self._nodes(kind, identity)
+        assert len(matches) == 1, f"{len(matches)} objects of {kind} with {identity}"
+        return dict(matches[0].values)
 
     def count(self, kind: str) -> int:
         return self.sandbox.store.count(kind, branch=self.branch)

@@ -89,7 +89,9 @@ class WriterOnLedger:
         """The client settings for the branch."""
         return settings_for(self.url, self.branch, self.token, self.settings.request_timeout)
 
-    def writer(self, opener: DestinationOpener | None = None, *, dsn: str | None = None, **more: Any) -> BindingWriter:
+    def writer(
+        self, opener: DestinationOpener | None = None, *, dsn: str | None = None, **overrides: Any
+    ) -> BindingWriter:
         """Create a writer in this process, by default with the real client and a direct connection."""
         settings = self.settings
         return BindingWriter(
@@ -98,7 +100,7 @@ class WriterOnLedger:
             opener or InfrahubOpener(build_settings_lookup(self.destination)),
             settings,
             connect=postgres_connector(settings, allow_unsafe_fsync=True),
-            **more,
+            **overrides,
         )
 
     async def commit(
@@ -144,13 +146,13 @@ class WriterOnLedger:
 
     async def outcomes(self, run_id: str) -> list[tuple[int | None, str, int | None]]:
         """Return the ordinal, outcome and attempt number of each recorded outcome."""
-        found = await self.events(run_id)
-        return [(e.ordinal, e.kind.removeprefix("operation."), e.attempt) for e in found if e.kind in OUTCOME_KINDS]
+        result = await self.events(run_id)
+        return [(e.ordinal, e.kind.removeprefix("operation."), e.attempt) for e in result if e.kind in OUTCOME_KINDS]
 
     async def body(self, run_id: str, kind: str) -> dict[str, Any]:
         """Return the body of the last event of a kind."""
-        found: dict[str, Any] = json.loads([e.body for e in await self.events(run_id) if e.kind == kind][-1])
-        return found
+        result: dict[str, Any] = json.loads([e.body for e in await self.events(run_id) if e.kind == kind][-1])
+        return result
 
 
 @dataclass(kw_only=True)

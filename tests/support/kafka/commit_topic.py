@@ -130,14 +130,14 @@ class CommitTopic:
     async def get_end_offset(self) -> int:
         """Return the offset after the last message."""
         async with self.open_consumer(None) as consumer:
-            found: dict[TopicPartition, int] = await consumer.end_offsets([self.partition])
-            return found[self.partition]
+            result: dict[TopicPartition, int] = await consumer.end_offsets([self.partition])
+            return result[self.partition]
 
     async def get_committed_offset(self, group: str | None = None) -> int | None:
         """Return the group's committed offset."""
         async with self.open_consumer(group or self.intake_settings().group) as consumer:
-            found: int | None = await consumer.committed(self.partition)
-            return found
+            result: int | None = await consumer.committed(self.partition)
+            return result
 
     @asynccontextmanager
     async def open_consumer(self, group: str | None) -> AsyncIterator[AIOKafkaConsumer]:

@@ -63,8 +63,8 @@ class LedgerProbe:
     async def refusals(self, topic: str) -> int:
         """Count the refused messages of a topic."""
         async with connection_to(self.admin_dsn) as admin:
-            found: int = await admin.fetchval("select count(*) from ledger.intake_refusal where topic = $1", topic)
-        return found
+            count: int = await admin.fetchval("select count(*) from ledger.intake_refusal where topic = $1", topic)
+        return count
 
     async def committed(self) -> list[str]:
         """Return the committed run ids in log order."""
@@ -83,6 +83,6 @@ class LedgerProbe:
         """Return a condition that the relay has reached ``position``."""
 
         async def condition() -> bool:
-            return any(each.relayed_position >= position for each in await self.ledger.list_relay_cursors(topic))
+            return any(item.relayed_position >= position for item in await self.ledger.list_relay_cursors(topic))
 
         return condition

@@ -45,18 +45,18 @@ async def serve(topic: CommitTopic, dsn: str, hold_at: int) -> None:
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        taker = MessageHandler(ledger, [BINDING])
+        handler = MessageHandler(ledger, [BINDING])
 
         async def store_batch(messages: Sequence[ReceivedMessage], heartbeat: Heartbeat) -> None:
             if messages[0].place.offset == hold_at:
                 _report(f"holds {hold_at}")
                 await asyncio.to_thread(sys.stdin.readline)
-            receipts = await taker.handle_batch(messages, heartbeat=heartbeat)
+            receipts = await handler.handle_batch(messages, heartbeat=heartbeat)
             for message, receipt in zip(messages, receipts, strict=True):
                 _report(f"took {message.place.offset} {'first' if receipt is not None and receipt.first else 'again'}")
 
         settings = topic.intake_settings(batch_size=AT_ONCE, client_id=FIRST)
-        await ReportingIntake(settings, taker.handle, handle_batch=store_batch).run_until(stop)
+        await ReportingIntake(settings, handler.handle, handle_batch=store_batch).run_until(stop)
 
 
 def main() -> None:

@@ -10,5 +10,5 @@ from tests.support.harness.memory_writer import WriterHarness
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> WriterHarness:
+def harness(tmp_path: Path) -> WriterHarness:
     return WriterHarness(root=tmp_path)

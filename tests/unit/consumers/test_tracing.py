@@ -59,9 +59,9 @@ def _trace_ids(found: Sequence[ReadableSpan]) -> set[str]:
     return {f"{_context(span).trace_id:032x}" for span in found}
 
 
-async def test_spans_nest_commit_run_operation(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
-    bench.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
-    assert (await bench.drain()).ending == "run.applied"
+async def test_spans_nest_commit_run_operation(harness: WriterHarness, exporter: InMemorySpanExporter) -> None:
+    harness.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
+    assert (await harness.drain()).ending == "run.applied"
     (run,) = _find_spans(exporter, "apply")
     operations = _find_spans(exporter, "create")
     assert _get_parent_id(run) == int("b" * 16, 16)
@@ -70,32 +70,34 @@ async def test_spans_nest_commit_run_operation(bench: WriterHarness, exporter: I
     assert all(span.end_time is not None and span.status.is_unset for span in (run, *operations))
 
 
-async def test_failed_span_has_error_code_but_no_response(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
-    operations = bench.commit([tag("a")], commit={"traceparent": _COMMIT})
-    bench.destination.answers[operations[0].operation_id] = [refused()]
-    assert (await bench.drain()).ending == "run.failed"
+async def test_failed_span_has_error_code_but_no_response(
+    harness: WriterHarness, exporter: InMemorySpanExporter
+) -> None:
+    operations = harness.commit([tag("a")], commit={"traceparent": _COMMIT})
+    harness.destination.answers[operations[0].operation_id] = [refused()]
+    assert (await harness.drain()).ending == "run.failed"
     (run,), (operation,) = _find_spans(exporter, "apply"), _find_spans(exporter, "create")
     assert (run.status.description, operation.events) == ("run.failed", ())
     assert operation.status.description == type(refused()).__name__
     assert refused().next_action not in run.to_json() + operation.to_json()
 
 
-async def test_resumed_run_joins_commit_trace(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
-    operations = bench.commit([tag("a")], commit={"traceparent": _COMMIT})
-    bench.destination.answers[operations[0].operation_id] = [refused()]
-    await bench.drain()
-    bench.ledger.resume("run-1", by="grace", reason="fixed")
-    assert (await bench.drain()).ending == "run.applied"
+async def test_resumed_run_joins_commit_trace(harness: WriterHarness, exporter: InMemorySpanExporter) -> None:
+    operations = harness.commit([tag("a")], commit={"traceparent": _COMMIT})
+    harness.destination.answers[operations[0].operation_id] = [refused()]
+    await harness.drain()
+    harness.ledger.resume("run-1", by="grace", reason="fixed")
+    assert (await harness.drain()).ending == "run.applied"
     assert len(_find_spans(exporter, "apply")) == 2
     assert _trace_ids(exporter.get_finished_spans()) == {"a" * 32}
 
 
 @pytest.mark.parametrize("parent", [None, "", "00-zz", "00-" + "0" * 32 + "-" + "b" * 16 + "-01", "x" * 100_000])
 async def test_invalid_trace_context_starts_new_trace(
-    bench: WriterHarness, exporter: InMemorySpanExporter, parent: str | None
+    harness: WriterHarness, exporter: InMemorySpanExporter, parent: str | None
 ) -> None:
-    bench.commit([tag("a")], commit={"traceparent": parent})
-    assert (await bench.drain()).ending == "run.applied"
+    harness.commit([tag("a")], commit={"traceparent": parent})
+    assert (await harness.drain()).ending == "run.applied"
     (run,) = _find_spans(exporter, "apply")
     assert _get_parent_id(run) is None
     assert len(_trace_ids(exporter.get_finished_spans())) == 1
@@ -113,28 +115,30 @@ class _Inbox:
             return list(commits)
 
 
-def _received(bench: WriterHarness, run_id: str) -> ReceivedMessage:
-    message = encode_commit(bench.get_commit(run_id))
+def _received(harness: WriterHarness, run_id: str) -> ReceivedMessage:
+    message = encode_commit(harness.get_commit(run_id))
     return ReceivedMessage(MessageLocation("plan-commits", 0, 0), message.key, message.value, message.headers)
 
 
-async def test_intake_span_is_child_of_commit(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
-    bench.commit([tag("a")], commit={"traceparent": _COMMIT})
+async def test_intake_span_is_child_of_commit(harness: WriterHarness, exporter: InMemorySpanExporter) -> None:
+    harness.commit([tag("a")], commit={"traceparent": _COMMIT})
     inbox: Any = _Inbox()
-    assert await MessageHandler(inbox, [BINDING]).handle(_received(bench, "run-1")) is not None
+    assert await MessageHandler(inbox, [BINDING]).handle(_received(harness, "run-1")) is not None
     (intake,) = _find_spans(exporter, "intake")
     assert (_get_parent_id(intake), _trace_ids([intake])) == (int("b" * 16, 16), {"a" * 32})
     assert intake.attributes == {"apply_ledger.run_id": "run-1"}
 
 
-async def test_batched_commits_keep_separate_traces(bench: WriterHarness, exporter: InMemorySpanExporter) -> None:
+async def test_batched_commits_keep_separate_traces(harness: WriterHarness, exporter: InMemorySpanExporter) -> None:
     """The second and fourth commits have no trace context and must not inherit the first one's."""
     parents = {"run-1": _COMMIT, "run-2": None, "run-3": _COMMIT.replace("a", "c"), "run-4": "no trace context"}
     for run_id, parent in parents.items():
-        bench.commit([tag("a")], run_id=run_id, commit={"traceparent": parent})
+        harness.commit([tag("a")], run_id=run_id, commit={"traceparent": parent})
     inbox: Any = _Inbox()
     with spans.span("outer"):
-        received = await MessageHandler(inbox, [BINDING]).handle_batch([_received(bench, run_id) for run_id in parents])
+        received = await MessageHandler(inbox, [BINDING]).handle_batch(
+            [_received(harness, run_id) for run_id in parents]
+        )
     assert len(received) == 4
     by_run = {str((span.attributes or {})["apply_ledger.run_id"]): span for span in _find_spans(exporter, "intake")}
     above = {run_id: _get_parent_id(span) for run_id, span in by_run.items()}
@@ -187,7 +191,7 @@ def test_noop_tracer_adds_no_header() -> None:
         spans.set_tracer(None)
 
 
-async def test_failing_sampler_does_not_affect_run(bench: WriterHarness) -> None:
+async def test_failing_sampler_does_not_affect_run(harness: WriterHarness) -> None:
     class Broken(Sampler):
         def should_sample(self, *_: object, **__: object) -> NoReturn:
             raise OSError("a sampler of somebody's")
@@ -198,8 +202,8 @@ async def test_failing_sampler_does_not_affect_run(bench: WriterHarness) -> None
     provider = TracerProvider(sampler=Broken(), shutdown_on_exit=False)
     spans.set_tracer(provider.get_tracer("tests"))
     try:
-        bench.commit([tag("a")], commit={"traceparent": _COMMIT})
-        assert (await bench.drain()).ending == "run.applied"
+        harness.commit([tag("a")], commit={"traceparent": _COMMIT})
+        assert (await harness.drain()).ending == "run.applied"
     finally:
         spans.set_tracer(None)
         provider.shutdown()
@@ -226,16 +230,16 @@ class _FailingProcessor(SpanProcessor):
 
 @pytest.mark.parametrize("where", ["start", "end"])
 @pytest.mark.rules("G4")
-async def test_g04_failing_processor_does_not_affect_run(bench: WriterHarness, where: str) -> None:
+async def test_g04_failing_processor_does_not_affect_run(harness: WriterHarness, where: str) -> None:
     breaking = _FailingProcessor(where)
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(breaking)
     spans.set_tracer(provider.get_tracer("tests"))
     try:
-        operations = bench.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
-        bench.destination.answers[operations[1].operation_id] = [refused()]
-        assert (await bench.drain()).ending == "run.failed"
-        kinds = bench.ledger.kinds("run-1")
+        operations = harness.commit([tag("a"), tag("b")], commit={"traceparent": _COMMIT})
+        harness.destination.answers[operations[1].operation_id] = [refused()]
+        assert (await harness.drain()).ending == "run.failed"
+        kinds = harness.ledger.kinds("run-1")
         assert (kinds.count("operation.applied"), kinds.count("operation.failed")) == (1, 1)
     finally:
         spans.set_tracer(None)

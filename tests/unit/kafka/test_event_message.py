@@ -63,8 +63,8 @@ def test_g08_hash_can_be_computed_from_message() -> None:
 def test_g08_duplicates_are_ignored() -> None:
     audit = audited([*EVENTS[:4], *EVENTS[1:], *EVENTS[:2]])
     assert audit.is_intact
-    (found,) = [binding.to_dict() for binding in audit.bindings.values()]
-    assert (found["events"], found["repeats"], found["head_position"], found["head_hash"]) == (
+    (result,) = [binding.to_dict() for binding in audit.bindings.values()]
+    assert (result["events"], result["repeats"], result["head_position"], result["head_hash"]) == (
         6,
         5,
         6,
@@ -88,8 +88,8 @@ def test_g08_duplicates_are_ignored() -> None:
 )
 def test_g08_break_reports_position_and_kind(events: list[StoredEvent], position: int, kind: str) -> None:
     audit = audited(events)
-    (found,) = [binding.to_dict() for binding in audit.bindings.values()]
-    assert (found["holds"], found["first_break_position"], found["first_break_kind"]) == (False, position, kind)
+    (result,) = [binding.to_dict() for binding in audit.bindings.values()]
+    assert (result["holds"], result["first_break_position"], result["first_break_kind"]) == (False, position, kind)
     with pytest.raises(LedgerTamperedError) as refused:
         audit.require_intact()
     assert refused.value.exit_code == ExitCode.TAMPERED

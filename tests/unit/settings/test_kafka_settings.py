@@ -60,9 +60,9 @@ def test_g12_password_reaches_only_the_client(monkeypatch: pytest.MonkeyPatch, t
     ("variables", "message"),
     [
         ({"SECURITY_PROTOCOL": "SASL_SSL", "USERNAME": "ledger"}, "needs a username and a password"),
-        ({"USERNAME": "ledger", "PASSWORD": PASSWORD}, "of no use with PLAINTEXT"),
-        ({"CA_FILE": "/ca.pem"}, "of no use with PLAINTEXT"),
-        ({"SECURITY_PROTOCOL": "SSL", "KEY_FILE": "/key.pem"}, "cert_file that it belongs to"),
+        ({"USERNAME": "ledger", "PASSWORD": PASSWORD}, "PLAINTEXT does not use"),
+        ({"CA_FILE": "/ca.pem"}, "PLAINTEXT does not use"),
+        ({"SECURITY_PROTOCOL": "SSL", "KEY_FILE": "/key.pem"}, "requires cert_file"),
         ({"SECURITY_PROTOCOL": "SSL", "CA_FILE": "/no/such.pem"}, "FileNotFoundError"),
     ],
 )

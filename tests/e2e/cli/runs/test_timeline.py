@@ -150,7 +150,7 @@ def test_g04_killed_writer_leaves_operation_in_flight(cli: CommandLine, here: In
     assert any(line.split()[:2] == [planned["run_id"], "open"] for line in listed)
     assert here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
     text = here.run("runs", "show", planned["run_id"]).stdout
-    assert "by writer: take-over after the writer's end" in text
+    assert "by writer: takeover from the previous writer" in text
     assert "attempt 1 unknown (WriterDiedError, event " in text
 
 

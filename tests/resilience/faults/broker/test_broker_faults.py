@@ -73,10 +73,10 @@ def choose_kill_points(rng: random.Random) -> list[float]:
 
 @pytest.mark.rules("G7", "G10")
 async def test_g07_commits_survive_broker_restart(kafka: KafkaCluster, probe: LedgerProbe) -> None:
-    topic, wanted = await new_topic(kafka), make_commits(COMMITS)
+    topic, expected = await new_topic(kafka), make_commits(COMMITS)
     (broker,) = kafka.brokers
     async with topic.run_intake(make_handler(probe.ledger).handle):
-        publishing = asyncio.create_task(publish_all(topic.publish_settings, wanted))
+        publishing = asyncio.create_task(publish_all(topic.publish_settings, expected))
         for part in choose_kill_points(random.Random(SEED)):
             await until_true(probe.has_taken(int(COMMITS * part)))
             await asyncio.to_thread(broker.kill)
@@ -90,10 +90,10 @@ async def test_g07_commits_survive_broker_restart(kafka: KafkaCluster, probe: Le
 
 @pytest.mark.rules("G7", "G10")
 async def test_g07_commits_survive_broker_freeze_past_session_timeout(kafka: KafkaCluster, probe: LedgerProbe) -> None:
-    topic, wanted = await new_topic(kafka), make_commits(60)
+    topic, expected = await new_topic(kafka), make_commits(60)
     (broker,) = kafka.brokers
     async with topic.run_intake(make_handler(probe.ledger).handle):
-        publishing = asyncio.create_task(publish_all(topic.publish_settings, wanted))
+        publishing = asyncio.create_task(publish_all(topic.publish_settings, expected))
         await until_true(probe.has_taken(10))
         broker.pause()
         try:
@@ -109,8 +109,8 @@ async def test_g07_commits_survive_broker_freeze_past_session_timeout(kafka: Kaf
 async def test_g10_shuffled_duplicates_and_poison_yield_one_command_each(
     kafka: KafkaCluster, probe: LedgerProbe
 ) -> None:
-    topic, wanted = await new_topic(kafka), make_commits(40)
-    good = [encode_commit(commit) for commit in wanted]
+    topic, expected = await new_topic(kafka), make_commits(40)
+    good = [encode_commit(commit) for commit in expected]
     shuffled = random.Random(7)
     messages: list[Message | tuple[bytes | None, bytes | None, tuple[tuple[str, bytes], ...]]] = [*good * 3]
     poison = [(good[0].key, b"\xff not json", good[0].headers), (b"k", None, ()), (None, b"{}", good[0].headers)] * 5
@@ -124,7 +124,7 @@ async def test_g10_shuffled_duplicates_and_poison_yield_one_command_each(
 
     await assert_each_stored_once(probe, topic, 40, refused=len(poison))
     first_seen = dict.fromkeys(m.value for m in messages if isinstance(m, Message))
-    by_body = {commit.canonical_bytes(): commit.run_id for commit in wanted}
+    by_body = {commit.canonical_bytes(): commit.run_id for commit in expected}
     assert await probe.committed() == [by_body[body] for body in first_seen]
 
 
@@ -136,8 +136,8 @@ async def test_g10_commits_survive_database_restart(
     try:
         name = server.create_database(server.template("newest", migrate_fully))
         admin_dsn, dsn = server.dsn(name), server.dsn(name, user="ledger_writer")
-        topic, wanted = await new_topic(kafka), make_commits(120)
-        await topic.put_commits(wanted)
+        topic, expected = await new_topic(kafka), make_commits(120)
+        await topic.put_commits(expected)
         async with await Ledger.open(dsn) as ledger:
             accounts = LedgerProbe(ledger, admin_dsn)
             async with topic.run_intake(make_handler(ledger).handle):
@@ -147,7 +147,7 @@ async def test_g10_commits_survive_database_restart(
                     await asyncio.to_thread(server.cluster.start)
                 await until_true(accounts.has_taken(120))
             await assert_each_stored_once(accounts, topic, 120)
-            assert await accounts.committed() == [commit.run_id for commit in wanted]
+            assert await accounts.committed() == [commit.run_id for commit in expected]
     finally:
         await asyncio.to_thread(server.stop)
 
@@ -161,13 +161,13 @@ def list_client_tasks() -> list[str]:
 @pytest.mark.rules("G10")
 async def test_g10_abandoned_clients_leave_no_tasks(kafka: KafkaCluster, probe: LedgerProbe) -> None:
     topic = await new_topic(kafka)
-    (first, *more) = make_commits(3)
+    (first, *overrides) = make_commits(3)
     publisher = CommitPublisher(topic.publish_settings.model_copy(update={"publish_within": 0.5}))
     sender = EventSender(
         RelaySettings(brokers=topic.brokers, topic=topic.name, request_timeout=3.0, send_within=0.5, claim_ttl=5.0)
     )
     binding_id = await probe.ledger.register_binding(BINDING)
-    for commit in more:
+    for commit in overrides:
         await probe.ledger.submit_commit(binding_id, commit)
     events = [event async for event in probe.ledger.iter_events(binding_id)]
     await publisher.publish(first)
@@ -178,11 +178,11 @@ async def test_g10_abandoned_clients_leave_no_tasks(kafka: KafkaCluster, probe: 
         broker.pause()
         try:
             with pytest.raises(PublishUnknownError):
-                await publisher.publish(more[0])
+                await publisher.publish(overrides[0])
             with pytest.raises(EventsNotSentError):
                 await sender.send(events)
             with pytest.raises((BrokerNotReachedError, PublishUnknownError)):
-                await publisher.publish(more[1])
+                await publisher.publish(overrides[1])
         finally:
             broker.resume()
     await publisher.close()
@@ -206,9 +206,9 @@ async def _ignore(message: ReceivedMessage) -> None:
 
 @pytest.mark.rules("G7", "G10")
 async def test_g07_commits_survive_leader_kill(three_brokers: KafkaCluster, probe: LedgerProbe) -> None:
-    topic, wanted = await new_topic(three_brokers), make_commits(COMMITS)
+    topic, expected = await new_topic(three_brokers), make_commits(COMMITS)
     async with topic.run_intake(make_handler(probe.ledger).handle):
-        publishing = asyncio.create_task(publish_all(topic.publish_settings, wanted, concurrency=8))
+        publishing = asyncio.create_task(publish_all(topic.publish_settings, expected, concurrency=8))
         await until_true(probe.has_taken(COMMITS // 4))
         number = await topic.leader()
         leader = next(broker for broker in three_brokers.brokers if broker.node_id == number)
@@ -244,7 +244,7 @@ async def test_g08_relayed_events_survive_broker_restart(kafka: KafkaCluster, pr
 
     audit = TopicAudit()
     await read_topic(settings, audit.feed)
-    found = audit.bindings[BINDING.url, BINDING.branch].to_dict()
+    summary = audit.bindings[BINDING.url, BINDING.branch].to_dict()
     row = await probe.ledger.get_binding(BINDING)
     assert row is not None
-    assert (audit.is_intact, found["events"], found["head_hash"]) == (True, 200, row.head_hash.hex())
+    assert (audit.is_intact, summary["events"], summary["head_hash"]) == (True, 200, row.head_hash.hex())

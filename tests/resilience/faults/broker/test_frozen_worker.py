@@ -44,9 +44,9 @@ async def workers(cli: CommandLine, kafka: KafkaCluster) -> Any:
         process.send_signal(signal.SIGCONT)
         process.send_signal(signal.SIGTERM)
     for process in started.values():
-        _, said = process.communicate(timeout=60)
-        assert process.returncode == 0, said
-        assert "Traceback" not in said
+        _, output = process.communicate(timeout=60)
+        assert process.returncode == 0, output
+        assert "Traceback" not in output
 
 
 def until(condition: Callable[[], bool], what: str) -> None:
@@ -63,14 +63,14 @@ def get_page(port: int, page: str) -> httpx.Response | None:
 
 
 def is_ready(port: int) -> bool:
-    answer = get_page(port, "readyz")
-    return answer is not None and answer.status_code == 200
+    response = get_page(port, "readyz")
+    return response is not None and response.status_code == 200
 
 
 def holds_lease(cli: CommandLine, port: int) -> bool:
-    answer = get_page(port, "metrics")
-    wanted = f'apply_ledger_lease_held{{branch="{cli.branch}",url="{cli.sandbox.url}"}} 1.0'
-    return answer is not None and wanted in answer.text
+    response = get_page(port, "metrics")
+    expected = f'apply_ledger_lease_held{{branch="{cli.branch}",url="{cli.sandbox.url}"}} 1.0'
+    return response is not None and expected in response.text
 
 
 def commit_plan(cli: CommandLine, prefix: str) -> dict[str, Any]:

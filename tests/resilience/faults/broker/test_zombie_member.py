@@ -56,10 +56,10 @@ async def member(topic: CommitTopic, dsn: str) -> AsyncIterator[Member]:
     process = await asyncio.create_subprocess_exec(
         sys.executable, *arguments, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.DEVNULL
     )
-    one = Member(process)
-    listening = asyncio.create_task(one.listen())
+    child = Member(process)
+    listening = asyncio.create_task(child.listen())
     try:
-        yield one
+        yield child
         process.terminate()
         await process.wait()
         await listening
@@ -89,8 +89,8 @@ async def count_members(topic: CommitTopic) -> int | None:
 async def test_g07_thawed_member_neither_duplicates_nor_rewinds(
     kafka: KafkaCluster, probe: LedgerProbe, postgres18_ledger_dsns: dict[str, str], is_member_again: bool
 ) -> None:
-    topic, wanted = await new_topic(kafka), make_commits(_LAST)
-    await topic.put_commits(wanted[:_READ])
+    topic, expected = await new_topic(kafka), make_commits(_LAST)
+    await topic.put_commits(expected[:_READ])
     async with member(topic, postgres18_ledger_dsns["writer"]) as zombie:
         await until(zombie.has_printed(f"holds {_HELD}"))
         assert await probe.inbox() == (_HELD, _HELD)
@@ -98,7 +98,7 @@ async def test_g07_thawed_member_neither_duplicates_nor_rewinds(
         try:
             async with topic.run_intake(MessageHandler(probe.ledger, [BINDING]).handle, client_id=SECOND):
                 await until_true(probe.has_taken(_READ))  # Requires the frozen member's session to expire.
-                await topic.put_commits(wanted[_READ:_LATER])
+                await topic.put_commits(expected[_READ:_LATER])
                 await until_true(lambda: _is_committed(topic, _LATER))
                 thawed = len(zombie.lines)
 
@@ -108,21 +108,21 @@ async def test_g07_thawed_member_neither_duplicates_nor_rewinds(
                     await until_true(lambda: _has_members(topic, 2))
                 await zombie.proceed()
                 await until(zombie.has_printed("done", after=thawed))
-                told = zombie.lines[thawed:]
-                assert told[:AT_ONCE] == [f"took {_HELD + number} again" for number in range(AT_ONCE)], told
-                assert await topic.get_committed_offset() == _LATER, told
+                reported = zombie.lines[thawed:]
+                assert reported[:AT_ONCE] == [f"took {_HELD + number} again" for number in range(AT_ONCE)], reported
+                assert await topic.get_committed_offset() == _LATER, reported
                 assert await probe.inbox() == (_LATER, _LATER)
 
                 await until_true(lambda: _has_members(topic, 2))
                 assert await topic.get_committed_offset() == _LATER, (
                     "who has the partition now begins where the other one ended"
                 )
-                await topic.put_commits(wanted[_LATER:])
+                await topic.put_commits(expected[_LATER:])
                 await until_true(lambda: _is_committed(topic, _LAST))
         finally:
             os.kill(zombie.process.pid, signal.SIGCONT)
     await assert_each_stored_once(probe, topic, _LAST)
-    assert await probe.committed() == [commit.run_id for commit in wanted]
+    assert await probe.committed() == [commit.run_id for commit in expected]
 
 
 async def _is_committed(topic: CommitTopic, offset: int) -> bool:

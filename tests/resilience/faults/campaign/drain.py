@@ -27,8 +27,8 @@ _WITHIN = 40.0
 
 async def finish_runs(dsn: str, url: str, folder: Path, runs: Sequence[SavedRun], times: dict[str, float]) -> list[str]:
     """Commit every run again and resume it until it is applied or fails permanently."""
-    patient = {**times, "request_timeout": 5.0, "lease_ttl": 8.0}
-    settings = WriterSettings(artifact_root=folder / "runs", **patient)
+    retrying = {**times, "request_timeout": 5.0, "lease_ttl": 8.0}
+    settings = WriterSettings(artifact_root=folder / "runs", **retrying)
     trail, wrong = Trail(folder / "last.trail"), []
     async with await Ledger.open(dsn) as ledger:
         for run in runs:
@@ -68,15 +68,15 @@ async def _drain(writer: BindingWriter, run_id: str) -> str:
             await asyncio.sleep(max(0.01, float(held.facts.get("seconds", 0.05))))
 
 
-def _writer(dsn: str, url: str, stand: WriterState, settings: WriterSettings) -> BindingWriter:
+def _writer(dsn: str, url: str, state: WriterState, settings: WriterSettings) -> BindingWriter:
     infrahub = InfrahubSettings(
-        url=url, branch=stand.branch, token=SecretStr(TOKEN), request_timeout=settings.request_timeout
+        url=url, branch=state.branch, token=SecretStr(TOKEN), request_timeout=settings.request_timeout
     )
     return BindingWriter(
         dsn,
-        DestinationBinding(url=url, branch=stand.branch),
-        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(stand)),
+        DestinationBinding(url=url, branch=state.branch),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(state)),
         settings,
-        connect=logging_connector(settings, stand),
-        failpoints=stand,
+        connect=logging_connector(settings, state),
+        failpoints=state,
     )

@@ -58,7 +58,7 @@ class Episode:
 
     async def run(self) -> dict[str, Any]:
         """Run the episode and return its statistics and violations."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         self._folder.mkdir()
         database = await self._lane.database(self._script.version)
         for branch in self._branches:
@@ -67,17 +67,17 @@ class Episode:
         runs = make_runs(
             self._lane.pool, self._script, url=self._url, branches=self._branches, root=self._folder / "runs"
         )
-        writers, found = self._make_writers(database), self._findings
+        writers, findings = self._make_writers(database), self._findings
         try:
             operator = await self._inject_faults(database, writers, runs)
-            found.wrong += await writers.stop_all()
+            findings.violations += await writers.stop_all()
             operator.clean_up()
-            found.wrong += await finish_runs(database.direct, self._url, self._folder, runs, self._script.times)
+            findings.violations += await finish_runs(database.direct, self._url, self._folder, runs, self._script.times)
         finally:
             writers.clean_up()
             self._sandbox.faults.clear()
         for branch in self._branches:
-            await found.check_branch(
+            await findings.check_branch(
                 branch,
                 dsn=database.admin,
                 runs=runs,
@@ -86,9 +86,9 @@ class Episode:
                 seen=self._seen,
                 stops=self._stops,
             )
-        found.check_logs()
+        findings.check_logs()
         self._clean_up()
-        return self._summarise(writers, began)
+        return self._summarise(writers, started_at)
 
     def _make_writers(self, database: Database) -> Writers:
         def task(name: str, script: WriterScript) -> WriterTask:
@@ -144,16 +144,16 @@ class Episode:
             operator.send_signal(signal.SIGKILL)
         status, _ = await operator.wait_for_exit()
         if status not in (0, -signal.SIGKILL):
-            self._findings.wrong.append(f"the operator ended with status {status}")
+            self._findings.violations.append(f"the operator ended with status {status}")
         return operator
 
     async def _wait_until_done(
         self, database: Database, writers: Writers, operator: RealProcess, runs: list[SavedRun]
     ) -> None:
         """Wait until all runs have finished, or no writer faults or commands remain."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         doomed = [run.files.run_id for run in runs if run.files.doomed is not None]
-        while (passed := time.monotonic() - began) < _MAX_FAULT_SECONDS:
+        while (passed := time.monotonic() - started_at) < _MAX_FAULT_SECONDS:
             if passed > self._script.lasts and (writers.are_exhausted or not operator.is_alive):
                 return
             try:
@@ -164,9 +164,9 @@ class Episode:
             await asyncio.sleep(_LOOK_EVERY)
 
     async def _disturb_database(self, database: Database) -> None:
-        began = time.monotonic()
+        started_at = time.monotonic()
         for timed in self._script.on_database:
-            await asyncio.sleep(max(0.0, began + timed.at - time.monotonic()))
+            await asyncio.sleep(max(0.0, started_at + timed.at - time.monotonic()))
             await self._strike_database(database, timed)
             self._done[f"database: {timed.what}"] += 1
 
@@ -198,9 +198,9 @@ class Episode:
             await connection.close()
 
     async def _interrupt_sandbox(self) -> None:
-        began = time.monotonic()
+        started_at = time.monotonic()
         for at, away in self._script.sandbox_away:
-            await asyncio.sleep(max(0.0, began + at - time.monotonic()))
+            await asyncio.sleep(max(0.0, started_at + at - time.monotonic()))
             rules = [active.rule for active in self._sandbox.faults.active()]
             await asyncio.to_thread(self._sandbox.stop)
             self._stops.append(time.time())
@@ -227,7 +227,7 @@ class Episode:
         return {
             "episode": self._script.number,
             "version": self._script.version,
-            "violations": self._findings.wrong,
+            "violations": self._findings.violations,
             "seconds": time.monotonic() - began,
             "killed_in": [writer.phase for writer in writers.all if writer.ended == "killed"],
             "frozen_in": [phase for writer in writers.all for phase in writer.frozen_in],
@@ -239,7 +239,7 @@ class Episode:
         self._sandbox.journal.clear()
         for branch in self._branches:
             self._sandbox.store.delete_branch(branch)
-        if self._findings.wrong or self._keep:
+        if self._findings.violations or self._keep:
             self._findings.keep()
         else:
             shutil.rmtree(self._folder)

@@ -17,7 +17,7 @@ from tests.resilience.faults.campaign.writers import Writer
 from tests.resilience.faults.checker import starved, strays, violations
 from tests.resilience.faults.facts import Facts, Node, fetch_rows, parse_request
 
-_DEFECT = "a writer ended by a defect or an alarm"
+_WRITER_FAILED = "writer failed"
 Seen = Mapping[str, Sequence[tuple[int, str]]]
 
 
@@ -29,7 +29,7 @@ class Findings:
         self._sandbox = sandbox
         self._folder = folder
         self._kept: dict[str, Any] = {}
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
         self.counts: Counter[str] = Counter()
 
     async def check_branch(
@@ -50,7 +50,7 @@ class Findings:
         try:
             requests = [parse_request(entry) for entry in entries]
         except ValueError as unnamed:
-            self.wrong.append(f"{branch}: G4: {unnamed}")
+            self.violations.append(f"{branch}: G4: {unnamed}")
             return
         trails = [read_trail(path) for path in self._folder.glob("*.trail")]
         steps = [step for trail in trails for step in trail if step["branch"] == branch]
@@ -70,22 +70,22 @@ class Findings:
             receipts=[s for s in steps if s["step"] == "receipt" and s["what"] == "commit"],
             request_limit=self._script.times["request_timeout"] + self._script.times["margin"],
         )
-        self.wrong += [f"{branch}: {violation}" for violation in violations(facts)]
+        self.violations += [f"{branch}: {violation}" for violation in violations(facts)]
         self.counts += tally(facts)
 
     def check_logs(self) -> None:
         """Report any internal error in the logs of the writers and the operator."""
         for path in sorted(self._folder.glob("*.log")):
             text = path.read_text(encoding="utf-8", errors="replace")
-            if _DEFECT in text or "Traceback" in text:
-                self.wrong.append(f"{path.name}: a defect, see the log")
+            if _WRITER_FAILED in text or "Traceback" in text:
+                self.violations.append(f"{path.name}: internal error, see the log")
         for step in read_trail(self._folder / "operator.trail"):
             if step["step"] == "wrong":
-                self.wrong.append(f"operator: {step['error']}")
+                self.violations.append(f"operator: {step['error']}")
 
     def keep(self) -> None:
         """Save the script, rows and journal for investigation."""
-        document = {"script": describe(self._script), "violations": self.wrong, "branches": self._kept}
+        document = {"script": describe(self._script), "violations": self.violations, "branches": self._kept}
         (self._folder / "episode.json").write_text(json.dumps(document, indent=1, default=str), encoding="utf-8")
 
 

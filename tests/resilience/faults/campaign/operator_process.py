@@ -57,24 +57,24 @@ def run(task: OperatorTask, _connection: Connection) -> None:
 
 
 async def _work(task: OperatorTask) -> None:
-    trail, rng, began = Trail(task.trail), random.Random(task.seed), time.monotonic()
+    trail, rng, started_at = Trail(task.trail), random.Random(task.seed), time.monotonic()
     trail.step("started")
     ledger = await _open(task.dsn)
-    for order in _iter_commands(task, rng):
-        await asyncio.sleep(max(0.0, began + order.at - time.monotonic()))
-        place, commit = task.commits[order.number]
+    for command in _iter_commands(task, rng):
+        await asyncio.sleep(max(0.0, started_at + command.at - time.monotonic()))
+        place, commit = task.commits[command.number]
         branch = task.branches[place]
         policy = Policy(on_unknown="converge", allow_stale=rng.random() < 0.8)
-        trail.step(order.what, branch, run_id=commit.run_id)
+        trail.step(command.what, branch, run_id=commit.run_id)
         try:
             binding = DestinationBinding(url=task.url, branch=branch)
-            receipt = await submit(ledger, binding, order.what, commit, policy)
+            receipt = await submit(ledger, binding, command.what, commit, policy)
         except (*_EXPECTED_ERRORS, LedgerUnavailableError, LedgerBusyError) as refusal:
             trail.step("refused", branch, error=type(refusal).__name__)
         except StoreError as wrong:
             trail.step("wrong", branch, error=f"{type(wrong).__name__}: {wrong}")
         else:
-            trail.step("receipt", branch, run_id=commit.run_id, what=order.what, inbox_id=receipt.inbox_id)
+            trail.step("receipt", branch, run_id=commit.run_id, what=command.what, inbox_id=receipt.inbox_id)
 
 
 async def _open(dsn: str) -> Ledger:

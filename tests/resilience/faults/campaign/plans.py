@@ -124,14 +124,14 @@ def _with_text(operation: PlannedOperation, text: str) -> PlannedOperation:
 def _add_dependencies(chosen: Iterable[PlannedOperation], operations: Operations) -> list[PlannedOperation]:
     """Add the creates of all referenced objects, in stored order."""
     creates = {get_object_key(operation): operation for operation in operations if operation.action == "create"}
-    wanted: dict[str, PlannedOperation] = {}
-    left = list(chosen)
-    while left:
-        operation = left.pop()
-        if operation.operation_id not in wanted:
-            wanted[operation.operation_id] = operation
-            left += [creates[key] for key in _list_references(operation) if key in creates]
-    return sorted(wanted.values(), key=lambda operation: (operation.tier, operation.operation_id))
+    expected: dict[str, PlannedOperation] = {}
+    remaining = list(chosen)
+    while remaining:
+        operation = remaining.pop()
+        if operation.operation_id not in expected:
+            expected[operation.operation_id] = operation
+            remaining += [creates[key] for key in _list_references(operation) if key in creates]
+    return sorted(expected.values(), key=lambda operation: (operation.tier, operation.operation_id))
 
 
 def _list_references(operation: PlannedOperation) -> list[bytes]:

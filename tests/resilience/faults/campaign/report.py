@@ -57,20 +57,19 @@ class Report:
         return [
             f"seed {self.seed}: {len(self.episodes)} episodes in {self.seconds:.0f} s"
             f" ({', '.join(f'{n} on PostgreSQL {v}' for v, n in sorted(versions.items()))})",
-            f"writers killed: {killed.total()}, of them {self.killed_in_flight} with a write between send and"
-            f" answer, {_count_phases(killed, _MARKED)} marked and not yet or no longer sending,"
-            f" {_count_phases(killed, _APPENDING)} with an append under way",
+            f"writers killed: {killed.total()} ({self.killed_in_flight} during a write,"
+            f" {_count_phases(killed, _MARKED)} just before or after one,"
+            f" {_count_phases(killed, _APPENDING)} during an append)",
             f"  by last step: {_format_counts(killed)}",
-            f"writers frozen and thawed: {frozen.total()}, {_count_phases(frozen, _IN_FLIGHT)} of them between the last check"
-            " and the answer",
+            f"writers frozen: {frozen.total()} ({_count_phases(frozen, _IN_FLIGHT)} during a write)",
             f"  by last step: {_format_counts(frozen)}",
-            f"what happened: {_format_counts(counts)}",
+            f"totals: {_format_counts(counts)}",
             f"violations: {len(self.violations)}",
         ]
 
 
-def _count_phases(phases: Counter[str], wanted: frozenset[str]) -> int:
-    return sum(number for phase, number in phases.items() if phase in wanted)
+def _count_phases(phases: Counter[str], expected: frozenset[str]) -> int:
+    return sum(number for phase, number in phases.items() if phase in expected)
 
 
 def _format_counts(counts: Counter[str]) -> str:

@@ -28,7 +28,7 @@ async def run_campaign(
 ) -> Report:
     """Run the episodes. ``notify`` immediately receives each violation and a command that reproduces it."""
     folder.mkdir(parents=True, exist_ok=True)
-    report, left, began = Report(seed), iter(list(numbers)), time.monotonic()
+    report, remaining, started_at = Report(seed), iter(list(numbers)), time.monotonic()
 
     def take(result: dict[str, Any]) -> None:
         report.add(result)
@@ -39,12 +39,12 @@ async def run_campaign(
         if result["violations"]:
             notify(f"  again: python -m tests.resilience.faults.campaign --seed {seed} --episode {result['episode']}")
         if len(report.episodes) % 25 == 0:
-            notify(f"{len(report.episodes)} episodes, {len(report.violations)} violations, {_since(began)} s")
+            notify(f"{len(report.episodes)} episodes, {len(report.violations)} violations, {_since(started_at)} s")
 
     async with asyncio.TaskGroup() as group:
         for number in range(lanes):
-            group.create_task(_lane(folder / f"lane-{number}", seed, left, take, keep=keep))
-    report.seconds = time.monotonic() - began
+            group.create_task(_lane(folder / f"lane-{number}", seed, remaining, take, keep=keep))
+    report.seconds = time.monotonic() - started_at
     return report
 
 
@@ -53,7 +53,7 @@ def _since(began: float) -> int:
 
 
 async def _lane(
-    folder: Path, seed: int, left: Iterator[int], take: Callable[[dict[str, Any]], None], *, keep: bool
+    folder: Path, seed: int, remaining: Iterator[int], take: Callable[[dict[str, Any]], None], *, keep: bool
 ) -> None:
     """Drive one lane. A crash or hang counts as a violation of its current episode."""
     log = folder.with_suffix(".log").open("wb")
@@ -70,7 +70,7 @@ async def _lane(
     if process.stdin is None or process.stdout is None:
         raise RuntimeError("the lane has no pipes")
     try:
-        for number in left:
+        for number in remaining:
             process.stdin.write(f"{number}\n".encode())
             line = b""
             try:

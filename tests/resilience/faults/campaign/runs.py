@@ -30,7 +30,7 @@ class SavedRun:
 def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], root: Path) -> list[SavedRun]:
     """Save every run of an episode below ``root``."""
     rng = random.Random(f"slices {script.number} {script.times}")
-    made: list[SavedRun] = []
+    created: list[SavedRun] = []
     once: dict[int, set[bytes]] = {}
     for run in script.runs:
         taken = once.setdefault(run.branch, set())
@@ -41,8 +41,8 @@ def make_runs(pool: Pool, script: Script, *, url: str, branches: Sequence[str], 
         binding = DestinationBinding(url=url, branch=branches[run.branch])
         run_dir = save(root, run.run_id, operations, source=run.source, binding=binding)
         commit = commit_of(root, run_dir, binding=binding, policy=run.policy, source=run.source)
-        made.append(SavedRun(run, branches[run.branch], planned_run(run_dir, doomed=doomed), commit))
-    return made
+        created.append(SavedRun(run, branches[run.branch], planned_run(run_dir, doomed=doomed), commit))
+    return created
 
 
 def inject_failure(
@@ -51,17 +51,19 @@ def inject_failure(
     """Make one operation fail with certainty, through an unknown node id or a missing peer."""
     if run.doom is None:
         return operations, None
-    found = [(number, changed) for number, o in enumerate(operations) if (changed := _make_failing(o, run)) is not None]
-    if not found:
+    candidates = [
+        (number, changed) for number, o in enumerate(operations) if (changed := _make_failing(o, run)) is not None
+    ]
+    if not candidates:
         return operations, None
-    number, changed = rng.choice(found)
+    number, changed = rng.choice(candidates)
     return [*operations[:number], changed, *operations[number + 1 :]], changed.operation_id
 
 
 def _make_failing(operation: PlannedOperation, run: RunScript) -> PlannedOperation | None:
     if run.doom == "stale id":
-        nobody = str(uuid.uuid5(uuid.NAMESPACE_OID, run.run_id))
-        return operation.model_copy(update={"destination_id": nobody}) if operation.action == "update" else None
+        unreachable = str(uuid.uuid5(uuid.NAMESPACE_OID, run.run_id))
+        return operation.model_copy(update={"destination_id": unreachable}) if operation.action == "update" else None
     for place, reference in enumerate(operation.relationships or ()):
         (peer, *others) = reference.peers or [{}]
         is_plain = len(peer) == 1 and all(isinstance(part, str) for part in peer.values())

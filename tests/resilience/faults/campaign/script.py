@@ -209,8 +209,8 @@ def _draw_fault(rng: random.Random, operations: int, times: dict[str, float]) ->
     if how < 0.1:
         return FaultRule(answer=FaultAnswer.SHED_429, nth=nth, count=rng.choice((1, 1, 3)))
     if how < 0.25:
-        answer = rng.choice((FaultAnswer.DROP, FaultAnswer.TEXT_500, FaultAnswer.TRUNCATED))
-        return FaultRule(answer=answer, operation="query", nth=nth, count=rng.choice((1, 1, 4)))
+        response = rng.choice((FaultAnswer.DROP, FaultAnswer.TEXT_500, FaultAnswer.TRUNCATED))
+        return FaultRule(answer=response, operation="query", nth=nth, count=rng.choice((1, 1, 4)))
     if how < 0.4:
         late = times["request_timeout"] * rng.uniform(1.05, 2.0)
         return FaultRule(delay_before_answer=late, nth=nth)
@@ -222,12 +222,14 @@ def _draw_fault(rng: random.Random, operations: int, times: dict[str, float]) ->
 
 
 def _draw_commands(rng: random.Random, runs: int, lasts: float) -> tuple[ScheduledAction, ...]:
-    orders = [ScheduledAction(0.0, "commit", number) for number in range(runs)]
+    commands = [ScheduledAction(0.0, "commit", number) for number in range(runs)]
     for number in range(runs):
-        orders += [ScheduledAction(rng.uniform(0, lasts), "commit", number) for _ in range(rng.randint(0, 2))]
-        orders += [ScheduledAction(rng.uniform(0.1, lasts), "stop", number) for _ in range(int(rng.random() < 0.3))]
-        orders += [ScheduledAction(rng.uniform(0.2, lasts), "resume", number) for _ in range(rng.choice((0, 0, 1, 2)))]
-    return tuple(sorted(orders, key=lambda order: order.at))
+        commands += [ScheduledAction(rng.uniform(0, lasts), "commit", number) for _ in range(rng.randint(0, 2))]
+        commands += [ScheduledAction(rng.uniform(0.1, lasts), "stop", number) for _ in range(int(rng.random() < 0.3))]
+        commands += [
+            ScheduledAction(rng.uniform(0.2, lasts), "resume", number) for _ in range(rng.choice((0, 0, 1, 2)))
+        ]
+    return tuple(sorted(commands, key=lambda order: order.at))
 
 
 def describe(script: Script) -> dict[str, Any]:

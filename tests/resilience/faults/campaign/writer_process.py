@@ -73,13 +73,13 @@ class WriterState:
         self.trail.step(Failpoint.AFTER_GUARD, self.branch)
 
     def sender(self) -> str:
-        """The header value that identifies the sender."""
-        mark = self.mark
+        """Return the header value that identifies the sender."""
+        marker = self.mark
         document = {
             "writer": self.name,
             "epoch": self.epoch,
             "guarded_at": self.guarded_at,
-            "mark": None if mark is None else [mark.run_id, mark.ordinal, mark.attempt],
+            "mark": None if marker is None else [marker.run_id, marker.ordinal, marker.attempt],
         }
         return json.dumps(document, separators=(",", ":"))
 
@@ -87,23 +87,23 @@ class WriterState:
 class TaggingTransport(httpx.AsyncBaseTransport):
     """The production transport, with a sender header on each request."""
 
-    def __init__(self, stand: WriterState) -> None:
-        self._stand = stand
+    def __init__(self, state: WriterState) -> None:
+        self._state = state
         limits = httpx.Limits(max_connections=4, keepalive_expiry=KEEPALIVE_SECONDS)
         self._inner = httpx.AsyncHTTPTransport(verify=False, limits=limits, trust_env=False)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         """Send the request and log its start and end."""
-        stand = self._stand
-        request.headers[SENDER_HEADER] = stand.sender()
+        state = self._state
+        request.headers[SENDER_HEADER] = state.sender()
         what = "mutation" if b'"mutation ' in request.content else "read"
-        stand.trail.step(f"{what} sent", stand.branch)
+        state.trail.step(f"{what} sent", state.branch)
         try:
             response = await self._inner.handle_async_request(request)
         except BaseException as exc:  # A cancellation counts as a lost response.
-            stand.trail.step(f"{what} unanswered", stand.branch, error=type(exc).__name__)
+            state.trail.step(f"{what} unanswered", state.branch, error=type(exc).__name__)
             raise
-        stand.trail.step(f"{what} answered", stand.branch, status=response.status_code)
+        state.trail.step(f"{what} answered", state.branch, status=response.status_code)
         return response
 
     async def aclose(self) -> None:
@@ -113,9 +113,9 @@ class TaggingTransport(httpx.AsyncBaseTransport):
 class LoggingStore:
     """A writer store that logs what the database has acknowledged."""
 
-    def __init__(self, store: WriterStorePort, stand: WriterState) -> None:
+    def __init__(self, store: WriterStorePort, state: WriterState) -> None:
         self._store = store
-        self._stand = stand
+        self._state = state
 
     async def claim(
         self, binding_id: int, *, owner: str, ttl: float, settle: float, body_host: str, body_process_id: str
@@ -123,8 +123,8 @@ class LoggingStore:
         lease = await self._store.claim(
             binding_id, owner=owner, ttl=ttl, settle=settle, body_host=body_host, body_process_id=body_process_id
         )
-        self._stand.epoch, self._stand.mark = lease.epoch, None
-        self._stand.trail.step("claimed", self._stand.branch, epoch=lease.epoch)
+        self._state.epoch, self._state.mark = lease.epoch, None
+        self._state.trail.step("claimed", self._state.branch, epoch=lease.epoch)
         return lease
 
     async def renew(self, lease: Lease) -> None:
@@ -132,7 +132,7 @@ class LoggingStore:
 
     async def release(self, lease: Lease) -> None:
         await self._store.release(lease)
-        self._stand.trail.step("released", self._stand.branch, epoch=lease.epoch)
+        self._state.trail.step("released", self._state.branch, epoch=lease.epoch)
 
     async def append(
         self,
@@ -144,15 +144,15 @@ class LoggingStore:
         close_commands: Sequence[tuple[int, CommandState]] = (),
         meanwhile: Callable[[], None] | None = None,
     ) -> AppendResult:
-        self._stand.trail.step("append sent", self._stand.branch, events=len(events))
+        self._state.trail.step("append sent", self._state.branch, events=len(events))
         appended = await self._store.append(
             lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
         )
         if in_flight != "keep":
-            self._stand.mark = in_flight
-        self._stand.trail.step(
+            self._state.mark = in_flight
+        self._state.trail.step(
             "acknowledged",
-            self._stand.branch,
+            self._state.branch,
             epoch=lease.epoch,
             position=appended.last_position,
             hash=appended.head_hash.hex(),
@@ -181,11 +181,11 @@ async def _serve(task: WriterTask) -> None:
     trail.step("ended")
 
 
-def _writer(task: WriterTask, stand: WriterState) -> BindingWriter:
+def _writer(task: WriterTask, state: WriterState) -> BindingWriter:
     settings = WriterSettings(artifact_root=task.root, **task.times)
     infrahub = InfrahubSettings(
         url=task.url,
-        branch=stand.branch,
+        branch=state.branch,
         token=SecretStr(TOKEN),
         request_timeout=settings.request_timeout,
         attempts=2,
@@ -193,22 +193,22 @@ def _writer(task: WriterTask, stand: WriterState) -> BindingWriter:
     )
     return BindingWriter(
         task.dsn,
-        DestinationBinding(url=task.url, branch=stand.branch),
-        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(stand)),
+        DestinationBinding(url=task.url, branch=state.branch),
+        InfrahubOpener(build_settings_lookup(infrahub), factory=lambda: TaggingTransport(state)),
         settings,
-        connect=logging_connector(settings, stand),
-        failpoints=stand,
+        connect=logging_connector(settings, state),
+        failpoints=state,
     )
 
 
-def logging_connector(settings: WriterSettings, stand: WriterState) -> StoreConnector:
+def logging_connector(settings: WriterSettings, state: WriterState) -> StoreConnector:
     """Wrap the production connector to log acknowledgements."""
     plain = postgres_connector(settings)
 
     @asynccontextmanager
     async def connected(dsn: str) -> AsyncIterator[StorePorts]:
         async with plain(dsn) as ports:
-            yield StorePorts(ledger=ports.ledger, writer=LoggingStore(ports.writer, stand))
+            yield StorePorts(ledger=ports.ledger, writer=LoggingStore(ports.writer, state))
 
     def connect(dsn: str) -> AbstractAsyncContextManager[StorePorts]:
         return connected(dsn)

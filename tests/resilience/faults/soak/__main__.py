@@ -27,10 +27,10 @@ def main() -> int:
     logging.getLogger("aiokafka").setLevel(logging.CRITICAL)  # Broker outages are expected.
     script = generate_script(options.seed, options.seconds)
     report = asyncio.run(_run(Soak(script, folder.resolve(), lambda text: print(text, flush=True))))
-    for violation in report.wrong:
+    for violation in report.violations:
         print(f"VIOLATION: {violation}")
     print("\n".join(report.lines()))
-    if report.wrong:
+    if report.violations:
         print(f"kept in {folder}")
         return 1
     shutil.rmtree(folder)

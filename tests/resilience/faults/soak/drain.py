@@ -78,15 +78,15 @@ async def wait_until_idle(deployment: Deployment, runs: int) -> str:
     moved_at, last = time.monotonic(), ""
     while time.monotonic() - moved_at < _STALL_TIMEOUT:
         try:
-            left, state = await _describe_remaining(deployment, runs)
+            remaining, state = await _describe_remaining(deployment, runs)
         except _AWAY as exc:
-            left, state = f"the database or the broker is away ({type(exc).__name__})", last
-        if not left:
+            remaining, state = f"the database or the broker is away ({type(exc).__name__})", last
+        if not remaining:
             return ""
         if state != last:
             moved_at, last = time.monotonic(), state
         await asyncio.sleep(_LOOK_EVERY)
-    return f"it did not come to rest: {left}"
+    return f"it did not come to rest: {remaining}"
 
 
 async def _describe_remaining(deployment: Deployment, runs: int) -> tuple[str, str]:
@@ -115,18 +115,18 @@ async def _get_lag(deployment: Deployment) -> int:
         try:
             partitions = await _partitions(consumer, deployment.commits_topic)
             ends: Mapping[TopicPartition, int] = await consumer.end_offsets(partitions)
-            return sum([ends[each] - (await consumer.committed(each) or 0) for each in partitions])
+            return sum([ends[item] - (await consumer.committed(item) or 0) for item in partitions])
         finally:
             await consumer.stop()
 
 
 async def _partitions(consumer: AIOKafkaConsumer, topic: str) -> list[TopicPartition]:
     await consumer._client.force_metadata_update()  # There is no group to assign partitions.
-    found = consumer.partitions_for_topic(topic) or set()
-    if not found:
+    result = consumer.partitions_for_topic(topic) or set()
+    if not result:
         await consumer._client.add_topic(topic)
-        found = consumer.partitions_for_topic(topic) or set()
-    partitions = [TopicPartition(topic, number) for number in sorted(found)]
+        result = consumer.partitions_for_topic(topic) or set()
+    partitions = [TopicPartition(topic, number) for number in sorted(result)]
     consumer.assign(partitions)
     return partitions
 
@@ -139,16 +139,16 @@ async def read_messages(brokers: str, topic: str) -> list[Message]:
         partitions = await _partitions(consumer, topic)
         ends = await consumer.end_offsets(partitions)
         await consumer.seek_to_beginning(*partitions)
-        found: list[Message] = []
-        left = sum(ends.values())
-        while left:
+        result: list[Message] = []
+        remaining = sum(ends.values())
+        while remaining:
             for records in (await consumer.getmany(timeout_ms=500)).values():
-                found += [
+                result += [
                     Message(r.topic, r.partition, r.offset, r.key, r.value, dict(r.headers))
                     for r in records
                     if r.offset < ends[TopicPartition(r.topic, r.partition)]
                 ]
-            left = sum(ends.values()) - len(found)
-        return sorted(found, key=lambda message: (message.partition, message.offset))
+            remaining = sum(ends.values()) - len(result)
+        return sorted(result, key=lambda message: (message.partition, message.offset))
     finally:
         await consumer.stop()

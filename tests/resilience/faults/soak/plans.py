@@ -61,14 +61,14 @@ def _operations(order: ScheduledRun, rng: random.Random, known: dict[str, str]) 
         device_type(maker, model, slug=slug, comments=next(marks)),
     ]
     for number in range(order.size - 2):
-        mark = next(marks)
+        marker = next(marks)
         if number == 1:
             chosen.append(deleted_manufacturer(f"Unlisted of {order.run_id}"))
         elif number == 2:
             name = rng.choice(KNOWN)
-            chosen.append(changed_manufacturer(name, known[name], description=mark))
+            chosen.append(changed_manufacturer(name, known[name], description=marker))
         else:
-            chosen.append(interface_template(maker, model, f"port {number} of {order.run_id}", description=mark))
+            chosen.append(interface_template(maker, model, f"port {number} of {order.run_id}", description=marker))
     return in_order(chosen)
 
 
@@ -76,8 +76,8 @@ def identify_operation(sent: dict[str, Any]) -> tuple[str, int] | None:
     """Return the run id and ordinal in a request, or None."""
     for name in ("description", "comments"):
         text = str((sent.get(name) or {}).get("value"))
-        if found := _MARK.fullmatch(text):
-            return found[1], int(found[2])
+        if result := _MARK.fullmatch(text):
+            return result[1], int(result[2])
     return None
 
 

@@ -65,21 +65,21 @@ class Window:
 
 def check_binding(facts: Facts) -> tuple[list[Violation], Counter[str]]:
     """Return the violations and statistics of one binding."""
-    requests, strays, found = attribute_requests(facts)
+    requests, strays, result = attribute_requests(facts)
     known = replace(facts, requests=requests)
-    found += [violation for check in _CHECKS for violation in check(known)]
-    found += one_writer(known, strays)
-    found += [Violation("end state", text) for text in end_state_violations(known, strays)]
+    result += [violation for check in _CHECKS for violation in check(known)]
+    result += one_writer(known, strays)
+    result += [Violation("end state", text) for text in end_state_violations(known, strays)]
     counts = Counter(event["kind"] for event in facts.events)
     counts["requests"] = len(requests)
     counts["requests that a frozen worker had begun"] = len(strays)
     counts["requests of lost answers"] = sum(r.decided_at is None for r in requests)
-    return found, counts
+    return result, counts
 
 
 def windows(facts: Facts) -> dict[tuple[str, int], list[Window]]:
     """Derive from the log the intervals in which each operation may be sent."""
-    found: dict[tuple[str, int], list[Window]] = {}
+    result: dict[tuple[str, int], list[Window]] = {}
     opened: dict[int, float] = {}
     last: tuple[int, float] = (0, 0.0)
     before: tuple[int, float] = (0, 0.0)
@@ -94,9 +94,9 @@ def windows(facts: Facts) -> dict[tuple[str, int], list[Window]]:
             since = before if died else last
             until = opened[epoch] if died else event["at"]
             window = Window(event["attempt"], before[0] if died else epoch, since[1], until)
-            found.setdefault((event["run_id"], event["ordinal"]), []).append(window)
+            result.setdefault((event["run_id"], event["ordinal"]), []).append(window)
         last = (epoch, event["at"])
-    return found
+    return result
 
 
 def attribute_requests(facts: Facts) -> tuple[list[Request], list[Request], list[Violation]]:
@@ -222,13 +222,13 @@ def _parse_event(message: Message) -> Row:
     numbers = {"schema_version": "schema_version", "position": "position", "microseconds": "recorded_at"}
     numbers |= {"writer_epoch": "epoch", "ordinal": "ordinal", "attempt": "attempt"}
     headers = {name: value.decode() for name, value in message.headers.items()}
-    found: dict[str, object] = {
+    result: dict[str, object] = {
         name: int(headers[f"ledger_{header}"]) if f"ledger_{header}" in headers else None
         for name, header in numbers.items()
     }
     for name in ("kind", "run_id", "operation_id"):
-        found[name] = headers.get(f"ledger_{name}")
-    return found | {
+        result[name] = headers.get(f"ledger_{name}")
+    return result | {
         "event_id": _Uuid(bytes.fromhex(headers["ce_id"].replace("-", ""))),
         "body": (message.value or b"").decode(),
         "prev_hash": bytes.fromhex(headers["ledger_prev_hash"]),

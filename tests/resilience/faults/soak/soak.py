@@ -46,7 +46,7 @@ class Report:
     """The result of a soak test."""
 
     script: Script
-    wrong: list[str]
+    violations: list[str]
     counts: Counter[str]
     seconds: float
 
@@ -54,7 +54,7 @@ class Report:
         """Format the report."""
         counts = ", ".join(f"{name} {number}" for name, number in sorted(self.counts.items()) if number)
         head = f"seed {self.script.seed}: {self.script.seconds:.0f} s of disturbances, {self.seconds:.0f} s in all"
-        return [f"{head}: {counts}", f"violations: {len(self.wrong)}"]
+        return [f"{head}: {counts}", f"violations: {len(self.violations)}"]
 
 
 class Soak:
@@ -69,7 +69,7 @@ class Soak:
 
     async def run(self) -> Report:
         """Run all phases and return the report."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         with (
             RunningSandbox(REAL_SCHEMA, token=TOKEN, seed=f"soak {self._script.seed}") as sandbox,
             KafkaCluster(broker_jars(), self._folder / "kafka") as kafka,
@@ -91,12 +91,12 @@ class Soak:
                 counts = await self._check(place, injector, before)
         for worker in workers:
             counts += worker.counts
-            self._wrong += worker.wrong
+            self._wrong += worker.violations
         return Report(
             self._script,
             self._wrong,
             counts + injector.counts + self._published.counts,
-            time.monotonic() - began,
+            time.monotonic() - started_at,
         )
 
     def _workers(self, sandbox: RunningSandbox, place: Deployment) -> list[WorkerProcess]:
@@ -116,13 +116,13 @@ class Soak:
         side = [asyncio.create_task(worker.watch()) for worker in injector.workers]
         side.append(asyncio.create_task(resume_failed_runs(place)))
         settings = PublishSettings(brokers=place.brokers, topic=_COMMITS, request_timeout=5.0, publish_within=10.0)
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(injector.inject_all(self._script.strikes, began=began))
+                group.create_task(injector.inject_all(self._script.strikes, began=started_at))
                 for source in range(SOURCES):
                     own = [run for run in runs if run.order.source == source]
-                    group.create_task(commit_all(own, settings, self._published, began=began))
+                    group.create_task(commit_all(own, settings, self._published, began=started_at))
             self._notify(f"{len(self._script.strikes)} strikes, {len(self._published.runs)} runs; now it may rest")
             injector.sandbox.faults.clear()
             if missing := await wait_until_idle(place, len(self._published.runs)):
@@ -163,7 +163,7 @@ class Soak:
                 "messages of commits": len(commits),
                 "recorded refusals": len(refusals),
                 "rows of commits in the inbox": sum(row["kind"] == "commit" for row in inbox),
-                "events relayed more than once": len(events) - sum(len(found) for _, found in bindings.values()),
+                "events relayed more than once": len(events) - sum(len(result) for _, result in bindings.values()),
             }
         )
         return counts

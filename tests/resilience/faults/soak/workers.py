@@ -27,7 +27,7 @@ class WorkerProcess:
     def __init__(self, name: str, environment: Mapping[str, str], folder: Path) -> None:
         self.name = name
         self.freezes: list[Freeze] = []
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
         self.counts: Counter[str] = Counter()
         self.log = folder / f"{name}.log"
         self._environment = dict(environment)
@@ -87,12 +87,12 @@ class WorkerProcess:
         try:
             status = await asyncio.to_thread(process.wait, _STOPS_WITHIN)
         except subprocess.TimeoutExpired:
-            self.wrong.append(f"{self.name} did not end within {_STOPS_WITHIN:g} s of its SIGTERM")
+            self.violations.append(f"{self.name} did not end within {_STOPS_WITHIN:g} s of its SIGTERM")
             await self._kill()
             return
         # A process that is still starting may die from the signal.
         if status != 0 and not (status == -signal.SIGTERM and not self._is_serving()):
-            self.wrong.append(f"{self.name} ended with {status} after its SIGTERM")
+            self.violations.append(f"{self.name} ended with {status} after its SIGTERM")
 
     def clean_up(self) -> None:
         """Kill the process and check its log for internal errors."""
@@ -100,7 +100,7 @@ class WorkerProcess:
             self._process.kill()
             self._process.wait()
         if self.log.exists() and "Traceback" in self.log.read_text(encoding="utf-8", errors="replace"):
-            self.wrong.append(f"{self.name}: a defect, see {self.log}")
+            self.violations.append(f"{self.name}: internal error, see {self.log}")
 
     async def _freeze(self, seconds: float) -> None:
         process = self._running()
@@ -122,7 +122,7 @@ class WorkerProcess:
         """Return whether the current process has logged that it is serving."""
         with self.log.open("rb") as log:
             log.seek(self._began_at)
-            return b"Serving " in log.read()
+            return b"Serving " in log.read().lower()
 
     def _running(self) -> subprocess.Popen[bytes]:
         if self._process is None:

@@ -16,9 +16,9 @@ _numbers = count(1)
 
 @pytest.fixture
 async def topic(kafka: KafkaCluster) -> CommitTopic:
-    found = CommitTopic(kafka.bootstrap(), f"plan-commits-{next(_numbers)}")
-    await found.create()
-    return found
+    commit_topic = CommitTopic(kafka.bootstrap(), f"plan-commits-{next(_numbers)}")
+    await commit_topic.create()
+    return commit_topic
 
 
 @pytest.fixture

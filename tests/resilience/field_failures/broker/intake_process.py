@@ -16,12 +16,12 @@ from tests.support.ledgers.store import BINDING
 
 async def main(settings: IntakeSettings, dsn: str, kill_after: int) -> None:
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        taker = MessageHandler(ledger, [BINDING])
+        handler = MessageHandler(ledger, [BINDING])
         taken = 0
 
         async def take(message: ReceivedMessage) -> None:
             nonlocal taken
-            await taker.handle(message)
+            await handler.handle(message)
             taken += 1
             if taken == kill_after:
                 os.kill(os.getpid(), signal.SIGKILL)

@@ -99,9 +99,9 @@ async def test_ff27_invalid_messages_are_recorded_and_skipped(
     for number, (_, message) in enumerate(bad):
         messages += [message, encode_commit(valid_commit(number))]
     await topic.put(messages)
-    taker = MessageHandler(inbox, [BINDING])
+    handler = MessageHandler(inbox, [BINDING])
 
-    await topic.consume_all(taker.handle)
+    await topic.consume_all(handler.handle)
 
     rows = await refusals(postgres18_ledger_dsns)
     assert [row["offset"] for row in rows] == [2 * number for number in range(len(bad))]
@@ -109,7 +109,7 @@ async def test_ff27_invalid_messages_are_recorded_and_skipped(
     assert [row["digest"] for row in rows] == [hashlib.sha256(value or b"").digest() for _, (_, value, _) in bad]
     assert {(row["topic"], row["partition"]) for row in rows} == {(topic.name, 0)}
     binding_id = await inbox.register_binding(BINDING)
-    assert [order.run_id for order in await inbox.list_open_commands(binding_id)] == [
+    assert [command.run_id for command in await inbox.list_open_commands(binding_id)] == [
         valid_commit(n).run_id for n in range(len(bad))
     ]
     assert MARK not in capsys.readouterr().out + "".join(row["reason"] for row in rows)
@@ -121,10 +121,10 @@ async def test_ff27_redelivered_invalid_message_is_recorded_once(
 ) -> None:
     taken = valid_commit(1)
     await topic.put([encode_commit(taken), raw(taken, plan_checksum="e" * 64), BAD["no JSON"][1]])
-    taker = MessageHandler(inbox, [BINDING])
+    handler = MessageHandler(inbox, [BINDING])
 
     for group in ("first", "second", "third"):
-        await topic.consume_all(taker.handle, group=group)
+        await topic.consume_all(handler.handle, group=group)
 
     assert [row["offset"] for row in await refusals(postgres18_ledger_dsns)] == [1, 2]
     binding_id = await inbox.register_binding(BINDING)
@@ -182,13 +182,13 @@ async def test_ff27_internal_error_is_recorded_without_its_text(
     (row,) = await refusals(postgres18_ledger_dsns)
     assert (row["offset"], parse_refusal_code(row["reason"])) == (1, "IntakeDefectError")
     assert MARK not in row["reason"]
-    runs = [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
+    runs = [command.run_id for command in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
     assert runs == [valid_commit(1).run_id, valid_commit(3).run_id]
 
 
 @pytest.mark.rules("G8", "G10")
 async def test_ff27_reused_offset_records_each_distinct_message(inbox: Ledger) -> None:
-    taker = MessageHandler(inbox, [BINDING])
+    handler = MessageHandler(inbox, [BINDING])
     place = MessageLocation("plan-commits", 0, 2**31 + 1)
 
     def message(value: bytes) -> ReceivedMessage:
@@ -196,7 +196,7 @@ async def test_ff27_reused_offset_records_each_distinct_message(inbox: Ledger) -
 
     binding_id = await inbox.register_binding(BINDING)
     for body in (b"one", b"one", b"two", b"two", b"one"):
-        assert await taker.handle(message(body)) is None
+        assert await handler.handle(message(body)) is None
         assert hashlib.sha256(body).hexdigest() in (await inbox.get_message_refusal(place, body) or "")
     assert [event.kind async for event in inbox.iter_events(binding_id)] == ["plan.refused"] * 2
     assert await inbox.get_message_refusal(place, valid_commit(1).canonical_bytes()) is None

@@ -44,16 +44,16 @@ async def test_ff30_rebalance_during_apply_repeats_nothing(
     topic: CommitTopic, writer: RealWriter, sandbox: RunningSandbox
 ) -> None:
     sandbox.faults.add(FaultRule(delay_before_write=0.1, branch=writer.branch, count=None))
-    taker = MessageHandler(writer.ledger, [writer.binding])
+    handler = MessageHandler(writer.ledger, [writer.binding])
     stop = asyncio.Event()
     applying = asyncio.create_task(writer.writer().run_until(stop))
 
-    async with topic.run_intake(taker.handle):
+    async with topic.run_intake(handler.handle):
         await publish(topic, writer, 30)
         await until(lambda: len(writer.sent()) >= 3)
         for _ in range(2):  # Each member causes a rebalance when it joins and when it leaves.
             before = len(writer.sent())
-            async with topic.run_intake(taker.handle):
+            async with topic.run_intake(handler.handle):
                 await until(lambda before=before: len(writer.sent()) >= before + 5)  # type: ignore[misc]  # bound early
 
         async def ended() -> bool:
@@ -82,13 +82,13 @@ async def test_ff30_failed_offset_commit_repeats_no_work(
         await whole(consumer, offsets)
 
     monkeypatch.setattr(AIOKafkaConsumer, "commit", failing)
-    taker = MessageHandler(writer.ledger, [writer.binding])
+    handler = MessageHandler(writer.ledger, [writer.binding])
     await publish(topic, writer, 3)
-    async with topic.run_intake(taker.handle):
+    async with topic.run_intake(handler.handle):
         await until(lambda: bool(failed))
     await writer.writer().drain(RUN, by="grace")
 
-    await topic.consume_all(taker.handle)  # Redeliver the commit of the finished run.
+    await topic.consume_all(handler.handle)  # Redeliver the commit of the finished run.
     assert await topic.get_committed_offset() == 1
 
     assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 0
@@ -99,11 +99,11 @@ async def test_ff30_failed_offset_commit_repeats_no_work(
 @pytest.mark.rules("G7")
 async def test_ff30_two_groups_create_one_command_per_commit(topic: CommitTopic, writer: RealWriter) -> None:
     await publish(topic, writer, 2)
-    taker = MessageHandler(writer.ledger, [writer.binding])
+    handler = MessageHandler(writer.ledger, [writer.binding])
 
-    await asyncio.gather(*(topic.consume_all(taker.handle, group=group) for group in ("one", "two")))
+    await asyncio.gather(*(topic.consume_all(handler.handle, group=group) for group in ("one", "two")))
 
-    (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
-    assert (order.kind, order.run_id) == ("commit", RUN)
+    (command,) = await writer.ledger.list_open_commands(await writer.binding_id())
+    assert (command.kind, command.run_id) == ("commit", RUN)
     await writer.writer().drain(RUN, by="grace")
     assert len(writer.sent()) == 2

@@ -45,7 +45,7 @@ def unavailable_error() -> LedgerUnavailableError:
 
 
 async def runs(inbox: Ledger) -> list[str]:
-    return [order.run_id for order in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
+    return [command.run_id for command in await inbox.list_open_commands(await inbox.register_binding(BINDING))]
 
 
 @pytest.mark.rules("G7", "G10")
@@ -122,11 +122,11 @@ async def _is_committed(topic: CommitTopic, offset: int) -> bool:
 @pytest.mark.rules("G10")
 async def test_ff31_message_is_retried_while_ledger_is_unavailable(topic: CommitTopic) -> None:
     await topic.put_commits(commits(5))
-    patient = Recorder(2, unavailable_error())
+    retrying = Recorder(2, unavailable_error())
 
-    await topic.consume_all(patient.handle)
+    await topic.consume_all(retrying.handle)
 
-    assert patient.taken == [0, 1, 2, 3, 4]
+    assert retrying.taken == [0, 1, 2, 3, 4]
 
 
 @pytest.mark.rules("G10")
@@ -161,9 +161,9 @@ async def test_ff31_missing_topic_and_broker_are_reported(topic: CommitTopic) ->
     missing = topic.intake_settings(topic="no-such-topic", start_within=0.5, request_timeout=0.3)
     with pytest.raises(MissingTopicError, match="no-such-topic"):
         await Intake(missing, Recorder().handle).run_until(asyncio.Event())
-    nobody = topic.intake_settings(brokers="127.0.0.1:1", start_within=0.5)
+    unreachable = topic.intake_settings(brokers="127.0.0.1:1", start_within=0.5)
     with pytest.raises(BrokerUnavailableError, match=r"127\.0\.0\.1:1"):
-        await Intake(nobody, Recorder().handle).run_until(asyncio.Event())
+        await Intake(unreachable, Recorder().handle).run_until(asyncio.Event())
 
 
 @pytest.mark.rules("G10")
@@ -173,7 +173,7 @@ async def test_ff31_hung_poll_stops_intake(topic: CommitTopic) -> None:
     async def hang(message: ReceivedMessage) -> None:
         await asyncio.Event().wait()
 
-    with pytest.raises(IntakeStuckError, match="comes back from a poll"):
+    with pytest.raises(IntakeStuckError, match="not returned from a poll"):
         async with topic.run_intake(hang, stuck_after=0.5, call_within=3.0) as task:
             await until(task.done)
     assert await topic.get_committed_offset() is None

@@ -27,8 +27,8 @@ SETTINGS = IntakeSettings(brokers="127.0.0.1:1", retry_wait=0.001)
 class FlakyConsumer:
     """A consumer without offsets whose first ``beginning_offsets`` call fails."""
 
-    def __init__(self, trouble: BaseException, stop: asyncio.Event) -> None:
-        self.trouble: BaseException | None = trouble
+    def __init__(self, failure: BaseException, stop: asyncio.Event) -> None:
+        self.failure: BaseException | None = failure
         self.stop_polling = stop
         self._client = self._coordinator = self
         self.position: int | None = None
@@ -55,9 +55,9 @@ class FlakyConsumer:
         return {}
 
     async def beginning_offsets(self, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
-        trouble, self.trouble = self.trouble, None
-        if trouble is not None:
-            raise trouble
+        failure, self.failure = self.failure, None
+        if failure is not None:
+            raise failure
         return dict.fromkeys(partitions, 7)
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
@@ -65,9 +65,9 @@ class FlakyConsumer:
         self.position = offset
 
 
-async def find_start_offset(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> int | None:
+async def find_start_offset(failure: BaseException, monkeypatch: pytest.MonkeyPatch) -> int | None:
     stop = asyncio.Event()
-    client = FlakyConsumer(trouble, stop)
+    client = FlakyConsumer(failure, stop)
     monkeypatch.setattr(reading, "AIOKafkaConsumer", lambda **_options: client)
     monkeypatch.setattr(reading, "fetch_topic_id", AsyncMock(return_value="topic-id"))
 
@@ -80,9 +80,9 @@ async def find_start_offset(trouble: BaseException, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.rules("G10")
-@pytest.mark.parametrize("trouble", [KafkaTimeoutError(), RequestTimedOutError(), IllegalStateError(), TimeoutError()])
-async def test_g10_start_offset_lookup_is_retried(trouble: BaseException, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert await find_start_offset(trouble, monkeypatch) == 7
+@pytest.mark.parametrize("failure", [KafkaTimeoutError(), RequestTimedOutError(), IllegalStateError(), TimeoutError()])
+async def test_g10_start_offset_lookup_is_retried(failure: BaseException, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert await find_start_offset(failure, monkeypatch) == 7
 
 
 async def test_permanent_error_stops_intake(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -69,14 +69,14 @@ def _messages(count: int) -> Sequence[ReceivedMessage]:
 @pytest.mark.rules("G7", "G10")
 async def test_g10_binding_id_is_refreshed_after_ledger_is_recreated() -> None:
     inbox = _Inbox()
-    taker = MessageHandler(inbox, [BINDING])
+    handler = MessageHandler(inbox, [BINDING])
     first, second, third, fourth = _messages(4)
-    await taker.handle(first)
-    await taker.handle(second)
+    await handler.handle(first)
+    await handler.handle(second)
     assert inbox.registered == 1
     inbox.id = 2
-    await taker.handle(third)
-    await taker.handle(fourth)
+    await handler.handle(third)
+    await handler.handle(fourth)
     assert (inbox.registered, inbox.taken) == (2, ["run-0", "run-1", "run-2", "run-3"])
 
 
@@ -92,15 +92,15 @@ async def test_g10_batch_is_submitted_in_one_ordered_call() -> None:
 @pytest.mark.parametrize("how", ["poison", "conflict", "made anew"])
 async def test_g10_batch_with_invalid_message_is_split(how: str) -> None:
     inbox, messages = _Inbox(), list(_messages(4))
-    taker = MessageHandler(inbox, [BINDING])
-    await taker.handle(messages.pop(0))
+    handler = MessageHandler(inbox, [BINDING])
+    await handler.handle(messages.pop(0))
     if how == "poison":
         messages[1] = replace(messages[1], value=b"\xff no commit")
     elif how == "conflict":
         inbox.conflicts.add("run-2")
     else:
         inbox.id = 2
-    receipts = await taker.handle_batch(messages)
+    receipts = await handler.handle_batch(messages)
     refused = [] if how == "made anew" else [2]
     assert (inbox.refused, [receipt is None for receipt in receipts]) == (refused, [False, bool(refused), False])
     assert inbox.taken == ["run-0", "run-1", *([] if refused else ["run-2"]), "run-3"]
@@ -133,14 +133,14 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
         return await submit(binding_id, commit)
 
     inbox.submit_commit = slowly  # type: ignore[method-assign]
-    taker = MessageHandler(inbox, [BINDING])
+    handler = MessageHandler(inbox, [BINDING])
 
     async def together(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
-        await taker.handle_batch(messages, heartbeat=alive)
+        await handler.handle_batch(messages, heartbeat=alive)
 
     for take_together in (together, None):
         settings = IntakeSettings(brokers="localhost:1")
-        intake = Intake(settings, taker.handle, handle_batch=take_together, clock=lambda: now)
+        intake = Intake(settings, handler.handle, handle_batch=take_together, clock=lambda: now)
         await intake._handle_messages(_messages(6))
     assert silent == [20.0] * 12
 
@@ -149,8 +149,8 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
 @pytest.mark.parametrize(
     ("raised", "level", "expected"),
     [
-        (CommitConflictError(checked="x", expected="x", found="x", next_action="x"), "info", "one is refused"),
-        (TypeError("a column too few"), "error", "a defect"),
+        (CommitConflictError(checked="x", expected="x", found="x", next_action="x"), "info", "was refused"),
+        (TypeError("a column too few"), "error", "internal error"),
     ],
 )
 async def test_g10_split_reason_is_logged(raised: Exception, level: str, expected: str) -> None:
@@ -177,4 +177,4 @@ async def test_g10_batch_with_two_destinations_is_split() -> None:
     with capture_logs() as logs:
         await MessageHandler(inbox, [BINDING, other]).handle_batch([*_messages(2), foreign])
     assert (inbox.together, inbox.taken) == ([], ["run-0", "run-1", "run-9"])
-    assert ["not all of one declared destination" in line["event"] for line in logs] == [True]
+    assert ["mixed or undeclared destinations" in line["event"] for line in logs] == [True]

@@ -21,15 +21,15 @@ def _error(kind: type[StoreError], **facts: Any) -> StoreError:
     return kind(checked="the append", expected="an answer", found="none", next_action="wait", facts=facts)
 
 
-async def _guard(bench: WriterHarness) -> LeaseGuard:
-    lease = await bench.ledger.claim(1, owner="me", ttl=60, settle=0, body_host="here", body_process_id="me")
-    clock = bench.ledger.clock
-    return LeaseGuard(LeaseKeeper(bench.ledger, lease, bench.settings, claim_sent_at=clock(), clock=clock))
+async def _guard(harness: WriterHarness) -> LeaseGuard:
+    lease = await harness.ledger.claim(1, owner="me", ttl=60, settle=0, body_host="here", body_process_id="me")
+    clock = harness.ledger.clock
+    return LeaseGuard(LeaseKeeper(harness.ledger, lease, harness.settings, claim_sent_at=clock(), clock=clock))
 
 
 @pytest.mark.rules("G4")
-async def test_g04_blocked_guard_waits_for_unblock(bench: WriterHarness) -> None:
-    guard = await _guard(bench)
+async def test_g04_blocked_guard_waits_for_unblock(harness: WriterHarness) -> None:
+    guard = await _guard(harness)
     guard.begin_blocked()
     waiting = asyncio.create_task(guard.ready())
     for _ in range(5):
@@ -39,8 +39,8 @@ async def test_g04_blocked_guard_waits_for_unblock(bench: WriterHarness) -> None
     await waiting
 
 
-async def test_g04_guard_does_not_wait_for_durable_marker(bench: WriterHarness) -> None:
-    guard = await _guard(bench)
+async def test_g04_guard_does_not_wait_for_durable_marker(harness: WriterHarness) -> None:
+    guard = await _guard(harness)
     guard.begin_blocked()
     guard.begin()
     await asyncio.wait_for(guard.ready(), timeout=5)
@@ -48,30 +48,30 @@ async def test_g04_guard_does_not_wait_for_durable_marker(bench: WriterHarness) 
 
 @pytest.mark.rules("G4")
 @pytest.mark.parametrize("kind", [LedgerUnavailableError, FencedWriterError])
-async def test_g04_failed_marker_append_sends_nothing(bench: WriterHarness, kind: type[StoreError]) -> None:
-    (operation,) = bench.commit([tag("a")])
-    bench.ledger.fail_next_append = [None, _error(kind)]  # run.started is stored, the marker is not.
+async def test_g04_failed_marker_append_sends_nothing(harness: WriterHarness, kind: type[StoreError]) -> None:
+    (operation,) = harness.commit([tag("a")])
+    harness.ledger.fail_next_append = [None, _error(kind)]  # run.started is stored, the marker is not.
     with pytest.raises(kind):
-        await bench.drain()
-    assert bench.destination.begun == [operation.operation_id]
-    assert bench.destination.received == []
-    assert [task for task in asyncio.all_tasks() if task.get_name() == "operation begun"] == []
+        await harness.drain()
+    assert harness.destination.begun == [operation.operation_id]
+    assert harness.destination.received == []
+    assert [task for task in asyncio.all_tasks() if task.get_name() == "prepared operation"] == []
 
 
 @pytest.mark.rules("G4")
-async def test_g04_settle_period_holds_back_prepared_operation(bench: WriterHarness) -> None:
-    (operation,) = bench.commit([tag("a")])
+async def test_g04_settle_period_holds_back_prepared_operation(harness: WriterHarness) -> None:
+    (operation,) = harness.commit([tag("a")])
     marks: list[InFlight | None] = []
 
     async def look(written: PlannedOperation) -> str:
-        marks.append(bench.ledger.in_flight)
-        return bench.destination.write(written)
+        marks.append(harness.ledger.in_flight)
+        return harness.destination.write(written)
 
-    bench.destination.answers = {operation.operation_id: [look]}
-    bench.ledger.fail_next_append = [None, _error(SettlePeriodError, seconds=0.02)]
-    assert (await bench.drain()).ending == "run.applied"
+    harness.destination.answers = {operation.operation_id: [look]}
+    harness.ledger.fail_next_append = [None, _error(SettlePeriodError, seconds=0.02)]
+    assert (await harness.drain()).ending == "run.applied"
     assert marks == [InFlight("run-1", 0, 1)]
-    assert bench.destination.begun == [operation.operation_id]
+    assert harness.destination.begun == [operation.operation_id]
 
 
 class _RejectingDestination(ScriptedDestination):
@@ -83,20 +83,20 @@ class _RejectingDestination(ScriptedDestination):
 
 
 @pytest.mark.rules("G4", "P132")
-async def test_g04_early_rejection_is_recorded_after_marker(bench: WriterHarness) -> None:
-    (operation,) = bench.commit([tag("a")])
-    bench.destination = _RejectingDestination()
-    assert (await bench.drain()).ending == "run.failed"
-    assert bench.destination.begun == [operation.operation_id]
-    assert ([], InFlight("run-1", 0, 1)) in bench.ledger.appends
-    assert bench.ledger.kinds("run-1") == ["run.started", "operation.failed", "run.failed"]
+async def test_g04_early_rejection_is_recorded_after_marker(harness: WriterHarness) -> None:
+    (operation,) = harness.commit([tag("a")])
+    harness.destination = _RejectingDestination()
+    assert (await harness.drain()).ending == "run.failed"
+    assert harness.destination.begun == [operation.operation_id]
+    assert ([], InFlight("run-1", 0, 1)) in harness.ledger.appends
+    assert harness.ledger.kinds("run-1") == ["run.started", "operation.failed", "run.failed"]
 
 
 @pytest.mark.rules("G4")
-async def test_g04_unguarded_destination_is_called_after_marker(bench: WriterHarness) -> None:
-    operations = bench.commit([tag("a"), tag("b")])
-    bench.destination.waits_for_guard = False
-    bench.ledger.fail_next_append = [None, None, _error(LedgerUnavailableError)]
+async def test_g04_unguarded_destination_is_called_after_marker(harness: WriterHarness) -> None:
+    operations = harness.commit([tag("a"), tag("b")])
+    harness.destination.waits_for_guard = False
+    harness.ledger.fail_next_append = [None, None, _error(LedgerUnavailableError)]
     with pytest.raises(LedgerUnavailableError):
-        await bench.drain()
-    assert bench.destination.begun == [operations[0].operation_id]
+        await harness.drain()
+    assert harness.destination.begun == [operations[0].operation_id]

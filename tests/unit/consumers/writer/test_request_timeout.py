@@ -12,16 +12,16 @@ from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G2", "G11")
-async def test_g02_client_timeout_above_writer_timeout_blocks_run(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
-    bench.destination.longest_request = bench.settings.request_timeout + 0.5
-    with pytest.raises(match="same time-out") as caught:
-        await bench.drain()
+async def test_g02_client_timeout_above_writer_timeout_blocks_run(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
+    harness.destination.longest_request = harness.settings.request_timeout + 0.5
+    with pytest.raises(match="same timeout") as caught:
+        await harness.drain()
     assert isinstance(caught.value, WriterConfigurationError), "a fault of this process: the order waits"
     assert ("20 s" in caught.value.expected, "20.5 s" in caught.value.found) == (True, True)
-    assert (bench.destination.received, [order.state for order in bench.ledger.orders]) == ([], ["open"])
-    bench.destination.longest_request = bench.settings.request_timeout
-    assert (await bench.drain()).ending == "run.applied"
+    assert (harness.destination.received, [command.state for command in harness.ledger.orders]) == ([], ["open"])
+    harness.destination.longest_request = harness.settings.request_timeout
+    assert (await harness.drain()).ending == "run.applied"
 
 
 @pytest.mark.rules("G2")

@@ -16,32 +16,32 @@ CONVERGE = Policy(on_unknown="converge")
 
 
 @pytest.mark.rules("G5")
-async def test_g05_final_outcome_is_not_retried(bench: WriterHarness) -> None:
-    operations = bench.commit([tag("a"), tag("b")], policy=CONVERGE)
-    bench.destination.answers = {operations[0].operation_id: [unknown(final=True)]}
-    assert (await bench.drain()).ending == "run.interrupted"
-    assert bench.destination.received == [operations[0].operation_id]
-    assert bench.ledger.body("operation.unknown")["next_action"] == "look"
+async def test_g05_final_outcome_is_not_retried(harness: WriterHarness) -> None:
+    operations = harness.commit([tag("a"), tag("b")], policy=CONVERGE)
+    harness.destination.answers = {operations[0].operation_id: [unknown(final=True)]}
+    assert (await harness.drain()).ending == "run.interrupted"
+    assert harness.destination.received == [operations[0].operation_id]
+    assert harness.ledger.body("operation.unknown")["next_action"] == "look"
 
 
 @pytest.mark.rules("G5")
-async def test_g05_unsent_operation_is_retried_with_backoff(bench: WriterHarness) -> None:
+async def test_g05_unsent_operation_is_retried_with_backoff(harness: WriterHarness) -> None:
     """An immediate retry would fail too, because a server takes about 30 s to restart."""
-    operations = bench.commit([tag("a")], policy=CONVERGE)
+    operations = harness.commit([tag("a")], policy=CONVERGE)
     begun_at: list[float] = []
 
     async def away(operation: PlannedOperation) -> str:
-        begun_at.append(bench.ledger.clock.now)
+        begun_at.append(harness.ledger.clock.now)
         raise unknown(sent=False)
 
     async def back(operation: PlannedOperation) -> str:
-        begun_at.append(bench.ledger.clock.now)
-        return bench.destination.write(operation)
+        begun_at.append(harness.ledger.clock.now)
+        return harness.destination.write(operation)
 
-    bench.destination.answers = {operations[0].operation_id: [away, away, back]}
-    bench.changes["converge_wait"] = 12.0
-    assert (await bench.drain()).ending == "run.applied"
+    harness.destination.answers = {operations[0].operation_id: [away, away, back]}
+    harness.changes["converge_wait"] = 12.0
+    assert (await harness.drain()).ending == "run.applied"
     waits = [later - earlier for earlier, later in itertools.pairwise(begun_at)]
     assert [round(wait) for wait in waits] == [12, 24]
-    assert bench.ledger.settle_until == 0, "nothing has to settle for anybody else"
-    assert any(progress.phase == "settling" for progress in bench.shown)
+    assert harness.ledger.settle_until == 0, "nothing has to settle for anybody else"
+    assert any(progress.phase == "settling" for progress in harness.shown)

@@ -29,8 +29,8 @@ def _list_codes(outcome: RunOutcome) -> list[str]:
     return [finding.name for finding in outcome.findings]
 
 
-def _nothing_happened(bench: WriterHarness, run_id: str = "run-1") -> bool:
-    return bench.destination.received == [] and bench.ledger.kinds(run_id) == ["plan.refused"]
+def _nothing_happened(harness: WriterHarness, run_id: str = "run-1") -> bool:
+    return harness.destination.received == [] and harness.ledger.kinds(run_id) == ["plan.refused"]
 
 
 def _manifest(run_dir: Path) -> dict[str, Any]:
@@ -50,80 +50,80 @@ def _rewrite(run_dir: Path, *, operations: bytes | None = None, **changes: Any) 
 
 
 @pytest.mark.rules("G1", "P102", "A84")
-async def test_g01_files_replaced_after_the_read_are_never_applied(bench: WriterHarness) -> None:
-    operations = bench.commit([tag("reviewed")])
-    run_dir = bench.root / "sync/run-1"
+async def test_g01_files_replaced_after_the_read_are_never_applied(harness: WriterHarness) -> None:
+    operations = harness.commit([tag("reviewed")])
+    run_dir = harness.root / "sync/run-1"
 
     def replace() -> None:
         (other,) = in_order([tag("smuggled")])
         _rewrite(run_dir, operations=other.line())
 
-    bench.destination.before_open = replace
-    outcome = await bench.drain()
+    harness.destination.before_open = replace
+    outcome = await harness.drain()
     assert outcome.ending == "run.applied"
-    assert bench.destination.received == [operations[0].operation_id]
-    assert bench.ledger.plans[bench.get_commit().plan_checksum] == [operations[0].line()]
+    assert harness.destination.received == [operations[0].operation_id]
+    assert harness.ledger.plans[harness.get_commit().plan_checksum] == [operations[0].line()]
 
 
 @pytest.mark.rules("G1")
-async def test_g01_reformatted_manifest_fails_digest_check(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
-    path = bench.root / "sync/run-1/plan/manifest.json"
+async def test_g01_reformatted_manifest_fails_digest_check(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
+    path = harness.root / "sync/run-1/plan/manifest.json"
     path.write_bytes(json.dumps(json.loads(path.read_bytes()), indent=1).encode())
-    outcome = await bench.drain()
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["ArtifactDigestMismatchError", "manifest"]
     assert outcome.exit_code is ExitCode.REFUSED
-    assert _nothing_happened(bench)
-    assert bench.ledger.get_state(bench.ledger.orders[0]) == "refused"
+    assert _nothing_happened(harness)
+    assert harness.ledger.get_state(harness.ledger.orders[0]) == "refused"
 
 
 @pytest.mark.rules("G1", "A66", "C29")
-async def test_g01_replaced_plan_fails_checksum_check(bench: WriterHarness) -> None:
-    run_dir = save(bench.root, "run-1", in_order([tag("reviewed")]))
-    reviewed = commit_of(bench.root, run_dir)
+async def test_g01_replaced_plan_fails_checksum_check(harness: WriterHarness) -> None:
+    run_dir = save(harness.root, "run-1", in_order([tag("reviewed")]))
+    reviewed = commit_of(harness.root, run_dir)
     (other,) = in_order([tag("other")])
     _rewrite(run_dir, operations=other.line())
-    now = commit_of(bench.root, run_dir)
-    bench.ledger.commit(reviewed.model_copy(update={"artifact_digest": now.artifact_digest}))
-    outcome = await bench.drain()
+    now = commit_of(harness.root, run_dir)
+    harness.ledger.commit(reviewed.model_copy(update={"artifact_digest": now.artifact_digest}))
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["CommittedChecksumMismatchError"]
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("G1", "A69", "C28")
-async def test_g01_changed_operation_fails_digest_and_checksum(bench: WriterHarness) -> None:
-    bench.commit([tag("a", description="old")])
-    path = bench.root / "sync/run-1/plan/operations.jsonl"
+async def test_g01_changed_operation_fails_digest_and_checksum(harness: WriterHarness) -> None:
+    harness.commit([tag("a", description="old")])
+    path = harness.root / "sync/run-1/plan/operations.jsonl"
     path.write_bytes(path.read_bytes().replace(b'"old"', b'"new"'))
-    outcome = await bench.drain()
+    outcome = await harness.drain()
     assert {"ArtifactDigestMismatchError", "plan_checksum"} <= set(_list_codes(outcome))
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("A60", "A87", "P117", "P118", "G11")
-async def test_g11_all_failures_are_reported_together(bench: WriterHarness) -> None:
-    bench.commit(
+async def test_g11_all_failures_are_reported_together(harness: WriterHarness) -> None:
+    harness.commit(
         [tag("a"), tag("b")], commit={"config_version": "another"}, binding=BINDING.model_copy(update={"branch": "dev"})
     )
-    path = bench.root / "sync/run-1/plan/operations.jsonl"
+    path = harness.root / "sync/run-1/plan/operations.jsonl"
     path.write_bytes(path.read_bytes().splitlines(keepends=True)[0])
-    outcome = await bench.drain()
+    outcome = await harness.drain()
     assert {"ArtifactDigestMismatchError", "operations", "plan_checksum", "config_version"} <= set(_list_codes(outcome))
-    body = bench.ledger.body("plan.refused")
+    body = harness.ledger.body("plan.refused")
     assert [finding["name"] for finding in body["findings"]] == _list_codes(outcome)
     for finding in body["findings"]:
         assert all(finding[part] for part in ("checked", "expected", "found", "next_action"))
 
 
 @pytest.mark.rules("P52", "P53", "G11")
-async def test_g11_all_invalid_operations_are_reported(bench: WriterHarness) -> None:
-    bench.commit([tag("good"), tag("bad-1", colour="red"), tag("bad-2", description=7)])
-    outcome = await bench.drain()
+async def test_g11_all_invalid_operations_are_reported(harness: WriterHarness) -> None:
+    harness.commit([tag("good"), tag("bad-1", colour="red"), tag("bad-2", description=7)])
+    outcome = await harness.drain()
     text = " ".join(str(finding) for finding in outcome.findings)
     assert "colour" in text
     assert "description" in text
     assert len(outcome.findings) == 2
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 class _Lookalike:
@@ -135,15 +135,15 @@ class _Lookalike:
 
 
 @pytest.mark.rules("P11", "P12", "P13", "P14", "P103")
-async def test_destination_without_write_interface_is_refused(bench: WriterHarness) -> None:
-    bench.commit([tag("a")], commit={"config_version": "another"})
-    bench.destination.surface = _Lookalike()
-    outcome = await bench.drain()
+async def test_destination_without_write_interface_is_refused(harness: WriterHarness) -> None:
+    harness.commit([tag("a")], commit={"config_version": "another"})
+    harness.destination.surface = _Lookalike()
+    outcome = await harness.drain()
     assert set(_list_codes(outcome)) == {"config_version", "write_surface"}
     surface = next(finding for finding in outcome.findings if finding.name == "write_surface")
     assert "_Lookalike" in surface.found
     assert "sync" in surface.next_action
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("P5", "P6", "P7", "P14")
@@ -153,38 +153,38 @@ def test_write_interface_has_two_abstract_methods() -> None:
 
 
 @pytest.mark.rules("P100", "P101", "A7", "C34")
-async def test_missing_plan_is_refused_before_connecting(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
-    plan = bench.root / "sync/run-1/plan"
-    plan.rename(bench.root / "elsewhere")
-    outcome = await bench.drain()
+async def test_missing_plan_is_refused_before_connecting(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
+    plan = harness.root / "sync/run-1/plan"
+    plan.rename(harness.root / "elsewhere")
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["PlanArtifactAbsentError"]
-    assert bench.destination.opened == 0
-    assert _nothing_happened(bench)
+    assert harness.destination.opened == 0
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("P104", "A8", "A9")
 @pytest.mark.parametrize("missing", ["manifest.json", "operations.jsonl"])
-async def test_incomplete_plan_is_refused(bench: WriterHarness, missing: str) -> None:
-    bench.commit([tag("a")])
-    (bench.root / "sync/run-1/plan" / missing).unlink()
-    outcome = await bench.drain()
+async def test_incomplete_plan_is_refused(harness: WriterHarness, missing: str) -> None:
+    harness.commit([tag("a")])
+    (harness.root / "sync/run-1/plan" / missing).unlink()
+    outcome = await harness.drain()
     assert outcome.ending == "plan.refused"
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("P105", "P119")
-async def test_an_unknown_action_is_refused_before_any_write(bench: WriterHarness) -> None:
-    run_dir = save(bench.root, "run-1", in_order([tag("a"), tag("b")]))
+async def test_an_unknown_action_is_refused_before_any_write(harness: WriterHarness) -> None:
+    run_dir = save(harness.root, "run-1", in_order([tag("a"), tag("b")]))
     lines = (run_dir / "plan/operations.jsonl").read_bytes().splitlines(keepends=True)
     _rewrite(run_dir, operations=lines[0] + lines[1].replace(b'"action":"create"', b'"action":"rename"'))
     # Our committer rejects this plan, but another tool might not.
-    other = save(bench.root / "other", "run-1", in_order([tag("a"), tag("b")]))
+    other = save(harness.root / "other", "run-1", in_order([tag("a"), tag("b")]))
     document = _manifest(run_dir)
-    honest = commit_of(bench.root / "other", other)
+    honest = commit_of(harness.root / "other", other)
     from ledger.plan.artifact.reader import read_raw_artifact
 
-    bench.ledger.commit(
+    harness.ledger.commit(
         honest.model_copy(
             update={
                 "plan_checksum": document["plan_checksum"],
@@ -192,133 +192,135 @@ async def test_an_unknown_action_is_refused_before_any_write(bench: WriterHarnes
             }
         )
     )
-    outcome = await bench.drain()
+    outcome = await harness.drain()
     assert any("action" in finding.checked + finding.expected + finding.found for finding in outcome.findings)
-    assert _nothing_happened(bench)
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("P106", "P107", "P108", "A57", "A86")
-async def test_format_2_plan_is_parsed_then_refused(bench: WriterHarness) -> None:
-    run_dir = save(bench.root, "run-1", in_order([tag("a")]))
+async def test_format_2_plan_is_parsed_then_refused(harness: WriterHarness) -> None:
+    run_dir = save(harness.root, "run-1", in_order([tag("a")]))
     _rewrite(run_dir, format_version=2)
-    bench.ledger.commit(commit_of(bench.root, run_dir))
-    outcome = await bench.drain()
+    harness.ledger.commit(commit_of(harness.root, run_dir))
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["PlanFormatApplyUnsupportedError"]
-    assert bench.destination.resolvers == 0
-    assert _nothing_happened(bench)
+    assert harness.destination.resolvers == 0
+    assert _nothing_happened(harness)
 
 
 @pytest.mark.rules("P107", "A86")
-async def test_incomplete_format_2_plan_is_reported_as_torn(bench: WriterHarness) -> None:
-    run_dir = save(bench.root, "run-1", in_order([tag("a"), tag("b")]))
+async def test_incomplete_format_2_plan_is_reported_as_torn(harness: WriterHarness) -> None:
+    run_dir = save(harness.root, "run-1", in_order([tag("a"), tag("b")]))
     _rewrite(run_dir, format_version=2)
-    bench.ledger.commit(commit_of(bench.root, run_dir))
+    harness.ledger.commit(commit_of(harness.root, run_dir))
     path = run_dir / "plan/operations.jsonl"
     path.write_bytes(path.read_bytes().splitlines(keepends=True)[0])
-    outcome = await bench.drain()
+    outcome = await harness.drain()
     assert "operations" in _list_codes(outcome)
     assert "PlanFormatApplyUnsupportedError" not in _list_codes(outcome)
 
 
 @pytest.mark.rules("P109")
-async def test_resolver_is_created_once_per_run(bench: WriterHarness) -> None:
-    bench.commit([tag("a"), tag("b")])
-    await bench.drain()
-    assert bench.destination.resolvers == 1
+async def test_resolver_is_created_once_per_run(harness: WriterHarness) -> None:
+    harness.commit([tag("a"), tag("b")])
+    await harness.drain()
+    assert harness.destination.resolvers == 1
 
 
 @pytest.mark.rules("P121")
-async def test_empty_plan_is_verified(bench: WriterHarness) -> None:
-    bench.commit([], commit={"config_version": "another"})
-    assert _list_codes(await bench.drain()) == ["config_version"]
+async def test_empty_plan_is_verified(harness: WriterHarness) -> None:
+    harness.commit([], commit={"config_version": "another"})
+    assert _list_codes(await harness.drain()) == ["config_version"]
 
 
 @pytest.mark.parametrize(
     "location",
     ["/etc", "../run-1", "sync/../../run-1", "http://example/run-1", "file:///tmp/run-1", "", "sync//run-1", "."],
 )
-async def test_location_outside_root_is_refused(bench: WriterHarness, location: str) -> None:
-    bench.commit([tag("a")], commit={"artifact": location})
-    outcome = await bench.drain()
+async def test_location_outside_root_is_refused(harness: WriterHarness, location: str) -> None:
+    harness.commit([tag("a")], commit={"artifact": location})
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["ArtifactLocationError"]
-    assert bench.destination.opened == 0
+    assert harness.destination.opened == 0
 
 
-async def test_symlink_outside_root_is_refused(bench: WriterHarness, tmp_path_factory: pytest.TempPathFactory) -> None:
+async def test_symlink_outside_root_is_refused(
+    harness: WriterHarness, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     outside = tmp_path_factory.mktemp("outside")
     run_dir = save(outside, "run-1", in_order([tag("a")]))
-    (bench.root / "sync").mkdir()
-    (bench.root / "sync/run-1").symlink_to(run_dir)
-    bench.ledger.commit(commit_of(outside, run_dir))
-    assert _list_codes(await bench.drain()) == ["ArtifactLocationError"]
+    (harness.root / "sync").mkdir()
+    (harness.root / "sync/run-1").symlink_to(run_dir)
+    harness.ledger.commit(commit_of(outside, run_dir))
+    assert _list_codes(await harness.drain()) == ["ArtifactLocationError"]
 
 
 @pytest.mark.rules("A64", "C27", "C54")
-async def test_other_destination_requires_policy(bench: WriterHarness) -> None:
+async def test_other_destination_requires_policy(harness: WriterHarness) -> None:
     other = DestinationBinding(url="http://elsewhere.example:8000", branch="main")
-    bench.commit([tag("a")], binding=other)
-    outcome = await bench.drain()
+    harness.commit([tag("a")], binding=other)
+    outcome = await harness.drain()
     assert _list_codes(outcome) == ["DestinationBindingMismatchError"]
     assert "elsewhere" in outcome.findings[0].found
-    bench.commit([tag("a")], run_id="run-2", binding=other, policy=Policy(allow_destination_change=True))
-    assert (await bench.drain("run-2")).ending == "run.applied"
+    harness.commit([tag("a")], run_id="run-2", binding=other, policy=Policy(allow_destination_change=True))
+    assert (await harness.drain("run-2")).ending == "run.applied"
 
 
 @pytest.mark.rules("A64", "C24")
-async def test_destination_is_compared_normalised(bench: WriterHarness) -> None:
-    bench.commit([tag("a")], binding=DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main"))
-    assert (await bench.drain()).ending == "run.applied"
+async def test_destination_is_compared_normalised(harness: WriterHarness) -> None:
+    harness.commit([tag("a")], binding=DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main"))
+    assert (await harness.drain()).ending == "run.applied"
 
 
 @pytest.mark.rules("A65")
-async def test_plan_without_destination_is_accepted(bench: WriterHarness) -> None:
-    bench.commit([tag("a")], binding=None)
-    assert (await bench.drain()).ending == "run.applied"
+async def test_plan_without_destination_is_accepted(harness: WriterHarness) -> None:
+    harness.commit([tag("a")], binding=None)
+    assert (await harness.drain()).ending == "run.applied"
 
 
 @pytest.mark.parametrize(
     ("field", "value"), [("operations_count", 7), ("source", "another-sync"), ("format_version", 2)]
 )
 async def test_a_commit_that_contradicts_the_manifest_is_refused(
-    bench: WriterHarness, field: str, value: object
+    harness: WriterHarness, field: str, value: object
 ) -> None:
-    bench.commit([tag("a")], commit={field: value})
-    assert _list_codes(await bench.drain()) == ["CommitContradictsManifestError"]
+    harness.commit([tag("a")], commit={field: value})
+    assert _list_codes(await harness.drain()) == ["CommitContradictsManifestError"]
 
 
 @pytest.mark.rules("G12", "H20")
-async def test_g12_plan_with_password_is_refused_and_not_stored(bench: WriterHarness) -> None:
+async def test_g12_plan_with_password_is_refused_and_not_stored(harness: WriterHarness) -> None:
     secret = Attribute(name="secret", kind="Password")
     kind = type(TAG)(
         kind=TAG.kind, human_friendly_id=TAG.human_friendly_id, attributes={**TAG.attributes, "secret": secret}
     )
-    bench.destination.schema = DestinationSchema(kinds={**SCHEMA.kinds, TAG.kind: kind})
-    bench.commit([tag("a", secret="hunter2-planted")])
-    outcome = await bench.drain()
+    harness.destination.schema = DestinationSchema(kinds={**SCHEMA.kinds, TAG.kind: kind})
+    harness.commit([tag("a", secret="hunter2-planted")])
+    outcome = await harness.drain()
     assert "SecretValueRefusedError" in _list_codes(outcome)
-    assert bench.ledger.plans == {}
-    assert b"hunter2-planted" not in b"".join(event.body for event in bench.ledger.log)
+    assert harness.ledger.plans == {}
+    assert b"hunter2-planted" not in b"".join(event.body for event in harness.ledger.log)
 
 
 @pytest.mark.rules("G11")
-async def test_permanent_open_error_refuses_run(bench: WriterHarness) -> None:
+async def test_permanent_open_error_refuses_run(harness: WriterHarness) -> None:
     """A wrong token or branch is permanent, so it is not retried."""
-    bench.commit([tag("a")])
-    bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
+    harness.commit([tag("a")])
+    harness.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
 
     def fail() -> None:
         tries.append(1)
         raise DestinationReadError(checked="schema", expected="a token", found="HTTP 401", next_action="give one")
 
-    bench.destination.before_open = fail
-    assert _list_codes(await bench.drain()) == ["DestinationReadError"]
+    harness.destination.before_open = fail
+    assert _list_codes(await harness.drain()) == ["DestinationReadError"]
     assert len(tries) == 1
 
 
-async def test_transient_open_error_is_retried(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
-    bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
+async def test_transient_open_error_is_retried(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
+    harness.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
 
     def fail_once() -> None:
@@ -328,64 +330,64 @@ async def test_transient_open_error_is_retried(bench: WriterHarness) -> None:
                 checked="schema", expected="a server", found="none", next_action="start it"
             )
 
-    bench.destination.before_open = fail_once
-    assert (await bench.drain()).ending == "run.applied"
+    harness.destination.before_open = fail_once
+    assert (await harness.drain()).ending == "run.applied"
 
 
 @pytest.mark.rules("G2")
-async def test_g02_open_renews_short_lease(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
-    bench.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
+async def test_g02_open_renews_short_lease(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
+    harness.changes |= {"open_attempts": 3, "open_retry_wait": 0.0}
     tries: list[int] = []
 
-    def dawdle() -> None:
+    def use_up_lease() -> None:
         tries.append(1)
         if len(tries) == 1:
-            bench.ledger.clock.now += 50
+            harness.ledger.clock.now += 50
             raise DispatchRefusedError(checked="lease", expected="time", found="none", next_action="renew")
 
-    bench.destination.before_open = dawdle
-    assert (await bench.drain()).ending == "run.applied"
-    assert bench.ledger.renewals >= 1
+    harness.destination.before_open = use_up_lease
+    assert (await harness.drain()).ending == "run.applied"
+    assert harness.ledger.renewals >= 1
 
 
 @pytest.mark.rules("P141")
-async def test_internal_error_closes_command_and_propagates(bench: WriterHarness) -> None:
-    bench.commit([tag("a")])
+async def test_internal_error_closes_command_and_propagates(harness: WriterHarness) -> None:
+    harness.commit([tag("a")])
 
     def fail() -> None:
         raise TypeError("a defect")
 
-    bench.destination.before_open = fail
+    harness.destination.before_open = fail
     with pytest.raises(TypeError, match="a defect"):
-        await bench.drain()
-    body = bench.ledger.body("plan.refused")
+        await harness.drain()
+    body = harness.ledger.body("plan.refused")
     assert body["findings"][0]["name"] == "GateDefectError"
     assert 'a defect"' not in json.dumps(body)
-    assert bench.ledger.get_state(bench.ledger.orders[0]) == "refused"
+    assert harness.ledger.get_state(harness.ledger.orders[0]) == "refused"
 
 
-async def test_findings_are_truncated_and_stored_in_full(bench: WriterHarness) -> None:
-    bench.commit([tag(f"bad-{number}", colour="red") for number in range(600)])
-    outcome = await bench.drain()
-    body = bench.ledger.body("plan.refused")
+async def test_findings_are_truncated_and_stored_in_full(harness: WriterHarness) -> None:
+    harness.commit([tag(f"bad-{number}", colour="red") for number in range(600)])
+    outcome = await harness.drain()
+    body = harness.ledger.body("plan.refused")
     assert body["cut"]["total"] == len(outcome.findings) == 600
     assert 0 < len(body["findings"]) < 600
-    whole = json.loads(bench.ledger.details[body["cut"]["sha256"]])
+    whole = json.loads(harness.ledger.details[body["cut"]["sha256"]])
     assert len(whole) == 600
 
 
-async def test_the_plan_is_stored_before_the_run_starts(bench: WriterHarness) -> None:
-    operations = bench.commit([tag("a"), changed_tag("b", "id-1", description="x")])
-    checksum = bench.get_commit().plan_checksum
+async def test_the_plan_is_stored_before_the_run_starts(harness: WriterHarness) -> None:
+    operations = harness.commit([tag("a"), changed_tag("b", "id-1", description="x")])
+    checksum = harness.get_commit().plan_checksum
 
     @asynccontextmanager
     async def nothing() -> AsyncIterator[None]:
         yield
 
-    await bench.drain()
-    assert bench.ledger.plans[checksum] == [operation.line() for operation in operations]
-    assert bench.ledger.artifacts["run-1"] == (bench.root / "sync/run-1/plan/manifest.json").read_bytes()
+    await harness.drain()
+    assert harness.ledger.plans[checksum] == [operation.line() for operation in operations]
+    assert harness.ledger.artifacts["run-1"] == (harness.root / "sync/run-1/plan/manifest.json").read_bytes()
 
 
 def test_stale_exit_code_requires_only_stale_findings() -> None:

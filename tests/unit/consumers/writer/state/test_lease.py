@@ -26,27 +26,27 @@ def _unavailable_error() -> LedgerUnavailableError:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_deadline_starts_before_claim(bench: WriterHarness) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
-    assert keeper.deadline == bench.ledger.clock.now + 60
+async def test_g02_deadline_starts_before_claim(harness: WriterHarness) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
+    assert keeper.deadline == harness.ledger.clock.now + 60
 
 
 @pytest.mark.rules("G2")
-async def test_g02_deadline_starts_before_renewal(bench: WriterHarness) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.clock.now += 10
-    before = bench.ledger.clock.now
-    bench.ledger.renewal_takes = 7.0
+async def test_g02_deadline_starts_before_renewal(harness: WriterHarness) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.clock.now += 10
+    before = harness.ledger.clock.now
+    harness.ledger.renewal_takes = 7.0
     await keeper.renew()
     assert keeper.deadline == before + 60
 
 
 @pytest.mark.rules("G2")
 @pytest.mark.parametrize(("left", "may_send"), [(25.1, True), (24.9, False), (0.0, False), (-5.0, False)])
-async def test_g02_request_must_fit_before_deadline(bench: WriterHarness, left: float, may_send: bool) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
+async def test_g02_request_must_fit_before_deadline(harness: WriterHarness, left: float, may_send: bool) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
     guard = LeaseGuard(keeper)
-    bench.ledger.clock.now = keeper.deadline - left
+    harness.ledger.clock.now = keeper.deadline - left
     if may_send:
         guard.before_send()
         assert guard.allowed == 1
@@ -57,58 +57,58 @@ async def test_g02_request_must_fit_before_deadline(bench: WriterHarness, left: 
 
 
 @pytest.mark.rules("G2")
-async def test_g02_lease_is_renewed_periodically(bench: WriterHarness) -> None:
-    bench.changes |= {"lease_ttl": 0.06, "request_timeout": 0.01, "margin": 0.0}
-    keeper = await _keeper(bench.ledger, bench.settings)
+async def test_g02_lease_is_renewed_periodically(harness: WriterHarness) -> None:
+    harness.changes |= {"lease_ttl": 0.06, "request_timeout": 0.01, "margin": 0.0}
+    keeper = await _keeper(harness.ledger, harness.settings)
     async with keeper:
-        await until(lambda: bench.ledger.renewals >= 3)
+        await until(lambda: harness.ledger.renewals >= 3)
     assert not keeper.is_lost
-    assert bench.ledger.owner is None
+    assert harness.ledger.owner is None
 
 
 @pytest.mark.rules("G2")
-async def test_g02_fenced_renewal_is_not_retried(bench: WriterHarness) -> None:
-    bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.owner, bench.ledger.epoch = "other", 2
+async def test_g02_fenced_renewal_is_not_retried(harness: WriterHarness) -> None:
+    harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.owner, harness.ledger.epoch = "other", 2
     async with keeper:
         await until(lambda: keeper.is_lost)
-        renewals = bench.ledger.renewals
+        renewals = harness.ledger.renewals
         with pytest.raises(LeaseLostError):
             await keeper.append([], in_flight=None)
         with pytest.raises(LeaseLostError):
             LeaseGuard(keeper).before_send()
-    assert (renewals, bench.ledger.renewals) == (1, 1)
-    assert bench.ledger.owner == "other"
+    assert (renewals, harness.ledger.renewals) == (1, 1)
+    assert harness.ledger.owner == "other"
 
 
 @pytest.mark.rules("G2")
-async def test_g02_outage_past_deadline_loses_lease(bench: WriterHarness) -> None:
-    bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _unavailable_error()
+async def test_g02_outage_past_deadline_loses_lease(harness: WriterHarness) -> None:
+    harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.fail_renewals = _unavailable_error()
     async with keeper:
-        await until(lambda: bench.ledger.renewals >= 1)
+        await until(lambda: harness.ledger.renewals >= 1)
         assert not keeper.is_lost
-        bench.ledger.clock.now = keeper.deadline
+        harness.ledger.clock.now = keeper.deadline
         await until(lambda: keeper.is_lost)
 
 
-async def test_short_outage_keeps_lease(bench: WriterHarness) -> None:
-    bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _unavailable_error()
+async def test_short_outage_keeps_lease(harness: WriterHarness) -> None:
+    harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.fail_renewals = _unavailable_error()
     async with keeper:
-        await until(lambda: bench.ledger.renewals >= 1)
-        bench.ledger.fail_renewals = None
-        await until(lambda: bench.ledger.renewals >= 2)
+        await until(lambda: harness.ledger.renewals >= 1)
+        harness.ledger.fail_renewals = None
+        await until(lambda: harness.ledger.renewals >= 2)
         assert not keeper.is_lost
 
 
 @pytest.mark.rules("G2")
-async def test_g02_nothing_is_appended_after_fencing(bench: WriterHarness) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.owner, bench.ledger.epoch = "other", 2
+async def test_g02_nothing_is_appended_after_fencing(harness: WriterHarness) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.owner, harness.ledger.epoch = "other", 2
     with pytest.raises(FencedWriterError):
         await keeper.append([], in_flight=None)
     with pytest.raises(LeaseLostError):
@@ -117,32 +117,32 @@ async def test_g02_nothing_is_appended_after_fencing(bench: WriterHarness) -> No
         await keeper.renew_if_needed()
 
 
-async def test_failed_release_does_not_mask_error(bench: WriterHarness) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
+async def test_failed_release_does_not_mask_error(harness: WriterHarness) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
     with pytest.raises(ValueError, match="the first error"):
         async with keeper:
-            bench.ledger.owner = "other"
+            harness.ledger.owner = "other"
             raise ValueError("the first error")
 
 
 @pytest.mark.rules("G2")
-async def test_g02_lease_is_renewed_before_it_gets_short(bench: WriterHarness) -> None:
+async def test_g02_lease_is_renewed_before_it_gets_short(harness: WriterHarness) -> None:
     """With a TTL of 60 s and 25 s per request, the lease is renewed below 42.5 s."""
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.clock.now += 17
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.clock.now += 17
     await keeper.renew_if_needed()
-    assert bench.ledger.renewals == 0
-    bench.ledger.clock.now += 1
+    assert harness.ledger.renewals == 0
+    harness.ledger.clock.now += 1
     await keeper.renew_if_needed()
-    assert bench.ledger.renewals == 1
+    assert harness.ledger.renewals == 1
 
 
-async def test_early_renewal_failure_is_tolerated(bench: WriterHarness) -> None:
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = _unavailable_error()
-    bench.ledger.clock.now += 20
+async def test_early_renewal_failure_is_tolerated(harness: WriterHarness) -> None:
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.fail_renewals = _unavailable_error()
+    harness.ledger.clock.now += 20
     await keeper.renew_if_needed()
-    bench.ledger.clock.now += 16
+    harness.ledger.clock.now += 16
     with pytest.raises(LeaseLostError):
         await keeper.renew_if_needed()
 
@@ -152,10 +152,10 @@ def test_clock_is_monotonic() -> None:
     assert suspend_clock() >= first
 
 
-def test_ttl_must_exceed_request_timeout(bench: WriterHarness) -> None:
-    bench.changes |= {"lease_ttl": 25.0}
+def test_ttl_must_exceed_request_timeout(harness: WriterHarness) -> None:
+    harness.changes |= {"lease_ttl": 25.0}
     with pytest.raises(ValueError, match="lease_ttl"):
-        _ = bench.settings
+        _ = harness.settings
 
 
 async def test_shielded_work_survives_two_cancellations() -> None:
@@ -190,19 +190,19 @@ async def test_shielded_work_raises_its_error() -> None:
 
 @pytest.mark.rules("G2")
 async def test_g02_any_store_error_is_retried_until_deadline(
-    bench: WriterHarness,
+    harness: WriterHarness,
 ) -> None:
     """An unexpected database error must not silently end an idle writer's renewals."""
-    bench.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
-    keeper = await _keeper(bench.ledger, bench.settings)
-    bench.ledger.fail_renewals = UnexpectedDatabaseError(
+    harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
+    keeper = await _keeper(harness.ledger, harness.settings)
+    harness.ledger.fail_renewals = UnexpectedDatabaseError(
         checked="the renewal", expected="an answer", found="out of memory [53200]", next_action="look"
     )
     async with keeper:
-        await until(lambda: bench.ledger.renewals == 1)
-        bench.ledger.fail_renewals = None
-        await until(lambda: bench.ledger.renewals > 2)
+        await until(lambda: harness.ledger.renewals == 1)
+        harness.ledger.fail_renewals = None
+        await until(lambda: harness.ledger.renewals > 2)
         assert not keeper.is_lost
-        bench.ledger.fail_renewals = _unavailable_error()
-        bench.ledger.clock.now += 60
+        harness.ledger.fail_renewals = _unavailable_error()
+        harness.ledger.clock.now += 60
         await until(lambda: keeper.is_lost)

@@ -9,31 +9,31 @@ from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
 
 
-def _counted(bench: WriterHarness) -> list[str]:
-    return [event.kind for event in bench.recorded]
+def _counted(harness: WriterHarness) -> list[str]:
+    return [event.kind for event in harness.recorded]
 
 
-async def test_every_event_of_a_run_is_counted_once(bench: WriterHarness) -> None:
-    bench.commit([tag("a"), tag("b")])
-    assert (await bench.drain()).ending == "run.applied"
+async def test_every_event_of_a_run_is_counted_once(harness: WriterHarness) -> None:
+    harness.commit([tag("a"), tag("b")])
+    assert (await harness.drain()).ending == "run.applied"
     by_others = {"plan.committed", "writer.opened"}
-    assert _counted(bench) == [kind for kind in (e.kind for e in bench.ledger.log) if kind not in by_others]
-    assert _counted(bench).count("operation.applied") == 2
+    assert _counted(harness) == [kind for kind in (e.kind for e in harness.ledger.log) if kind not in by_others]
+    assert _counted(harness).count("operation.applied") == 2
 
 
-async def test_a_refused_plan_is_counted(bench: WriterHarness) -> None:
-    bench.commit([tag("a")], commit={"plan_checksum": "0" * 64})
-    assert (await bench.drain()).ending == "plan.refused"
-    assert _counted(bench) == ["plan.refused"]
+async def test_a_refused_plan_is_counted(harness: WriterHarness) -> None:
+    harness.commit([tag("a")], commit={"plan_checksum": "0" * 64})
+    assert (await harness.drain()).ending == "plan.refused"
+    assert _counted(harness) == ["plan.refused"]
 
 
-async def test_failed_append_is_not_counted(bench: WriterHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    bench.commit([tag("a")])
+async def test_failed_append_is_not_counted(harness: WriterHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    harness.commit([tag("a")])
 
     async def refuse(*_: object, **__: object) -> None:
         raise LedgerUnavailableError(checked="x", expected="y", found="z", next_action="w")
 
-    monkeypatch.setattr(bench.ledger, "append", refuse)
+    monkeypatch.setattr(harness.ledger, "append", refuse)
     with pytest.raises(LedgerUnavailableError):
-        await bench.drain()
-    assert _counted(bench) == []
+        await harness.drain()
+    assert _counted(harness) == []
