@@ -130,7 +130,7 @@ async def test_g11_form_errors_use_field_labels(operator: Visitor) -> None:
         ("netbox/run-5", "a" * 62 + "xy"): ["64 characters", "2 of them not hexadecimal"],
         ("../run-5", "a" * 64): ["Run: must be SOURCE/RUN or RUN"],
         ("", ""): ["Run: required", "Plan checksum: required"],
-        ("netbox/run-5", "a" * 64): ["the saved plan netbox/run-5 in the folder of runs of this server", "cache_dir"],
+        ("netbox/run-5", "a" * 64): ["Saved plan netbox/run-5 does not exist", "cache_dir"],
     }
     for (run, wanted), expected in cases.items():
         form = await operator.form("/commit") | {"run": run, "expected_checksum": wanted}
