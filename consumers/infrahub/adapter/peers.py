@@ -221,7 +221,7 @@ class _Peer:
 
     def build_not_found_error(self, reason: str, next_action: str) -> PeerNotFoundError:
         return PeerNotFoundError(
-            f"Could not resolve the reference to {self.label}: {reason}.",
+            f"Operation {self.operation_id} refers to {self.label}, but {reason}.",
             checked=f"peer {self.label} of {self.operation_id}",
             expected="exactly one object",
             found=reason,
@@ -230,7 +230,7 @@ class _Peer:
 
     def build_ambiguous_error(self, count: int, ids: str) -> PeerAmbiguousError:
         return PeerAmbiguousError(
-            f"The reference to {self.label} matches at least {count} objects at the destination.",
+            f"Operation {self.operation_id} refers to {self.label}, which matches at least {count} objects.",
             checked=f"peer {self.label} of {self.operation_id}",
             expected="exactly one object",
             found=f"at least {count}: {ids}",

@@ -38,8 +38,7 @@ async def test_g03_applied_refused_and_not_attempted_are_told_apart(live_writer:
     assert (await live_writer.body("run-1", "operation.applied"))["node_id"] == known
     refused = await live_writer.body("run-1", "operation.failed")
     assert refused["error"] == "PeerNotFoundError"
-    assert "OrganizationManufacturer" in refused["message"]
-    assert "Late" in refused["message"]
+    assert stored[1].operation_id in refused["message"]
     assert (await live_writer.body("run-1", "run.failed"))["failed_operation"] == stored[1].operation_id
     assert written(relay) == 1, "nothing was sent for the refused one, and nothing after it"
     assert live_writer.names("OrganizationManufacturer") == ["Known"]

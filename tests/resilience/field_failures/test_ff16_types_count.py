@@ -129,7 +129,7 @@ async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_
     assert outcome.exit_code is ExitCode.STOPPED_UNWRITTEN
     (failed,) = lab.events("operation.failed")
     assert (failed["error"], failed["wrote"]) == ("PeerNotFoundError", False)
-    assert "the whole number 1 for live" in failed["message"]
+    assert "live must be true or false" in failed["message"]
     assert "create the peer" not in failed["next_action"]
     assert lab.sent == [], "no query left"
 

@@ -153,7 +153,9 @@ def test_write_errors_mirror_planning_errors() -> None:
     classes = [
         error_class
         for error_class in vars(operation_checks).values()
-        if isinstance(error_class, type) and issubclass(error_class, planning.PlanArtifactError)
+        if isinstance(error_class, type)
+        and issubclass(error_class, planning.PlanArtifactError)
+        and error_class.__module__ == operation_checks.__name__
     ]
     assert len(classes) == 6
     for error_class in classes:
