@@ -58,7 +58,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A run on {{ $labels.url }} [{{ $labels.branch }}] was interrupted; one operation may have written.
-          description: Look at that one object, then resume the run (docs/concepts/outcomes.md, how to go on).
+          description: Look at that one object, then resume the run (docs/concepts/writer.md#outcomes, how to go on).
 
       - alert: ApplyLedgerRunNotApplied
         expr: increase(apply_ledger_runs_total{ending=~"failed|refused"}[15m]) > 0
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No checkpoint was ever published for {{ $labels.url }} [{{ $labels.branch }}].
-          description: Without one, an owner of the database can rewrite the log unnoticed (docs/concepts/checkpoints.md).
+          description: Without one, an owner of the database can rewrite the log unnoticed (docs/concepts/ledger.md#checkpoints).
 
       - alert: ApplyLedgerProjectionBehind
         expr: max by (url, branch, projection) (apply_ledger_projection_lag_events) > 10000

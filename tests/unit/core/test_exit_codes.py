@@ -9,7 +9,7 @@ from ledger.core.exit_codes import EXIT_CODE_DESCRIPTIONS, ExitCode
 from ledger.store.db.errors import FencedWriterError, LeaseHeldError, RelayFencedError, RelayHeldError
 from scripts.paths import ROOT
 
-README = ROOT / "README.md"
+PAGE = ROOT / "docs/reference/exit-codes.md"
 
 
 def test_every_code_has_a_meaning() -> None:
@@ -17,9 +17,9 @@ def test_every_code_has_a_meaning() -> None:
 
 
 @pytest.mark.parametrize("code", list(ExitCode))
-def test_the_readme_has_every_code(code: ExitCode) -> None:
+def test_every_code_is_documented(code: ExitCode) -> None:
     meaning = EXIT_CODE_DESCRIPTIONS[code].replace("plan --detailed-exitcode", "`plan --detailed-exitcode`")
-    assert f"| {code.value} | {meaning} |" in README.read_text(encoding="utf-8")
+    assert f"| {code.value} | {meaning} |" in PAGE.read_text(encoding="utf-8")
 
 
 def test_all_lease_losses_exit_busy() -> None:
