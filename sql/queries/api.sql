@@ -55,15 +55,6 @@ order by i.binding_id, i.run_id limit 1;
 select document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and subject = $4 and item = '';
 
--- name: run_end
--- The last event that ended a run.
-select position, kind, recorded_at, body from ledger.event
-where binding_id = $1 and run_id between $2 and $2
-  and kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
-               'run.failed', 'run.interrupted')
-  and kind in ('plan.refused', 'run.stopped', 'run.applied', 'run.failed', 'run.interrupted')
-order by run_id desc, position desc limit 1;
-
 -- name: newest_lifecycle_events
 -- A run's lifecycle events, newest first.
 select position, kind, recorded_at, body, writer_epoch from ledger.event

@@ -43,7 +43,7 @@
       rest -= count * size;
       if (count) parts.push(`${count.toLocaleString("en")} ${unit}`);
     }
-    return `${parts.join(" ")} formatAge`;
+    return `${parts.join(" ")} ago`;
   };
   // A page without live updates shows a reload notice after this many milliseconds.
   const STALE_AFTER = 120000;

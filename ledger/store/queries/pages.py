@@ -157,15 +157,6 @@ class PageQueries:
         document = await self._session.fetch_value("run_document", RUNS.name, RUNS.version, binding_id, run_id)
         return None if document is None else RunState.read(document, binding_id, Key(run_id, ""))
 
-    async def get_run_end(self, binding_id: int, run_id: str) -> LifecycleEvent | None:
-        """Return the latest terminal event of a run, even if it has since been resumed, or None."""
-        row = await self._session.fetch_one("run_end", binding_id, run_id)
-        return (
-            None
-            if row is None
-            else LifecycleEvent(row["position"], row["kind"], row["recorded_at"], row["body"].encode())
-        )
-
     async def list_lifecycle_events(self, binding_id: int, run_id: str, *, limit: int) -> list[LifecycleEvent]:
         """Return the lifecycle events of a run, newest first."""
         rows = await self._session.fetch_all("newest_lifecycle_events", binding_id, run_id, limit)

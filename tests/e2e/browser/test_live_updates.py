@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from playwright.async_api import expect
 
@@ -48,6 +50,7 @@ async def test_refresh_keeps_details_open(site: Site) -> None:
 async def test_chart_legend_shows_totals(site: Site) -> None:
     window = await site.window(Role.READER)
     await window.open("/bindings/1")
+    await expect(window.page.locator(".since time").first).to_have_text(re.compile(r" ago$|^just now$"))
     values = window.page.locator(".u-legend .u-value")
     await expect(values).to_have_count(4)
     text = await values.all_inner_texts()

@@ -17,7 +17,6 @@ PAGES = {
     "runs_page_of_binding": ["inbox_pkey", "projection_document_pkey"],
     "run_row": ["inbox_one_commit_of_a_run", "projection_document_pkey"],
     "run_document": ["projection_document_pkey"],
-    "run_end": ["event_run_lifecycle"],
     "operations_page": ["plan_operation_pkey", "projection_document_pkey"],
     "operations_at": ["plan_operation_pkey", "projection_document_pkey"],
     "events": ["event_pkey"],
@@ -97,7 +96,7 @@ def _list_event_queries() -> list[str]:
 async def test_no_query_scans_the_log(ledger_dsns: dict[str, str]) -> None:
     """Sequential scans are enabled here, on a log that is long enough to make them expensive."""
     names = _list_event_queries()
-    assert {"events", "hashed_events", "object_history", "recent_outcomes", "run_end"} <= set(names)
+    assert {"events", "hashed_events", "object_history", "recent_outcomes"} <= set(names)
     async with connection_to(ledger_dsns["admin"]) as admin:
         await admin.execute(EVENTS)
         await admin.execute("set plan_cache_mode = force_generic_plan")
