@@ -16,7 +16,7 @@ _MIB = 1024 * 1024
 _STATUS = Path("/proc/self/status")
 
 
-def run_apart(work: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> tuple[T, float]:
+def run_in_thread(work: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> tuple[T, float]:
     """Call a function of a module in a new interpreter; returns its result and the process's peak memory in MiB.
 
     The peak includes the interpreter and whatever ``work``'s module imports; :func:`imported` measures that alone.

@@ -13,7 +13,7 @@ from functools import partial
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from benchmarks.apart import run_apart
+from benchmarks.apart import run_in_thread
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
 from benchmarks.recorded import BINDING, record_runs
 from benchmarks.server import connection_to, ledger_server
@@ -57,7 +57,7 @@ async def _measure(setting: Setting) -> Sequence[Figure]:
         rates = await interleaved_async(
             setting.rounds, {name: partial(_rate, dsns.reader, read) for name, read in work.items()}
         )
-        peaks = [run_apart(apart, dsns.reader, name, note)[1] for name in ("verify", "state")]
+        peaks = [run_in_thread(apart, dsns.reader, name, note)[1] for name in ("verify", "state")]
     rows = Series("the same events and plan lines as rows of asyncpg", "events/s", rates["rows"])
     more = Series("events, plan lines and documents as rows of asyncpg", "events/s", rates["read side"])
     at_least, at_most = Target("at least", 0.5), Target("at most", 300)

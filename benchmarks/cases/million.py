@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from benchmarks.apart import run_apart
+from benchmarks.apart import run_in_thread
 from benchmarks.appends import Appends
 from benchmarks.destination import BRANCH, sandbox_apart
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
@@ -79,7 +79,7 @@ async def _runs(setting: Setting, few: Dsns, many: Dsns, url: str) -> list[Serie
 
 def _audit(many: Dsns, binding: DestinationBinding) -> list[Figure]:
     """The audit in a process of its own, once."""
-    (events, seconds), peak = run_apart(audit_apart, many.reader, binding.url, binding.branch)
+    (events, seconds), peak = run_in_thread(audit_apart, many.reader, binding.url, binding.branch)
     return [
         Figure(f"verify of {events:,} events with their plans", Series("time", "s", (seconds,))),
         Figure("its peak memory, interpreter and libraries included", Series("peak", "MiB", (peak,))),

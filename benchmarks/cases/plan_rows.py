@@ -23,7 +23,7 @@ import structlog
 import yaml
 from diffsync import Adapter, DiffSyncModel
 
-from benchmarks.apart import imported, run_apart
+from benchmarks.apart import imported, run_in_thread
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved, ratio
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
@@ -46,18 +46,18 @@ _CHANGED, _LACKING = 20, 21
 def measure(setting: Setting) -> Sequence[Figure]:
     """Seconds of both and their ratio, and the peak memory of each."""
     copies, at_most = setting.sized(6, 1), setting.sized(1_000_000, 60)
-    rows = run_apart(write_world, setting.scratch, copies, at_most)[0]
+    rows = run_in_thread(write_world, setting.scratch, copies, at_most)[0]
     peaks: dict[str, list[float]] = {"plan": [], "bare": []}
 
     def measured(name: str) -> float:
-        (seconds, found), peak = run_apart(_WORKS[name], setting.scratch)
+        (seconds, found), peak = run_in_thread(_WORKS[name], setting.scratch)
         if found != rows:
             raise RuntimeError(f"{name} saw {found} of {rows} objects")
         peaks[name].append(peak)
         return seconds
 
     seconds = interleaved(setting.rounds, {name: partial(measured, name) for name in _WORKS})
-    _, alone = run_apart(imported)
+    _, alone = run_in_thread(imported)
     return [
         ratio(
             f"plan of {rows:,} rows ÷ bare diffsync diff of the same objects, both with loading",

@@ -8,7 +8,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.apart import imported, run_apart
+from benchmarks.apart import imported, run_in_thread
 from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved, ratio
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.reader import parse_artifact, read_raw_artifact, require_applicable
@@ -24,19 +24,20 @@ _PORTS = 48
 def measure(setting: Setting) -> Sequence[Figure]:
     """Seconds of both and their ratio, and the peak memory of a process that does nothing else."""
     count = setting.sized(1_000_000, 2_000)
-    run_apart(write_plan, setting.scratch, count)
+    run_in_thread(write_plan, setting.scratch, count)
     run_dir = setting.scratch / _RUN_ID
     peaks: list[float] = []
 
     def strict() -> float:
-        seconds, peak = run_apart(verify_and_parse, run_dir, count)
+        seconds, peak = run_in_thread(verify_and_parse, run_dir, count)
         peaks.append(peak)
         return seconds
 
     seconds = interleaved(
-        setting.rounds, {"strict": strict, "floor": lambda: run_apart(hash_and_decode, run_dir / OPERATIONS_FILE)[0]}
+        setting.rounds,
+        {"strict": strict, "floor": lambda: run_in_thread(hash_and_decode, run_dir / OPERATIONS_FILE)[0]},
     )
-    _, bare = run_apart(imported)
+    _, bare = run_in_thread(imported)
     return [
         ratio(
             f"verify and parse of {count:,} operations ÷ sha256 and json.loads of the same lines",

@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No process of apply-ledger is scraped.
-          description: Nothing is applied or relayed while no worker runs. Start one; orders wait in the database.
+          description: Nothing is applied or relayed while no worker runs. Start one; commands wait in the database.
 
       - alert: ApplyLedgerDatabaseUnreachable
         expr: apply_ledger_database_up == 0
@@ -34,11 +34,11 @@ groups:
           summary: The part {{ $labels.part }} of {{ $labels.instance }} is restarted again and again.
           description: The database or the brokers are reachable only some of the time; the log names the error.
 
-      - alert: ApplyLedgerOrdersWait
+      - alert: ApplyLedgerCommandsWaiting
         expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
         labels: {severity: warning}
         annotations:
-          summary: An order for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
+          summary: A command for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
           description: >-
             Either its run takes that long (`apply-ledger runs show RUN`), or it waits: the worker logs
             "command postponed" with the reason.
@@ -50,7 +50,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Orders for {{ $labels.url }} [{{ $labels.branch }}] are open, and no scraped worker is its writer.
+          summary: Commands for {{ $labels.url }} [{{ $labels.branch }}] are open, and no scraped worker is its writer.
           description: Start a worker that declares this destination. The page Workers of the dashboard shows who holds its lease.
 
       - alert: ApplyLedgerRunInterrupted
@@ -71,7 +71,7 @@ groups:
         expr: increase(apply_ledger_intake_messages_total{outcome="refused"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: A message of the topic of commits could not become an order.
+          summary: A message on the commit topic was refused.
           description: The reason is recorded with the place of the message; the dashboard lists it under Refused.
 
       - alert: ApplyLedgerRelayBehind

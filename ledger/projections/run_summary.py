@@ -143,23 +143,6 @@ class RunSummary:
         return failures[-1] if failures else None
 
 
-@dataclass(frozen=True, slots=True)
-class RunOverview:
-    """A run's document with its outcome counts."""
-
-    run: RunState
-    applied: int
-    skipped: int
-    failed: int
-    unknown: int
-
-    @property
-    def not_attempted(self) -> int | None:
-        """The number of operations without an outcome."""
-        done = self.applied + self.skipped + self.failed + self.unknown
-        return None if self.run.planned is None else max(0, self.run.planned - done)
-
-
 def summarise(run: RunState, operations: Iterable[OperationState]) -> RunSummary:
     """Combine a run's documents into a summary. ``operations`` can be in any order."""
 

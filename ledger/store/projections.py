@@ -18,7 +18,7 @@ from ledger.projections.binding_status import BINDINGS, BindingStatus
 from ledger.projections.errors import ProjectionCollisionError, ProjectionDriftedError, ProjectionError
 from ledger.projections.fold import Fold, Key, Projection, State
 from ledger.projections.registry import PROJECTIONS
-from ledger.projections.run_summary import RunOverview, RunSummary, summarise
+from ledger.projections.run_summary import RunSummary, summarise
 from ledger.projections.runs import RUNS, OperationState, RunState
 from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import UnreadableValueError
@@ -146,21 +146,6 @@ class ProjectionStore:
             [OperationState.read(text, binding_id, Key(run_id, item)) for item, text in documents.items()],
         )
 
-    async def list_runs(self, binding_id: int) -> list[RunOverview]:
-        """Return the runs of a binding with their outcome counts, in commit order."""
-        counts = {
-            row["subject"]: row
-            for row in await self.session.fetch_all("outcome_counts", RUNS.name, RUNS.version, binding_id)
-        }
-        rows = await self.session.fetch_all("documents_without_item", RUNS.name, RUNS.version, binding_id)
-        overviews = [
-            _build_overview(
-                RunState.read(row["document"], binding_id, Key(row["subject"], "")), counts.get(row["subject"])
-            )
-            for row in rows
-        ]
-        return sorted(overviews, key=lambda overview: overview.run.first_position)
-
     async def get_binding_statuses(self, binding_ids: Sequence[int]) -> dict[int, BindingStatus]:
         """Return the status of each binding that has events, by ID."""
         rows = await self.session.fetch_all("documents_of_bindings", BINDINGS.name, BINDINGS.version, list(binding_ids))
@@ -250,11 +235,6 @@ def _fold(
             before = fold.model.read(documents[key], binding_id, key)
         states[key] = fold.apply(before, event)
     return states
-
-
-def _build_overview(run: RunState, row: Any) -> RunOverview:
-    names = ("applied", "skipped", "failed", "unknown")
-    return RunOverview(run=run, **{name: row[name] if row else 0 for name in names})
 
 
 def _require_linked(target: ProjectionSlot, cursor: Cursor, events: Sequence[StoredEvent]) -> None:

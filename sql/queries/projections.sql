@@ -68,25 +68,3 @@ order by item;
 -- The binding-level document of each binding in $3.
 select binding_id, document from ledger.projection_document
 where projection = $1 and version = $2 and slot = 'live' and binding_id = any($3::bigint[]) and subject = '';
-
--- name: documents_without_item
--- The run documents, without operations.
-select subject, document from ledger.projection_document
-where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and item = ''
-order by subject;
-
--- name: outcome_counts
--- Each run's operations by overall outcome. A success takes precedence, then an unknown attempt.
-select subject,
-       count(*) filter (where outcomes @> '["applied"]') as applied,
-       count(*) filter (where outcomes @> '["skipped"]') as skipped,
-       count(*) filter (where outcomes @> '["unknown"]' and not outcomes @> '["applied"]'
-                              and not outcomes @> '["skipped"]') as unknown,
-       count(*) filter (where not outcomes @> '["applied"]' and not outcomes @> '["skipped"]'
-                              and not outcomes @> '["unknown"]') as failed
-from (
-    select subject, jsonb_path_query_array(document::jsonb, '$.attempts[*].outcome') as outcomes
-    from ledger.projection_document
-    where projection = $1 and version = $2 and slot = 'live' and binding_id = $3 and item <> ''
-) as operation
-group by subject;

@@ -34,7 +34,7 @@ from tests.support.ledgers.forged_exports import ForgedExport, forge
 from tests.support.ledgers.inbox_scenario import record_inbox_scenario
 from tests.support.ledgers.recorded_runs import BINDING, build_dsns, recorder
 from tests.support.ledgers.tampering import Edit, tamper
-from tests.support.servers.postgres import PostgresServer, migrate_fully, run_apart
+from tests.support.servers.postgres import PostgresServer, migrate_fully, run_in_thread
 
 IN_AN_EXPORT = "in an export"
 _EXPORT_SHARE = 0.1
@@ -81,7 +81,7 @@ def _run(server: PostgresServer, count: int, seed: int, folder: Path, progress: 
 
     async def prepare(admin_dsn: str) -> None:
         await migrate_fully(admin_dsn)
-        dsns = build_dsns(server, server.database_of(admin_dsn))
+        dsns = build_dsns(server, server.get_database_name(admin_dsn))
         async with recorder(dsns) as recording:
             await record_audit_scenario(recording)
             await record_inbox_scenario(recording)
@@ -95,7 +95,7 @@ def _run(server: PostgresServer, count: int, seed: int, folder: Path, progress: 
         external.append(load_trusted_checkpoint(published.note.encode(), "kept.note", [KEY.public]))
 
     name = server.create_database()
-    run_apart(prepare(server.dsn(name)))
+    run_in_thread(prepare(server.dsn(name)))
     result = Result()
     for number in range(count):
         random = Random(f"{seed}/{number}")
@@ -104,7 +104,7 @@ def _run(server: PostgresServer, count: int, seed: int, folder: Path, progress: 
         else:
             copy = server.create_database(name)
             try:
-                edit, without_checkpoint, with_checkpoint = run_apart(_run_trial(server, copy, random, external[0]))
+                edit, without_checkpoint, with_checkpoint = run_in_thread(_run_trial(server, copy, random, external[0]))
                 result.record(number, edit, without_checkpoint, with_checkpoint)
             finally:
                 server.drop_database(copy)
@@ -118,7 +118,7 @@ def _forge(exported: Path, copy: Path, random: Random) -> tuple[ForgedExport, se
     shutil.copytree(exported, copy)
     try:
         forged = forge(copy, random)
-        report = run_apart(verify_export(copy, [KEY.public]))
+        report = run_in_thread(verify_export(copy, [KEY.public]))
     finally:
         shutil.rmtree(copy)
     return forged, {level.level for level in report.levels if level.total}

@@ -119,5 +119,5 @@ def _provide_database(server: PostgresServer, template: str) -> Iterator[str]:
 
 
 def _build_dsns(server: PostgresServer, admin_dsn: str) -> dict[str, str]:
-    name = server.database_of(admin_dsn)
+    name = server.get_database_name(admin_dsn)
     return {"admin": admin_dsn} | {key: server.dsn(name, user=role) for key, role in ROLES.items()}

@@ -12,7 +12,7 @@ import pytest
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.ledger import Ledger
 from tests.support.harness.cli import TOKEN, CommandLine
-from tests.support.proxies.http import HttpRelay, http_relay
+from tests.support.proxies.http import HttpProxy, http_proxy
 from tests.support.servers.span_collector import span_collector
 from tests.support.waiting import until_true
 
@@ -26,7 +26,7 @@ _SECRET_ROW = "canary-of-a-row"
 class _RelayedCommandLine(CommandLine):
     """A command line that reaches its destination through a relay."""
 
-    relay: HttpRelay
+    relay: HttpProxy
 
     @property
     def environment(self) -> dict[str, str]:
@@ -34,7 +34,7 @@ class _RelayedCommandLine(CommandLine):
         return inherited | {"INFRAHUB_ADDRESS": self.relay.url} | self.variables
 
 
-def _use_relay(cli: CommandLine, relay: HttpRelay) -> _RelayedCommandLine:
+def _use_relay(cli: CommandLine, relay: HttpProxy) -> _RelayedCommandLine:
     relayed = _RelayedCommandLine(cli.folder, cli.sandbox, cli.branch, cli.data_dir)
     relayed.relay = relay
     return relayed
@@ -61,7 +61,7 @@ async def _apply_with_worker(cli: _RelayedCommandLine, planned: dict[str, str]) 
 
 
 async def test_one_trace_spans_commit_run_and_requests(cli: CommandLine) -> None:
-    async with http_relay(cli.sandbox.url) as relay:
+    async with http_proxy(cli.sandbox.url) as relay:
         through = _use_relay(cli, relay)
         through.source({"name": "one", "description": _SECRET_ROW}, {"name": "two", "description": "second"})
         planned = await asyncio.to_thread(through.plan)
@@ -103,7 +103,7 @@ async def test_broken_tracing_does_not_affect_writes(cli: CommandLine, kind: str
     with span_collector(status=400) as collector:
         unreachable = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:9"}
         variables = unreachable if kind == "nobody listens" else _build_invalid_environment(collector.url)
-        async with http_relay(cli.sandbox.url) as relay:
+        async with http_proxy(cli.sandbox.url) as relay:
             through = _use_relay(cli, relay)
             through.source({"name": "one"}, {"name": "two"})
             planned = await asyncio.to_thread(through.plan)

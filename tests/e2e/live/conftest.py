@@ -17,7 +17,7 @@ from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.surface import LiveSurface, live_surface
 from tests.e2e.live.writing import PATIENT, LiveWriter
-from tests.support.proxies.http import HttpRelay, http_relay
+from tests.support.proxies.http import HttpProxy, http_proxy
 
 
 @pytest.fixture(scope="package")
@@ -38,15 +38,15 @@ def live_program(tmp_path: Path, live_database: Path, live_branch: LiveBranch) -
 
 
 @pytest.fixture
-async def relay(live_branch: LiveBranch) -> AsyncIterator[HttpRelay]:
+async def relay(live_branch: LiveBranch) -> AsyncIterator[HttpProxy]:
     """A relay in front of the real Infrahub."""
-    async with http_relay(live_branch.url) as running:
+    async with http_proxy(live_branch.url) as running:
         yield running
 
 
 @pytest.fixture
 async def live_writer(
-    postgres18_ledger_dsns: dict[str, str], live_branch: LiveBranch, relay: HttpRelay, tmp_path: Path
+    postgres18_ledger_dsns: dict[str, str], live_branch: LiveBranch, relay: HttpProxy, tmp_path: Path
 ) -> AsyncIterator[LiveWriter]:
     """A writer in this process on a ledger of its own; it reaches its branch through the relay."""
     dsn = postgres18_ledger_dsns["writer"]
@@ -64,7 +64,7 @@ async def live_writer(
 
 
 @pytest.fixture
-async def live(live_branch: LiveBranch, relay: HttpRelay) -> AsyncIterator[LiveSurface]:
+async def live(live_branch: LiveBranch, relay: HttpProxy) -> AsyncIterator[LiveSurface]:
     """The write surface of one run on a branch of the real Infrahub, behind the relay."""
     async with live_surface(live_branch, relay) as surface:
         yield surface

@@ -22,7 +22,7 @@ from tests.e2e.live.writing import LiveWriter, create
 from tests.support.harness.processes import RealProcess
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.operations import many, update
-from tests.support.proxies.http import Fate, HttpRelay, http_relay
+from tests.support.proxies.http import HttpFault, HttpProxy, http_proxy
 from tests.support.waiting import until
 
 Manner = Literal["late", "frozen", "killed"]
@@ -70,7 +70,7 @@ class Lane:
 
     writer: LiveWriter
     administrator: str
-    relay: HttpRelay
+    relay: HttpProxy
     service: Service
     site: str
     tags: dict[str, str]
@@ -86,10 +86,10 @@ class Lane:
     async def overlap(self, turn: int, manner: Manner, *, held: float | None = None) -> list[str]:
         """One change whose first attempt outlives what its worker may wait for; what is wrong afterwards, in words."""
         run_id, names = f"turn-{turn}", _CHOICES[turn % 2]
-        self.relay.most_under_way = 0
-        self.relay.fates.append(Fate("hold for next", HELD[manner] if held is None else held))
+        self.relay.max_in_flight = 0
+        self.relay.faults.append(HttpFault("hold for next", HELD[manner] if held is None else held))
         await self.writer.commit(run_id, [self._retagged(names, run_id)], position=await self.writer.head())
-        await until(lambda: self.relay.most_under_way > 0)
+        await until(lambda: self.relay.max_in_flight > 0)
         (holder,) = (worker for worker in self.workers if worker.has_begun(run_id))
         successor = holder
         if manner != "late":
@@ -99,7 +99,7 @@ class Lane:
         assert endings == ["run.interrupted", "run.applied"], "the request was not late"
         if manner == "frozen":
             holder.process.send_signal(signal.SIGCONT)
-        await until(lambda: self.relay.under_way == 0)
+        await until(lambda: self.relay.in_flight == 0)
         await self._account(run_id, manner, successor)
         await self.start_workers()
         return self._faults(run_id, names)
@@ -146,7 +146,7 @@ class Lane:
         expected = {"description": run_id, "tags": sorted(self.tags[name] for name in names), "count": len(names)}
         found = self.writer.site(self.site)
         faults = [] if found == expected else [f"corrupted: expected {expected}, found {found}"]
-        if self.relay.most_under_way > 1:
+        if self.relay.max_in_flight > 1:
             faults.append("two attempts at one object were under way at once")
         return faults
 
@@ -158,7 +158,7 @@ async def lane(first: LiveWriter, administrator: str, **times: float) -> AsyncIt
     ``administrator`` is the DSN of the ledger's owner.
     """
     branch = first.live.infrahub.new_branch("lane")
-    async with http_relay(branch.url) as relay:
+    async with http_proxy(branch.url) as relay:
         root, changes = first.root / branch.name, TIMES | times
         writer = replace(first, url=relay.url, branch=branch.name, live=branch, root=root, changes=changes)
         service = Service(first.dsn, relay.url, branch.name, first.token, str(root), changes)

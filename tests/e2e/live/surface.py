@@ -17,7 +17,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
-from tests.support.proxies.http import HttpRelay
+from tests.support.proxies.http import HttpProxy
 
 
 @dataclass(frozen=True)
@@ -25,7 +25,7 @@ class LiveSurface:
     """A surface of one run and one resolver; the relay before the server shows what was sent."""
 
     branch: LiveBranch
-    relay: HttpRelay
+    relay: HttpProxy
     surface: InfrahubWriteSurface
     peers: InfrahubPeerResolver
     schema: DestinationSchema
@@ -59,7 +59,7 @@ class LiveSurface:
 
 
 @asynccontextmanager
-async def live_surface(branch: LiveBranch, relay: HttpRelay, *, run_id: str = RUN_ID) -> AsyncIterator[LiveSurface]:
+async def live_surface(branch: LiveBranch, relay: HttpProxy, *, run_id: str = RUN_ID) -> AsyncIterator[LiveSurface]:
     """The surface as the writer opens it, with a resolver that knows nothing yet."""
     settings = InfrahubSettings(url=relay.url, branch=branch.name, token=SecretStr(branch.token))
     opener = InfrahubOpener(build_settings_lookup(settings))

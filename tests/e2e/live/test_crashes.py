@@ -18,7 +18,7 @@ from tests.e2e.live.infrahub import HOME
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
-from tests.support.proxies.http import Fate, HttpRelay, Kind
+from tests.support.proxies.http import HttpFault, HttpProxy, Kind
 
 pytestmark = [pytest.mark.live_crash, pytest.mark.timeout(1800)]
 
@@ -27,7 +27,7 @@ PATIENT = {"request_timeout": 20.0, "lease_ttl": 30.0, "settle_seconds": 2.0}
 API_BLOWS: dict[str, tuple[Kind, int, float]] = {
     "as it arrives": ("pass", 4, 0.0),
     "in the middle": ("pass", 30, 0.02),
-    "when it is written": ("lose answer", 55, 0.0),
+    "when it is written": ("lose response", 55, 0.0),
 }
 """What the relay does with a write, which one of the plan that is, and seconds into the work on it."""
 UNDISTURBED = 5
@@ -117,16 +117,16 @@ def killed(kill: Callable[[], None], *, after: float = 0.0) -> Callable[[], Awai
 @pytest.mark.rules("P127", "P128", "P129", "G3", "G4", "G5", "G6")
 @pytest.mark.parametrize(("kind", "ordinal", "after"), API_BLOWS.values(), ids=API_BLOWS)
 async def test_ff22_the_api_killed_while_it_works_on_a_write(
-    kind: Kind, ordinal: int, after: float, server: InfrahubServer, live_writer: LiveWriter, relay: HttpRelay
+    kind: Kind, ordinal: int, after: float, server: InfrahubServer, live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
     live_writer.changes = dict(PATIENT)
     stored = await live_writer.commit("run-1", changes(live_writer))
-    relay.fates += [Fate("pass")] * ordinal + [Fate(kind, strike=killed(server.kill_api, after=after))]
+    relay.faults += [HttpFault("pass")] * ordinal + [HttpFault(kind, strike=killed(server.kill_api, after=after))]
     doubtful = await struck(live_writer)
     assert doubtful is not None, "no write was under way"
     assert doubtful == ordinal or after, "the write that was under way is the one in doubt"
     await asyncio.to_thread(server.start_api)
-    if kind == "lose answer":
+    if kind == "lose response":
         assert live_writer.holds(stored[ordinal]), "the server had written it, and nobody heard"
     await assert_true(live_writer, stored)
     await finish(live_writer, stored)
@@ -134,7 +134,7 @@ async def test_ff22_the_api_killed_while_it_works_on_a_write(
 
 @pytest.mark.rules("P127", "P128", "P129", "G3", "G4", "G5", "G6")
 async def test_ff22_the_database_killed_while_it_works_on_a_write(
-    server: InfrahubServer, live_writer: LiveWriter, relay: HttpRelay
+    server: InfrahubServer, live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
     """Its errors come as HTTP 200 and may hide a committed write; none of them may be called unwritten.
 
@@ -143,14 +143,14 @@ async def test_ff22_the_database_killed_while_it_works_on_a_write(
     """
     live_writer.changes = dict(PATIENT)
     stored = await live_writer.commit("run-1", changes(live_writer))
-    relay.fates += [Fate("pass")] * UNDISTURBED
+    relay.faults += [HttpFault("pass")] * UNDISTURBED
     struck_at = 0
     for turn, part in enumerate(PARTS):
         if turn:
-            relay.fates = deque([Fate("pass")])  # the repetition of what is in doubt
+            relay.faults = deque([HttpFault("pass")])  # the repetition of what is in doubt
             await live_writer.resume("run-1")
         after = part * await usual_seconds(live_writer)
-        relay.fates.append(Fate("pass", strike=killed(server.kill_database, after=after)))
+        relay.faults.append(HttpFault("pass", strike=killed(server.kill_database, after=after)))
         doubtful = await struck(live_writer)
         await asyncio.to_thread(server.start_database)
         await assert_true(live_writer, stored)

@@ -20,14 +20,14 @@ from tests.e2e.live.surface import LiveSurface, live_surface
 from tests.e2e.live.writing import create as put
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import create, one, update
-from tests.support.proxies.http import HttpRelay
+from tests.support.proxies.http import HttpProxy
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
 @pytest.mark.rules("P17", "P18", "P19", "P20", "P23", "P26", "P34", "P42", "P64", "P99")
 async def test_one_operation_is_one_mutation_that_carries_the_plan_and_nothing_of_the_libraries(
-    live: LiveSurface, relay: HttpRelay
+    live: LiveSurface, relay: HttpProxy
 ) -> None:
     (red,) = put_tags(live.branch, "red")
     tenant = put(live.branch, "OrganizationTenant", name={"value": "acme"})
@@ -184,7 +184,7 @@ async def test_zero_and_false_are_values(live: LiveSurface) -> None:
 
 @pytest.mark.rules("P45", "P59")
 async def test_a_kind_keyed_by_a_constraint_alone_is_created_once_under_an_id_of_ours(
-    live: LiveSurface, relay: HttpRelay
+    live: LiveSurface, relay: HttpProxy
 ) -> None:
     alone = {kind.kind for kind in live.schema.kinds.values() if kind.is_node and kind.keyed_by_constraint_alone}
     assert {"DcimInterfaceTemplate", "DcimCircuitEndpoint", "IpamVLAN", "IpamIPRange"} <= alone

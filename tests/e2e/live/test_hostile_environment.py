@@ -26,7 +26,7 @@ from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
-from tests.support.proxies.http import CERTIFICATE, Fate, HttpRelay, http_relay
+from tests.support.proxies.http import CERTIFICATE, HttpFault, HttpProxy, http_proxy
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -34,13 +34,13 @@ PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy"
 OURS = ("INFRAHUB_ADDRESS", "INFRAHUB_API_TOKEN", "INFRAHUB_DEFAULT_BRANCH")
 """Variables that the command line reads itself, because they name the destination."""
 FATES = [
-    Fate("lose answer"),  # the maker: written, and nobody heard
-    Fate("pass"),
-    Fate("unavailable"),  # the model: a proxy's 503, behind which anything may have happened
-    Fate("pass"),
-    Fate("shed"),  # the template: refused for the load, to be sent again by the client itself
-    Fate("pass"),
-    Fate("hold answer", 1.5),  # the site: later than a time-out of one second
+    HttpFault("lose response"),  # the maker: written, and nobody heard
+    HttpFault("pass"),
+    HttpFault("unavailable"),  # the model: a proxy's 503, behind which anything may have happened
+    HttpFault("pass"),
+    HttpFault("shed"),  # the template: refused for the load, to be sent again by the client itself
+    HttpFault("pass"),
+    HttpFault("hold response", 1.5),  # the site: later than a time-out of one second
 ]
 """What happens to the four writes of a run; where all goes well no limit and no retrying of a library is ever met."""
 _ID = re.compile(rb"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
@@ -116,7 +116,7 @@ def wanted_by(writer: LiveWriter) -> list[Any]:
     ]
 
 
-def on_the_wire(relay: HttpRelay, branch: str) -> list[bytes]:
+def on_the_wire(relay: HttpProxy, branch: str) -> list[bytes]:
     """What was sent, the branch and ids of the server's making replaced by words."""
     return [_ID.sub(b"<id>", request.replace(branch.encode(), b"<branch>")) for request in relay.requests]
 
@@ -129,15 +129,15 @@ class Course:
     outcomes: list[tuple[str, Any, Any, Any]]
 
 
-async def course_of(writer: LiveWriter, relay: HttpRelay, hand: BindingWriter | None = None) -> Course:
+async def course_of(writer: LiveWriter, relay: HttpProxy, hand: BindingWriter | None = None) -> Course:
     """Apply the run against all that may happen to it."""
     relay.requests.clear()
-    relay.fates.extend(FATES)
+    relay.faults.extend(FATES)
     await writer.commit("run-1", wanted_by(writer))
     while (ending := (await (hand or writer.writer()).drain("run-1", by="ada")).ending) == "run.interrupted":
         await writer.resume("run-1")
     assert ending == "run.applied"
-    assert not relay.fates, "each fate was met"
+    assert not relay.faults, "each fate was met"
     outcomes = []
     for event in await writer.events("run-1"):
         if event.kind in OUTCOME_KINDS:
@@ -154,7 +154,7 @@ def test_the_variables_are_all_of_the_sdk(trap: Trap) -> None:
 
 @contextmanager
 def hostile(
-    writer: LiveWriter, relay: HttpRelay, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, variables: dict[str, str]
+    writer: LiveWriter, relay: HttpProxy, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, variables: dict[str, str]
 ) -> Iterator[LiveWriter]:
     """A writer of another branch, in an empty folder, with everything set to harm."""
     branch = writer.live.infrahub.new_branch("hostile")
@@ -172,7 +172,7 @@ def hostile(
 @pytest.mark.rules("P99", "G5", "G6")
 async def test_ff24_no_variable_changes_what_the_writer_sends_and_records_whatever_happens_to_its_requests(
     live_writer: LiveWriter,
-    relay: HttpRelay,
+    relay: HttpProxy,
     trap: Trap,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -192,7 +192,7 @@ async def test_ff24_no_variable_changes_whom_an_encrypted_connection_trusts_or_w
     live_writer: LiveWriter, trap: Trap, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A key log would let whoever has it read the token out of every recorded connection."""
-    async with http_relay(live_writer.live.url, tls=True) as relay:
+    async with http_proxy(live_writer.live.url, tls=True) as relay:
         keys = tmp_path / "keys"
         variables = hostile_variables("plausible", trap.url) | {
             "SSLKEYLOGFILE": str(keys),
@@ -225,7 +225,7 @@ def trusting(writer: LiveWriter) -> BindingWriter:
 
 @pytest.mark.rules("P99", "G5", "G12")
 async def test_ff24_no_variable_changes_what_the_program_does(
-    live_program: LiveProgram, relay: HttpRelay, trap: Trap, tmp_path: Path
+    live_program: LiveProgram, relay: HttpProxy, trap: Trap, tmp_path: Path
 ) -> None:
     (tmp_path / "rows").mkdir()
     (tmp_path / "rows/tags.jsonl").write_text('{"id": "1", "name": "red"}\n{"id": "2", "name": "blue"}\n')

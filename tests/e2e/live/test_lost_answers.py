@@ -10,7 +10,7 @@ from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.writing import PATIENT, LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
-from tests.support.proxies.http import Fate, HttpRelay, Kind
+from tests.support.proxies.http import HttpFault, HttpProxy, Kind
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -23,9 +23,9 @@ FATES: dict[Kind, dict[str, float]] = {
     "lose request": PATIENT,
     "cut request": PATIENT,
     "hold request": HASTY,
-    "lose answer": PATIENT,
-    "cut answer": PATIENT,
-    "hold answer": HASTY,
+    "lose response": PATIENT,
+    "cut response": PATIENT,
+    "hold response": HASTY,
 }
 
 
@@ -57,7 +57,7 @@ async def endings_of(writer: LiveWriter, stored: list[PlannedOperation]) -> list
 @pytest.mark.rules("P127", "P128", "P129", "G3", "G4", "G5", "G6")
 @pytest.mark.parametrize("fate", FATES)
 async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_ends_right(
-    fate: Kind, live_writer: LiveWriter, relay: HttpRelay
+    fate: Kind, live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
     live_writer.changes = dict(FATES[fate])
     changed, tags = site_with_tags(live_writer)
@@ -70,12 +70,12 @@ async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_end
     ]
     stored = await live_writer.commit("run-1", planned)
     for _ in stored:  # each operation meets the fate once, and then passes
-        relay.fates += [Fate(fate, HELD), Fate("pass")]
+        relay.faults += [HttpFault(fate, HELD), HttpFault("pass")]
 
     endings = await endings_of(live_writer, stored)
     assert endings[-1] == "run.applied"
     assert len(endings) > len(stored)
-    assert relay.most_under_way == 1, "two attempts at one object were under way at once"
+    assert relay.max_in_flight == 1, "two attempts at one object were under way at once"
     assert live_writer.names("OrganizationManufacturer") == ["Arista"]
     assert live_writer.names("DcimDeviceType") == ["7050"]
     assert live_writer.names("DcimInterfaceTemplate") == ["eth0"]
@@ -83,18 +83,21 @@ async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_end
 
 
 @pytest.mark.rules("P128", "P129", "G3", "G4", "G5", "G6")
-@pytest.mark.parametrize("fate", ["lose answer", "unavailable"])
+@pytest.mark.parametrize("fate", ["lose response", "unavailable"])
 async def test_ff22_a_lost_schema_look_up_or_read_back_writes_nothing_twice(
-    fate: Kind, live_writer: LiveWriter, relay: HttpRelay
+    fate: Kind, live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
     create(live_writer.live, "OrganizationManufacturer", name={"value": "Arista"})
     stored = await live_writer.commit(
         "run-1", [device_type("Arista", "7050"), interface_template("Arista", "7050", "eth0")]
     )
-    relay.read_fates = {word: deque([Fate(fate)]) for word in READS}
-    relay.fates += [Fate("pass"), Fate("lose answer")]  # so the template is there, and its create is repeated
+    relay.read_faults = {word: deque([HttpFault(fate)]) for word in READS}
+    relay.faults += [
+        HttpFault("pass"),
+        HttpFault("lose response"),
+    ]  # so the template is there, and its create is repeated
     endings = await endings_of(live_writer, stored)
     assert endings[-1] == "run.applied"
-    assert not any(relay.read_fates.values()), "each of them was lost once"
+    assert not any(relay.read_faults.values()), "each of them was lost once"
     assert live_writer.names("DcimDeviceType") == ["7050"]
     assert live_writer.names("DcimInterfaceTemplate") == ["eth0"]

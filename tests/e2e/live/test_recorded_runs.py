@@ -10,12 +10,12 @@ from tests.support.plans.committed import tag
 from tests.support.plans.inventory_operations import device_type, manufacturer
 from tests.support.plans.operations import create as planned
 from tests.support.plans.operations import one
-from tests.support.proxies.http import HttpRelay
+from tests.support.proxies.http import HttpProxy
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-def written(relay: HttpRelay) -> int:
+def written(relay: HttpProxy) -> int:
     return sum(b"mutation" in request for request in relay.requests)
 
 
@@ -25,7 +25,7 @@ async def ends(writer: LiveWriter) -> str:
 
 
 @pytest.mark.rules("P37", "P65", "P66", "P86", "P87", "G3", "G5")
-async def test_g03_applied_refused_and_not_attempted_are_told_apart(live_writer: LiveWriter, relay: HttpRelay) -> None:
+async def test_g03_applied_refused_and_not_attempted_are_told_apart(live_writer: LiveWriter, relay: HttpProxy) -> None:
     """By its explicit order the plan makes a device type before its maker, whom nobody else has made."""
     known = create(live_writer.live, "OrganizationManufacturer", name={"value": "Known"})
     stored = await live_writer.commit(
@@ -62,7 +62,7 @@ async def test_g05_a_stale_id_is_recorded_as_not_written_and_ends_the_run(live_w
 
 @pytest.mark.rules("P65", "P66", "G3", "G5", "G11")
 async def test_g05_a_create_without_a_key_is_refused_with_the_whole_plan_before_the_first_write(
-    live_writer: LiveWriter, relay: HttpRelay
+    live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
     """The gate asks what the write surface would ask, so no operation of such a plan is written."""
     maker = one("manufacturer", "OrganizationManufacturer", name="Arista")

@@ -70,9 +70,9 @@ async def test_g07_reused_idempotency_key_is_rejected(writable_api: Served) -> N
     await _post(writable_api, RESUME, {"reason": "one"}, key="a")
     other = await _post(writable_api, RESUME, {"reason": "two"}, key="a", status=409)
     assert other["code"] == "IdempotencyConflictError"
-    assert (await _post(writable_api, STOP, {}, key="a", status=409))["code"] == "CommandConflictError"
+    assert (await _post(writable_api, STOP, {}, key="a", status=409))["code"] == "OrderConflictError"
     policy = {"reason": "one", "policy": {"on_unknown": "converge"}}
-    assert (await _post(writable_api, RESUME, policy, key="a", status=409))["code"] == "CommandConflictError"
+    assert (await _post(writable_api, RESUME, policy, key="a", status=409))["code"] == "OrderConflictError"
 
 
 @pytest.mark.rules("G1")

@@ -34,7 +34,7 @@ from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.ledger import ApiLedger
 from tests.integration.api.conftest import record_sample_runs
 from tests.support.ledgers.recorded_runs import BINDING, make_plan, recorder
-from tests.support.servers.postgres import run_apart
+from tests.support.servers.postgres import run_in_thread
 from tests.support.web.api import BASE, listening, served
 
 pytestmark = pytest.mark.integration
@@ -83,7 +83,7 @@ def threaded_server(
     postgres18_ledger_dsns: dict[str, str], tmp_path: Path
 ) -> Iterator[tuple[str, str, dict[str, Any]]]:
     """Yield the URL, token and parameters of a server in another thread, because Schemathesis blocks this one."""
-    target = run_apart(_record_examples(postgres18_ledger_dsns))
+    target = run_in_thread(_record_examples(postgres18_ledger_dsns))
     ready: Future[tuple[str, str, asyncio.AbstractEventLoop, asyncio.Event]] = Future()
 
     async def serve() -> None:

@@ -30,20 +30,20 @@ from ledger.store.embedded.errors import (
 )
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.embedded.system_account import get_server_account
-from tests.support.servers.postgres import binaries_of
+from tests.support.servers.postgres import get_binaries
 
 pytestmark = [pytest.mark.integration, pytest.mark.rules("G11")]
 
 
 @pytest.mark.postgres15
 async def test_g11_other_major_version_is_rejected(folder: Path) -> None:
-    older = EmbeddedPostgres(folder, bin_dir=binaries_of("15").folder)
+    older = EmbeddedPostgres(folder, bin_dir=get_binaries("15").folder)
     await older.ensure_running()
     assert older.status().major == 15
     await older.stop()
 
     with pytest.raises(OtherMajorVersionError, match="requires PostgreSQL 15"):
-        await EmbeddedPostgres(folder, bin_dir=binaries_of("18").folder).ensure_running()
+        await EmbeddedPostgres(folder, bin_dir=get_binaries("18").folder).ensure_running()
 
     # Without bin_dir, the matching installation is found.
     again = EmbeddedPostgres(folder)
@@ -168,7 +168,7 @@ def test_wheels_are_found_without_import() -> None:
 def _make_private_copy(private: Path) -> PostgresBinaries:
     """Copy the bundled binaries to a directory that only this user can enter."""
     private.mkdir(mode=0o700)
-    original = binaries_of("18")
+    original = get_binaries("18")
     assert original.root is not None
     for part in original.parts:
         shutil.copytree(original.root / part, private / part, symlinks=True)

@@ -16,7 +16,7 @@ from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import CLUSTER_ID, KafkaCluster
 from tests.support.ledgers.store import BINDING
-from tests.support.servers.postgres import PostgresServer, binaries_of
+from tests.support.servers.postgres import PostgresServer, get_binaries
 
 pytestmark = [pytest.mark.integration]
 
@@ -30,7 +30,7 @@ async def test_g12_compose_role_works_with_unencoded_password(
 ) -> None:
     script = tmp_path / "role.sql"
     script.write_text(COMPOSE["configs"]["role"]["content"], encoding="utf-8")
-    psql = [str(binaries_of("18").folder / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
+    psql = [str(get_binaries("18").folder / "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1"]
     for _ in range(2):  # The script runs on every start.
         done = subprocess.run(
             [*psql, f"--file={script}", postgres18_admin_dsn],

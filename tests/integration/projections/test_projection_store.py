@@ -13,6 +13,7 @@ from ledger.projections.errors import ProjectionCollisionError, ProjectionDrifte
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import fold_run
 from ledger.store import projections
+from ledger.store.ledger import ApiLedger
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionSlot, ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
@@ -82,7 +83,9 @@ async def test_g03_stored_summary_matches_event_fold(recording: Recorder, store:
 
 
 @pytest.mark.rules("G3", "G6")
-async def test_g03_run_list_counts_match_summaries(recording: Recorder, store: ProjectionStore) -> None:
+async def test_g03_run_list_counts_match_summaries(
+    recording: Recorder, store: ProjectionStore, ledger_dsns: dict[str, str]
+) -> None:
     await _record_runs(recording)
     retried = make_plan("run-4", creates=3, deletes=0)
     await recording.commit(retried)
@@ -96,20 +99,17 @@ async def test_g03_run_list_counts_match_summaries(recording: Recorder, store: P
     await recording.outcome(retried, 2, "failed")
     await store.catch_up()
 
-    overviews = await store.list_runs(recording.binding_id)
+    async with await ApiLedger.open(ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+        lines = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
 
-    assert [overview.run.run_id for overview in overviews] == ["run-1", "run-2", "run-3", "run-4"]
-    for overview in overviews:
-        summary = await store.get_run_summary(recording.binding_id, overview.run.run_id)
+    assert [line.run_id for line in lines] == ["run-4", "run-3", "run-2", "run-1"]
+    for line in lines:
+        summary = await store.get_run_summary(recording.binding_id, line.run_id)
         assert summary is not None
-        assert (overview.applied, overview.skipped, overview.failed, overview.unknown, overview.not_attempted) == (
-            summary.count("applied"),
-            summary.count("skipped"),
-            summary.count("failed"),
-            summary.count("unknown"),
-            summary.not_attempted,
-        )
-    assert (overviews[3].applied, overviews[3].failed, overviews[3].unknown) == (1, 1, 1)
+        assert (line.applied, line.skipped) == (summary.count("applied"), summary.count("skipped"))
+        assert (line.count("failed"), line.count("unknown")) == (summary.count("failed"), summary.count("unknown"))
+        assert line.not_attempted == summary.not_attempted
+    assert (lines[0].applied, lines[0].count("failed"), lines[0].count("unknown")) == (1, 1, 1)
 
 
 @pytest.mark.rules("G9")

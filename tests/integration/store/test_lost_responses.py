@@ -24,7 +24,7 @@ from tests.support.ledgers.store import (
     open_writer,
     until,
 )
-from tests.support.proxies.postgres import PostgresRelay, relay_to
+from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -44,12 +44,12 @@ async def wait_until_blocked(admin: Any, application_name: str = "apply-ledger w
 async def test_g07_append_is_recorded_once_after_lost_response(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger
 ) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)], in_flight=InFlight(RUN, 1, 1))
-        proxy.arm("lose answer")
+        proxy.arm("lose response")
         appended = await writer.append(lease, [applied(lease, 1)], in_flight=InFlight(RUN, 2, 1))
-        assert proxy.met.is_set()
+        assert proxy.triggered.is_set()
         assert proxy.accepted == 2
         assert (appended.first_position, appended.last_position) == (3, 3)
         await writer.append(lease, [applied(lease, 2)], in_flight=None)
@@ -59,7 +59,7 @@ async def test_g07_append_is_recorded_once_after_lost_response(
 
 @pytest.mark.rules("G4", "G7")
 async def test_g07_lost_request_is_retried(ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await writer.append(lease, [applied(lease, 0)])
         proxy.arm("lose request")
@@ -67,22 +67,22 @@ async def test_g07_lost_request_is_retried(ledger_dsns: dict[str, str], binding_
     assert await assert_chain_intact(ledger, binding_id) == 3
 
 
-@pytest.mark.parametrize("fault", ["lose answer", "lose request"])
+@pytest.mark.parametrize("fault", ["lose response", "lose request"])
 @pytest.mark.rules("G2", "G7")
 async def test_g07_lease_calls_are_idempotent(
     ledger_dsns: dict[str, str], binding_id: int, ledger: Ledger, fault: Any
 ) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         first = await claim(writer, binding_id)
         await writer.release(first)
         proxy.arm(fault, after=1)  # one message reads the epoch, the next one claims
         second = await claim(writer, binding_id)
-        assert proxy.met.is_set()
+        assert proxy.triggered.is_set()
         proxy.arm(fault)
         await writer.renew(second)
         proxy.arm(fault)
         await writer.release(second)
-        assert proxy.met.is_set()
+        assert proxy.triggered.is_set()
     assert second.epoch == 2
     assert await assert_chain_intact(ledger, binding_id) == 2
     row = await ledger.get_binding(BINDING)
@@ -93,15 +93,15 @@ async def test_g07_lease_calls_are_idempotent(
 @pytest.mark.rules("G7")
 async def test_g07_command_is_stored_once_after_lost_response(ledger_dsns: dict[str, str], binding_id: int) -> None:
     async with (
-        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
-        proxy.arm("lose answer", after=1)  # one message reads the binding, the next one submits
+        proxy.arm("lose response", after=1)  # one message reads the binding, the next one submits
         await ledger.submit_commit(binding_id, make_commit())
-        assert proxy.met.is_set()
-        proxy.arm("lose answer")
+        assert proxy.triggered.is_set()
+        proxy.arm("lose response")
         await ledger.submit_stop(binding_id, run_id=RUN, by="me", reason="enough")
-        assert proxy.met.is_set()
+        assert proxy.triggered.is_set()
         assert [command.kind for command in await ledger.list_open_commands(binding_id)] == ["commit", "stop"]
         assert await assert_chain_intact(ledger, binding_id) == 1
 
@@ -167,7 +167,7 @@ async def test_g04_append_completes_despite_caller_timeout(
 
 @pytest.mark.rules("G2")
 async def test_g02_fencing_is_not_retried(ledger_dsns: dict[str, str], binding_id: int, admin: Any) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn) as writer:
         lease = await claim(writer, binding_id)
         await expire_lease(admin, binding_id)
         async with open_writer(ledger_dsns["writer"]) as other:
@@ -187,7 +187,7 @@ async def test_g04_unresponsive_connection_is_replaced(
 ) -> None:
     timeouts = Timeouts(connect=1.0, lock=0.2, statement=0.3, grace=0.2)
     async with (
-        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
         open_writer(dsn, timeouts=timeouts, retry_for=5.0) as writer,
     ):
         lease = await claim(writer, binding_id)
@@ -197,15 +197,15 @@ async def test_g04_unresponsive_connection_is_replaced(
     assert await assert_chain_intact(ledger, binding_id) == 2
 
 
-async def repeat_fault(proxy: PostgresRelay, fault: Any) -> None:
+async def repeat_fault(proxy: PostgresProxy, fault: Any) -> None:
     """Apply the fault to every message until cancelled."""
     while True:
         proxy.arm(fault)
-        await proxy.met.wait()
+        await proxy.triggered.wait()
 
 
 async def test_persistent_outage_raises_unavailable(ledger_dsns: dict[str, str], binding_id: int) -> None:
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn, retry_for=0.3) as writer:
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn), open_writer(dsn, retry_for=0.3) as writer:
         lease = await claim(writer, binding_id)
         outage = asyncio.ensure_future(repeat_fault(proxy, "lose request"))
         with pytest.raises(LedgerUnavailableError) as exc_info:

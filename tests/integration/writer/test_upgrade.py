@@ -61,7 +61,7 @@ async def test_g03_open_run_is_finished_by_new_version_only(
     with pytest.raises(NewerDatabaseError) as refused:
         await real.writer().drain("run-1", by="ada")
     assert NEWER in refused.value.found
-    assert "install the newer program" in refused.value.next_action
+    assert "upgrade apply-ledger" in refused.value.next_action
     assert await real.head() == head, "the old program recorded nothing"
 
     monkeypatch.setattr(sql_files, "get_sql_dir", lambda: newer_version)

@@ -12,6 +12,7 @@ EPISODES, SEED, LANES = 25, 20261129, 4
 
 
 @pytest.mark.faults
+@pytest.mark.postgres15
 @pytest.mark.integration
 @pytest.mark.timeout(900)  # Generous, for slow machines.
 @pytest.mark.rules("G1", "G2", "G3", "G4", "G5", "G6", "G7", "G8")

@@ -17,7 +17,7 @@ from tests.support.harness.cli import CommandLine
 from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.plans.inventory_operations import interface_template, manufacturer
-from tests.support.servers.raw_http import answers, raw_server
+from tests.support.servers.raw_http import raw_server, respond
 
 pytestmark = pytest.mark.integration
 
@@ -181,7 +181,7 @@ async def test_ff24_no_proxy_of_the_environment_comes_between(
     real: RealWriter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raw_server() as proxy:
-        proxy.behaviours.extend([answers(b"", status="502 Bad Gateway")] * 20)
+        proxy.behaviours.extend([respond(b"", status="502 Bad Gateway")] * 20)
         for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy", "INFRAHUB_PROXY"):
             monkeypatch.setenv(name, proxy.url)
         await real.commit("run-1", [manufacturer("Juniper")])

@@ -25,7 +25,7 @@ from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
 from tests.support.servers.database_faults import refusing
-from tests.support.servers.postgres import run_apart
+from tests.support.servers.postgres import run_in_thread
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 
@@ -134,7 +134,9 @@ async def test_ff25_what_is_in_flight_is_durable_before_its_request_arrives(real
             row = await ledger.get_binding(real.binding)
             return None if row is None else row.in_flight
 
-    real.sandbox.faults.add(FaultRule(branch=real.branch, count=None), before=lambda: seen.append(run_apart(look())))
+    real.sandbox.faults.add(
+        FaultRule(branch=real.branch, count=None), before=lambda: seen.append(run_in_thread(look()))
+    )
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     assert seen == [InFlight("run-1", ordinal, 1) for ordinal in range(3)]
 

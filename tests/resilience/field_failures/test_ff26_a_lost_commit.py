@@ -16,8 +16,8 @@ from ledger.store.writer import WriterStore
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import applied, assert_chain_intact, claim, connection_to, open_writer
 from tests.support.plans.inventory_operations import deleted_manufacturer, manufacturer
-from tests.support.proxies.postgres import PostgresRelay, relay_to
-from tests.support.servers.database_faults import held_commits, lease_has_run_out, refusing
+from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
+from tests.support.servers.database_faults import held_commits, refusing, wait_for_lease_expiry
 from tests.support.waiting import until_true
 
 pytestmark = pytest.mark.integration
@@ -38,18 +38,18 @@ async def require_once(real: RealWriter, run_id: str) -> None:
 
 
 @pytest.mark.rules("G4", "G7", "G8")
-@pytest.mark.parametrize("fault", ["lose answer", "lose request"])
+@pytest.mark.parametrize("fault", ["lose response", "lose request"])
 async def test_ff26_wherever_an_answer_of_the_ledger_is_lost_in_a_run(real: RealWriter, fault: Any) -> None:
     """The fault meets another message of the writer in each run, through all that a run asks of the ledger."""
     real.changes.update(settle_seconds=0.0, lease_ttl=20.0)
     met = 0
-    async with relay_to(real.dsn) as (relay, dsn):
+    async with postgres_proxy(real.dsn) as (relay, dsn):
         for number in range(3, 40, 6):
             run_id = f"run-{number}"
             await three(real, run_id)
             relay.arm(fault, after=number)
             assert (await real.writer(dsn=dsn).drain(run_id, by="ada")).ending == "run.applied"
-            met += relay.met.is_set()
+            met += relay.triggered.is_set()
             relay.disarm()
             await require_once(real, run_id)
     assert met >= 3
@@ -66,8 +66,8 @@ async def test_ff26_the_backend_is_ended_inside_the_commit_of_an_outcome(
     await three(real, "run-1")
     async with held_commits(postgres18_ledger_dsns["admin"], "new.kind = 'operation.applied'") as held:
         draining = asyncio.create_task(real.writer().drain("run-1", by="ada"))
-        await held.end(await held.one_waits())
-        await held.one_waits()  # asked again, over a new connection, with the same ids
+        await held.end(await held.wait_for_blocked())
+        await held.wait_for_blocked()  # asked again, over a new connection, with the same ids
         await held.open()
         assert (await draining).ending == "run.applied"
     await require_once(real, "run-1")
@@ -117,11 +117,11 @@ async def test_ff26_the_reason_of_a_failed_plan_is_not_hidden_by_its_rollback(
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
 
 
-async def _away(relay: PostgresRelay) -> None:
+async def _away(relay: PostgresProxy) -> None:
     """Every request to the ledger is lost, until cancelled."""
     while True:
         relay.arm("lose request")
-        await relay.met.wait()
+        await relay.triggered.wait()
 
 
 @pytest.mark.rules("G2", "G3", "G4", "G7")
@@ -131,13 +131,13 @@ async def test_ff26_the_ledger_stays_away_for_longer_than_the_lease(
     """Forty seconds in the field; here the lease is two. The service goes on by itself, with one doubt at most."""
     await three(real, "run-1")
     stop, trouble = asyncio.Event(), None
-    async with relay_to(real.dsn) as (relay, dsn), connection_to(postgres18_ledger_dsns["admin"]) as admin:
+    async with postgres_proxy(real.dsn) as (relay, dsn), connection_to(postgres18_ledger_dsns["admin"]) as admin:
         held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
         serving = asyncio.create_task(Worker([real.writer(dsn=dsn)], restart_delay=0.05).run_until(stop))
         assert await asyncio.to_thread(held.wait_reached, 30.0)
         trouble = asyncio.create_task(_away(relay))
         held.release()
-        await lease_has_run_out(admin)
+        await wait_for_lease_expiry(admin)
         assert len(real.sent()) == 1
         trouble.cancel()
         relay.disarm()

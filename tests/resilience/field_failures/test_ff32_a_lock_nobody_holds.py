@@ -29,7 +29,7 @@ from tests.support.harness.processes import RealProcess
 from tests.support.harness.real_writer import TOKEN, RealWriter
 from tests.support.ledgers.store import connection_to, expire_lease, until
 from tests.support.plans.inventory_operations import manufacturer
-from tests.support.proxies.transaction_pooler import pooler_to
+from tests.support.proxies.transaction_pooler import transaction_pooler
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 
@@ -183,7 +183,7 @@ async def test_ff32_behind_a_pooler_that_exchanges_sessions_after_each_transacti
     real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await three(real)
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
-    async with pooler_to(real.dsn, keeps_statements=True) as (pooler, dsn):
+    async with transaction_pooler(real.dsn, keeps_statements=True) as (pooler, dsn):
         first = asyncio.create_task(real.writer(dsn=dsn).drain("run-1", by="ada"))
         assert await asyncio.to_thread(held.wait_reached, 30.0)
         with pytest.raises(LeaseHeldError):
@@ -193,9 +193,9 @@ async def test_ff32_behind_a_pooler_that_exchanges_sessions_after_each_transacti
         assert pooler.exchanged > 10
     assert (await claims(real), len(real.sent())) == (1, 3)
     (await verify_binding(real.ledger, real.binding)).require_intact()
-    async with pooler_to(dsns["projector"], keeps_statements=True) as (_, dsn):
+    async with transaction_pooler(dsns["projector"], keeps_statements=True) as (_, dsn):
         await _one_rebuild_at_a_time(dsn, dsns["admin"])
-    async with pooler_to(dsns["admin"], keeps_statements=True) as (_, dsn):
+    async with transaction_pooler(dsns["admin"], keeps_statements=True) as (_, dsn):
         assert await migrate(dsn) == []
         assert await migrate(dsn) == []
 
@@ -222,7 +222,7 @@ async def test_ff32_a_pooler_that_forgets_statements_is_named_before_anything_is
 ) -> None:
     await three(real)
     position = await real.head()
-    async with pooler_to(real.dsn, keeps_statements=False) as (_, dsn):
+    async with transaction_pooler(real.dsn, keeps_statements=False) as (_, dsn):
         with pytest.raises(ExchangedSessionError, match="session mode") as refused:
             await real.writer(dsn=dsn).drain("run-1", by="ada")
     assert "defect" not in str(refused.value)

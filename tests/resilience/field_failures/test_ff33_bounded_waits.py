@@ -29,7 +29,7 @@ from tests.support.harness.memory_writer import ScriptedFailpoints
 from tests.support.harness.real_writer import RealWriter
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import manufacturer
-from tests.support.proxies.postgres import PostgresRelay, relay_to
+from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -93,7 +93,7 @@ async def _silent(dsn: str) -> AsyncIterator[str]:
         await never.wait()
         writer.close()
 
-    async with relay_to(dsn) as (_, through):
+    async with postgres_proxy(dsn) as (_, through):
         parts = urlsplit(through)
         folder = Path(parse_qs(parts.query)["host"][0])
         [socket] = folder.iterdir()
@@ -119,10 +119,10 @@ async def test_ff33_a_database_that_is_not_there_is_named_in_time(
     assert "test-only" not in str(refused.value)
 
 
-async def _away(relay: PostgresRelay) -> None:
+async def _away(relay: PostgresProxy) -> None:
     while True:
         relay.arm("lose request")
-        await relay.met.wait()
+        await relay.triggered.wait()
 
 
 @pytest.mark.rules("G4", "G5")
@@ -130,7 +130,7 @@ async def _away(relay: PostgresRelay) -> None:
 async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: RealWriter, point: Failpoint) -> None:
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     pauses, trouble = ScriptedFailpoints(), []
-    async with relay_to(real.dsn) as (relay, dsn):
+    async with postgres_proxy(real.dsn) as (relay, dsn):
 
         async def go_away() -> None:
             trouble.append(asyncio.create_task(_away(relay)))
@@ -198,7 +198,7 @@ async def test_ff33_told_to_end_while_the_ledger_is_away_it_ends(real: RealWrite
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     stop = asyncio.Event()
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
-    async with relay_to(real.dsn) as (relay, dsn):
+    async with postgres_proxy(real.dsn) as (relay, dsn):
         serving = asyncio.create_task(Worker([real.writer(dsn=dsn)]).run_until(stop))
         assert await asyncio.to_thread(held.wait_reached, 30.0)
         trouble = asyncio.create_task(_away(relay))

@@ -13,11 +13,12 @@ from ledger.events.catalog import StoredEvent
 from ledger.projections.errors import RebuildBusyError
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import RunSummary, fold_run
+from ledger.store.ledger import ApiLedger
 from ledger.store.projection_rebuild import RebuildResult, rebuild
 from ledger.store.projections import ProjectionStore
 from tests.support.ledgers.recorded_runs import Recorder, make_plan, recorder
 from tests.support.ledgers.store import connection_to
-from tests.support.proxies.postgres import relay_to
+from tests.support.proxies.postgres import postgres_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -118,20 +119,20 @@ async def test_ff39_a_log_that_held_each_outcome_twice_would_not_be_counted_twic
 
 
 @pytest.mark.rules("G3", "G9")
-@pytest.mark.parametrize("fault", ["lose answer", "lose request"])
+@pytest.mark.parametrize("fault", ["lose response", "lose request"])
 async def test_ff39_death_between_the_model_and_its_position(
     recording: Recorder, postgres18_ledger_dsns: dict[str, str], fault: Any
 ) -> None:
     """The connection of the projector dies at another message of its step each time; nothing is taken twice or not."""
     dsns, met = postgres18_ledger_dsns, 0
-    async with relay_to(dsns["projector"]) as (relay, dsn):
+    async with postgres_proxy(dsns["projector"]) as (relay, dsn):
         for number in range(6):
             await seven(recording, f"run-{number}")
             relay.arm(fault, after=4 + 3 * number)
             async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
                 await store.catch_up(page_size=4)
                 assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == KNOWN
-            met += relay.met.is_set()
+            met += relay.triggered.is_set()
             relay.disarm()
     assert met >= 4
     require_equal(await rebuild(dsns["projector"], allow_unsafe_fsync=True))
@@ -156,8 +157,10 @@ async def test_ff39_two_projectors_at_once_count_nothing_twice(
     await asyncio.gather(*(follow() for _ in range(3)))
     async with await ProjectionStore.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as store:
         assert counts(await store.get_run_summary(recording.binding_id, "run-1")) == KNOWN
-        [overview] = await store.list_runs(recording.binding_id)
-        assert {name: getattr(overview, name) for name in KNOWN} == KNOWN
+    async with await ApiLedger.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
+        [line] = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
+    listed = (line.applied, line.skipped, line.count("failed"), line.count("unknown"), line.not_attempted)
+    assert dict(zip(KNOWN, listed, strict=True)) == KNOWN
     require_equal(await rebuild(postgres18_ledger_dsns["projector"], allow_unsafe_fsync=True))
 
 

@@ -82,7 +82,7 @@ async def test_g04_full_database_disk_leaves_at_most_one_unknown(
     async def run_out() -> None:
         await database.fill()
         if panic:
-            await database.use_up_the_log()
+            await database.exhaust_wal()
 
     pauses = _run_at(Failpoint.BEFORE_DISPATCH, 3, run_out)
     stop = asyncio.Event()

@@ -24,7 +24,7 @@ from tests.resilience.resources.program import call, plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.real_writer import TOKEN, RealWriter, settings_for
 from tests.support.plans.inventory_operations import manufacturer
-from tests.support.servers.raw_http import Behaviour, answers, dribbles, hangs, raw_server
+from tests.support.servers.raw_http import Behaviour, hang, raw_server, respond, respond_slowly
 from tests.support.waiting import until, until_true
 
 pytestmark = pytest.mark.integration
@@ -83,19 +83,19 @@ async def _server(behaviour: Callable[[asyncio.Event], Behaviour]) -> AsyncItera
 
 
 def _silent() -> AbstractAsyncContextManager[str]:
-    return _server(hangs)
+    return _server(hang)
 
 
 def _byte_by_byte() -> AbstractAsyncContextManager[str]:
-    return _server(dribbles)
+    return _server(respond_slowly)
 
 
 def _maintenance() -> AbstractAsyncContextManager[str]:
-    return _server(lambda _: answers(b"be back soon", "503 Service Unavailable"))
+    return _server(lambda _: respond(b"be back soon", "503 Service Unavailable"))
 
 
 def _too_many_requests() -> AbstractAsyncContextManager[str]:
-    return _server(lambda _: answers(b"{}", "429 Too Many Requests"))
+    return _server(lambda _: respond(b"{}", "429 Too Many Requests"))
 
 
 Outage = Callable[[], AbstractAsyncContextManager[str]]
@@ -144,7 +144,7 @@ async def test_g11_wrong_token_or_foreign_response_refuses_plan(
     await real.commit("run-1", [manufacturer("first")])
     refused = await real.writer(RedirectedOpener(real, real.sandbox.url, token="another")).drain("run-1", by="ada")
     assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
-    async with _server(lambda _: answers(b"<html>welcome</html>")) as url:
+    async with _server(lambda _: respond(b"<html>welcome</html>")) as url:
         await real.resume("run-1")
         refused = await real.writer(RedirectedOpener(real, url)).drain("run-1", by="ada")
     assert (refused.ending, refused.findings[0].name) == ("plan.refused", "DestinationReadError")
@@ -177,7 +177,7 @@ async def test_g03_shutdown_does_not_wait_for_hanging_destination(real: RealWrit
     await real.commit("run-1", [manufacturer("first")])
     event = asyncio.Event()
     async with raw_server() as server:
-        server.behaviours.append(hangs(server.ended))
+        server.behaviours.append(hang(server.ended))
         writer = real.writer(RedirectedOpener(real, server.url))
         draining = asyncio.create_task(writer.drain("run-1", by="ada", **{ends: event}))
         await until(lambda: bool(server.requests))
@@ -286,7 +286,7 @@ async def test_g04_service_stops_while_destination_hangs(cli: CommandLine) -> No
     planned = await plan(cli)
     cli.variables |= {"APPLY_LEDGER_WRITER__LEASE_TTL": "600", "APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "300"}
     async with raw_server() as server:
-        server.behaviours.append(hangs(server.ended))
+        server.behaviours.append(hang(server.ended))
         _declare(cli, server.url)
         committed = await call(cli, "commit", planned["run"], "--expected-checksum", planned["plan_checksum"])
         assert committed.code == ExitCode.DONE, committed.stderr

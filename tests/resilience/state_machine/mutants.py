@@ -22,7 +22,7 @@ from ledger.store.db.migrate import migrate, set_role_passwords
 from ledger.store.db.sql_files import get_sql_dir
 from tests.resilience.state_machine.database import Database
 from tests.resilience.state_machine.machine import LedgerMachine, bind_machine, register_profiles
-from tests.support.servers.postgres import PASSWORD, ROLES, PostgresServer, run_apart
+from tests.support.servers.postgres import PASSWORD, ROLES, PostgresServer, run_in_thread
 
 _FAILURE = re.compile(r"^(G\d+|result|model|one binding): .*", re.MULTILINE)
 
@@ -143,7 +143,7 @@ def main() -> int:
 def _detect(server: PostgresServer, fault: Fault, check_results: bool) -> str | None:
     name = server.create_database()
     with tempfile.TemporaryDirectory(prefix="apply-ledger-faults-") as folder:
-        run_apart(_migrate(server.dsn(name), _inject(fault, Path(folder) / "sql")))
+        run_in_thread(_migrate(server.dsn(name), _inject(fault, Path(folder) / "sql")))
     dsns = {"admin": server.dsn(name), "writer": server.dsn(name, user="ledger_writer")}
     with Database.opened(dsns) as database:
         failure = _find_first_failure(bind_machine(database, check_results=check_results))

@@ -22,11 +22,11 @@ from tests.security.fuzz.responses.results import check_error_text
 from tests.security.fuzz.responses.writes import FORMS, TOKEN
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard, lab_settings
 from tests.support.plans.lab_schema import lab_document
-from tests.support.servers.raw_http import Behaviour, RawServer, answers, closes, hangs, raw_server
+from tests.support.servers.raw_http import Behaviour, RawServer, disconnect, hang, raw_server, respond
 
 UPDATE, OPERATION = FORMS[0]
 CONFIRMED = json.dumps({"data": {UPDATE.field: {"ok": True, "object": {"id": UPDATE.node_id}}}}).encode()
-SCHEMA = answers(json.dumps(lab_document()).encode())
+SCHEMA = respond(json.dumps(lab_document()).encode())
 
 OK = b"HTTP/1.1 200 OK\r\n"
 
@@ -200,7 +200,7 @@ async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
         async def late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             writer.write(begun)
             await writer.drain()
-            await hangs(server.ended)(reader, writer)
+            await hang(server.ended)(reader, writer)
 
         server.behaviours.extend([late, sends(COMPLETE["length"])])
         assert [await apply(), await apply()] == ["unknown", "applied"]
@@ -210,7 +210,7 @@ async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
 @pytest.mark.rules("G5", "P128")
 async def test_g05_close_without_response_is_unknown() -> None:
     async with destination() as (server, apply):
-        server.behaviours.append(closes())
+        server.behaviours.append(disconnect())
         assert await apply() == "unknown"
 
 

@@ -69,7 +69,7 @@ async def populated_dsns(postgres_server: PostgresServer) -> AsyncIterator[dict[
 
     async def migrate_and_fill(admin_dsn: str) -> None:
         await migrate_fully(admin_dsn)
-        name = postgres_server.database_of(admin_dsn)
+        name = postgres_server.get_database_name(admin_dsn)
         await _populate(admin_dsn, postgres_server.dsn(name, user=ROLES["writer"]))
 
     name = postgres_server.create_database(postgres_server.template("a row in every table", migrate_and_fill))

@@ -61,7 +61,7 @@ async def test_g08_attacks_change_nothing(
 
 @pytest.mark.rules("G8")
 async def test_g08_owner_cannot_log_in(populated_dsns: dict[str, str], postgres_server: PostgresServer) -> None:
-    name = postgres_server.database_of(populated_dsns["admin"])
+    name = postgres_server.get_database_name(populated_dsns["admin"])
     with pytest.raises(asyncpg.PostgresError) as exc_info:
         await asyncpg.connect(postgres_server.dsn(name, user="ledger_owner"))
     # The role has no password, so authentication fails before the LOGIN check.

@@ -286,7 +286,7 @@ def copy_scenario(server: PostgresServer, record: Callable[[Recorder], Awaitable
 
     async def prepare(admin_dsn: str) -> None:
         await migrate_fully(admin_dsn)
-        async with recorder(build_dsns(server, server.database_of(admin_dsn))) as recording:
+        async with recorder(build_dsns(server, server.get_database_name(admin_dsn))) as recording:
             await record(recording)
 
     database = server.create_database(server.template(record.__name__, prepare))

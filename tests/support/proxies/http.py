@@ -26,9 +26,9 @@ Kind = Literal[
     "cut request",  # Forward half of the request.
     "hold request",  # Forward after a delay, even if the client has gone.
     "hold for next",  # Like "hold request", but forward as soon as the next mutation arrives.
-    "lose answer",  # Forward, then disconnect without responding.
-    "cut answer",  # Send half of the response.
-    "hold answer",  # Delay the response.
+    "lose response",  # Forward, then disconnect without responding.
+    "cut response",  # Send half of the response.
+    "hold response",  # Delay the response.
     "unavailable",  # Respond with 503 without forwarding.
     "shed",  # Respond with 429 without forwarding.
 ]
@@ -53,7 +53,7 @@ _CANNED_RESPONSES: dict[Kind, bytes] = {
 
 
 @dataclass(frozen=True)
-class Fate:
+class HttpFault:
     """The fault to apply to one request.
 
     ``seconds`` is the delay of a hold. ``strike`` is called while the server processes the request or, if the response
@@ -66,21 +66,21 @@ class Fate:
 
 
 @dataclass
-class HttpRelay:
+class HttpProxy:
     """The proxy's fault queues and observations."""
 
     server: tuple[str, int]
     port: int = 0
     scheme: str = "http"
-    fates: deque[Fate] = field(default_factory=deque)
+    faults: deque[HttpFault] = field(default_factory=deque)
     """Faults for the next mutations, in order."""
-    read_fates: dict[bytes, deque[Fate]] = field(default_factory=dict)
+    read_faults: dict[bytes, deque[HttpFault]] = field(default_factory=dict)
     """Faults for the next reads, keyed by a substring of the request."""
     requests: list[bytes] = field(default_factory=list)
     """The raw requests, in order."""
-    under_way: int = 0
+    in_flight: int = 0
     """The number of mutations that are held or being processed."""
-    most_under_way: int = 0
+    max_in_flight: int = 0
     """The peak number of concurrent mutations."""
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
     _next: asyncio.Event = field(default_factory=asyncio.Event)
@@ -91,7 +91,7 @@ class HttpRelay:
         """The proxy's URL."""
         return f"{self.scheme}://127.0.0.1:{self.port}"
 
-    async def quiet(self) -> None:
+    async def drain(self) -> None:
         """Wait until all held and forwarded requests have completed."""
         while self._tasks:
             await asyncio.wait(list(self._tasks))
@@ -113,11 +113,13 @@ class HttpRelay:
             with suppress(ConnectionError):
                 await writer.wait_closed()
 
-    def _pop_fault(self, request: bytes, *, is_write: bool) -> Fate:
-        queues = [self.fates] if is_write else [fates for word, fates in self.read_fates.items() if word in request]
-        return next((fates.popleft() for fates in queues if fates), Fate("pass"))
+    def _pop_fault(self, request: bytes, *, is_write: bool) -> HttpFault:
+        queues = [self.faults] if is_write else [faults for word, faults in self.read_faults.items() if word in request]
+        return next((faults.popleft() for faults in queues if faults), HttpFault("pass"))
 
-    async def _apply_fault(self, request: bytes, fault: Fate, client: asyncio.StreamWriter, *, is_write: bool) -> bool:
+    async def _apply_fault(
+        self, request: bytes, fault: HttpFault, client: asyncio.StreamWriter, *, is_write: bool
+    ) -> bool:
         """Apply a fault to a request and return whether to keep the connection open."""
         if fault.kind == "lose request":
             return False
@@ -136,21 +138,21 @@ class HttpRelay:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         response = await result
-        if fault.kind == "lose answer":
+        if fault.kind == "lose response":
             return False
-        if fault.kind == "cut answer":
+        if fault.kind == "cut response":
             response = response[: len(response) - len(response.partition(b"\r\n\r\n")[2]) // 2 - 1]
         client.write(response)
         await client.drain()
-        return fault.kind != "cut answer"
+        return fault.kind != "cut response"
 
     async def _forward(
-        self, request: bytes, fault: Fate, result: asyncio.Future[bytes], following: asyncio.Event | None
+        self, request: bytes, fault: HttpFault, result: asyncio.Future[bytes], following: asyncio.Event | None
     ) -> None:
         """Forward a request even if the client has gone. For a mutation, ``following`` is set when the next arrives."""
         is_write = following is not None
-        self.under_way += is_write
-        self.most_under_way = max(self.most_under_way, self.under_way)
+        self.in_flight += is_write
+        self.max_in_flight = max(self.max_in_flight, self.in_flight)
         try:
             if fault.kind == "hold request":
                 await asyncio.sleep(fault.seconds)
@@ -163,25 +165,25 @@ class HttpRelay:
                 result.set_exception(ConnectionResetError(str(exc)))
             return
         finally:
-            self.under_way -= is_write
-        if fault.kind == "hold answer":
+            self.in_flight -= is_write
+        if fault.kind == "hold response":
             await asyncio.sleep(fault.seconds)
         if not result.done():  # The client handler may have been cancelled.
             result.set_result(response)
 
-    async def _send(self, request: bytes, fault: Fate) -> bytes:
+    async def _send(self, request: bytes, fault: HttpFault) -> bytes:
         """Send a request on a new connection and return the raw response."""
         reader, writer = await asyncio.open_connection(*self.server, limit=_MAX_BYTES)
         reading = asyncio.ensure_future(_read_message(reader))
         try:
             writer.write(request)
             await writer.drain()
-            if fault.strike is not None and fault.kind != "lose answer":
+            if fault.strike is not None and fault.kind != "lose response":
                 await fault.strike()
             response = await reading
             if response is None:
                 raise ConnectionResetError("the server disconnected without responding")
-            if fault.strike is not None and fault.kind == "lose answer":
+            if fault.strike is not None and fault.kind == "lose response":
                 await fault.strike()
             return response
         finally:
@@ -213,10 +215,10 @@ async def _read_message(reader: asyncio.StreamReader) -> bytes | None:
 
 
 @asynccontextmanager
-async def http_relay(server_url: str, *, tls: bool = False) -> AsyncIterator[HttpRelay]:
+async def http_proxy(server_url: str, *, tls: bool = False) -> AsyncIterator[HttpProxy]:
     """Run a proxy for ``server_url``, optionally serving TLS."""
     parts = urlsplit(server_url)
-    proxy = HttpRelay((parts.hostname or "127.0.0.1", parts.port or 80))
+    proxy = HttpProxy((parts.hostname or "127.0.0.1", parts.port or 80))
     context = None
     if tls:
         proxy.scheme, context = "https", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -240,4 +242,4 @@ async def http_relay(server_url: str, *, tls: bool = False) -> AsyncIterator[Htt
         for task in list(handlers):
             task.cancel()
         await asyncio.gather(*handlers, return_exceptions=True)
-        await proxy.quiet()
+        await proxy.drain()

@@ -17,10 +17,10 @@ _PARSE = b"P"
 _LOG_IN = (b"\x00", b"p")
 _READY = b"Z\x00\x00\x00\x05"
 """ReadyForQuery; one byte follows, which says whether a transaction is open."""
-Fault = Literal["lose answer", "lose request", "hold"]
+Fault = Literal["lose response", "lose request", "hold"]
 
 
-class PostgresRelay:
+class PostgresProxy:
     """A proxy that forwards traffic and applies an armed fault once."""
 
     def __init__(self, server_socket: str) -> None:
@@ -30,13 +30,13 @@ class PostgresRelay:
         self._connections: set[asyncio.Task[None]] = set()
         self._released = asyncio.Event()
         self.accepted = 0
-        self.met = asyncio.Event()
+        self.triggered = asyncio.Event()
 
     def arm(self, fault: Fault, *, after: int = 0) -> None:
         """Apply a fault after skipping ``after`` client messages. Parse messages are not counted."""
         self._fault = fault
         self._after = after
-        self.met.clear()
+        self.triggered.clear()
         self._released.clear()
 
     def disarm(self) -> None:
@@ -81,13 +81,13 @@ class PostgresRelay:
     def _pop_fault(self, data: bytes) -> Fault | None:
         if self._fault is None or data.startswith(_PARSE):
             return None
-        if self._fault == "lose answer" and data.startswith(_LOG_IN):
+        if self._fault == "lose response" and data.startswith(_LOG_IN):
             return None  # Login responses have no ReadyForQuery, so dropping one would hang.
         if self._after > 0:
             self._after -= 1
             return None
         fault, self._fault = self._fault, None
-        self.met.set()
+        self.triggered.set()
         return fault
 
     async def _forward_requests(
@@ -99,7 +99,7 @@ class PostgresRelay:
                 return
             if fault == "hold":
                 await self._released.wait()
-            if fault == "lose answer":
+            if fault == "lose response":
                 lost.set()
             server.write(data)
             await server.drain()
@@ -119,13 +119,13 @@ class PostgresRelay:
 
 
 @asynccontextmanager
-async def relay_to(dsn: str) -> AsyncIterator[tuple[PostgresRelay, str]]:
+async def postgres_proxy(dsn: str) -> AsyncIterator[tuple[PostgresProxy, str]]:
     """Yield a proxy for the server of ``dsn`` and a DSN that connects through it."""
     parts = urlsplit(dsn)
     query = {name: values[0] for name, values in parse_qs(parts.query).items()}
     port = query.get("port", "5432")
     with tempfile.TemporaryDirectory(prefix="relay-") as folder:
-        proxy = PostgresRelay(str(Path(query["host"]) / f".s.PGSQL.{port}"))
+        proxy = PostgresProxy(str(Path(query["host"]) / f".s.PGSQL.{port}"))
         server = await asyncio.start_unix_server(proxy.serve, path=str(Path(folder) / f".s.PGSQL.{port}"))
         try:
             yield proxy, urlunsplit(parts._replace(query=urlencode(query | {"host": folder})))

@@ -89,7 +89,7 @@ async def _read_message(server: asyncio.StreamReader) -> bytes:
 
 
 @asynccontextmanager
-async def pooler_to(dsn: str, *, keeps_statements: bool) -> AsyncIterator[tuple[TransactionPooler, str]]:
+async def transaction_pooler(dsn: str, *, keeps_statements: bool) -> AsyncIterator[tuple[TransactionPooler, str]]:
     """Yield a pooler for the server of ``dsn`` and a DSN that connects through it."""
     parts = urlsplit(dsn)
     query = {name: values[0] for name, values in parse_qs(parts.query).items()}

@@ -48,7 +48,7 @@ class HeldCommits:
     def __init__(self, admin: Any) -> None:
         self._admin = admin
 
-    async def one_waits(self) -> int:
+    async def wait_for_blocked(self) -> int:
         """Wait for a blocked commit and return its backend's process ID."""
         await until(lambda: self._admin.fetchval(_WAITING))
         pid: int = await self._admin.fetchval(_WAITING)
@@ -77,7 +77,7 @@ async def held_commits(admin_dsn: str, condition: str) -> AsyncIterator[HeldComm
             await admin.execute("select pg_advisory_unlock_all()")
 
 
-async def lease_has_run_out(admin: Any) -> None:
+async def wait_for_lease_expiry(admin: Any) -> None:
     """Wait until all leases have expired."""
     dead = "select not exists (select from ledger.binding where lease_expires_at > clock_timestamp())"
     async with asyncio.timeout(30):

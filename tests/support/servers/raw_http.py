@@ -60,7 +60,7 @@ async def raw_server() -> AsyncIterator[RawServer]:
         server.close()
 
 
-def answers(body: bytes, status: str = "200 OK", headers: str = "") -> Behaviour:
+def respond(body: bytes, status: str = "200 OK", headers: str = "") -> Behaviour:
     """Send a complete response and keep the connection open."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -70,7 +70,7 @@ def answers(body: bytes, status: str = "200 OK", headers: str = "") -> Behaviour
     return behave
 
 
-def answers_half() -> Behaviour:
+def respond_partially() -> Behaviour:
     """Send the headers and part of the body, then disconnect."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -81,7 +81,7 @@ def answers_half() -> Behaviour:
     return behave
 
 
-def closes() -> Behaviour:
+def disconnect() -> Behaviour:
     """Disconnect without responding."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -90,7 +90,7 @@ def closes() -> Behaviour:
     return behave
 
 
-def hangs(until: asyncio.Event) -> Behaviour:
+def hang(until: asyncio.Event) -> Behaviour:
     """Send nothing until the event is set."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -99,7 +99,7 @@ def hangs(until: asyncio.Event) -> Behaviour:
     return behave
 
 
-def dribbles(until: asyncio.Event) -> Behaviour:
+def respond_slowly(until: asyncio.Event) -> Behaviour:
     """Send an endless body one byte at a time."""
 
     async def behave(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -19,7 +19,7 @@ from ledger.store.embedded.cluster import Cluster, choose_socket_folder, find_pr
 from ledger.store.embedded.system_account import get_server_account
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.database_faults import refusing
-from tests.support.servers.postgres import PASSWORD, binaries_of, migrate_fully, run_apart
+from tests.support.servers.postgres import PASSWORD, get_binaries, migrate_fully, run_in_thread
 from tests.support.servers.small_disk import SmallDisk, small_disk
 
 _KIBIBYTES = 160 * 1024
@@ -56,7 +56,7 @@ class SmallDatabase:
         self.disk.free()
         await self._refusals.aclose()
 
-    async def use_up_the_log(self) -> None:
+    async def exhaust_wal(self) -> None:
         """Crash the server by making it allocate a WAL segment on the full disk."""
         if not self.disk.mounted:
             await self._refusals.aclose()
@@ -96,7 +96,7 @@ def small_database() -> Iterator[SmallDatabase]:
         root.mkdir()
         account.take_ownership(root, mode=0o700)
         cluster = Cluster(
-            binaries=binaries_of("15"),
+            binaries=get_binaries("15"),
             account=account,
             data=root / "data",
             sockets=choose_socket_folder(Path(root), account),
@@ -106,7 +106,7 @@ def small_database() -> Iterator[SmallDatabase]:
         cluster.initialise(PASSWORD)
         cluster.start()
         try:
-            run_apart(_create(cluster))
+            run_in_thread(_create(cluster))
             yield SmallDatabase(cluster, disk)
         finally:
             disk.free()

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.cli import TOKEN, CommandLine, InProcessCli
-from tests.support.proxies.http import HttpRelay, http_relay
+from tests.support.proxies.http import HttpProxy, http_proxy
 
 SUMMARY, SCHEMA = "/api/schema/summary", "/api/schema"
 
 
-def list_paths(relay: HttpRelay) -> list[str]:
+def list_paths(relay: HttpProxy) -> list[str]:
     """Return the requested paths other than GraphQL, without query strings."""
     paths = [request.split(b" ", 2)[1].decode().partition("?")[0] for request in relay.requests]
     return [path for path in paths if not path.startswith("/graphql")]
@@ -24,7 +24,7 @@ def list_paths(relay: HttpRelay) -> list[str]:
 async def test_apply_reuses_schema_from_plan(cli: CommandLine, here: InProcessCli) -> None:
     cli.source({"name": "red"}, {"name": "blue"})
     plan = ("plan", "--config-file", "config.yml", "--output", "json")
-    async with http_relay(cli.sandbox.url) as relay:
+    async with http_proxy(cli.sandbox.url) as relay:
         result = await asyncio.to_thread(here.run, *plan, INFRAHUB_ADDRESS=relay.url)
         planned = json.loads(result.stdout)
         assert list_paths(relay) == [SUMMARY, SCHEMA]
@@ -46,7 +46,7 @@ async def test_schema_is_fetched_if_cache_is_unusable(cli: CommandLine, here: In
     cli.source({"name": "red"})
     occupied = cli.folder / "occupied"
     occupied.write_text("")
-    async with http_relay(cli.sandbox.url) as relay:
+    async with http_proxy(cli.sandbox.url) as relay:
         variables = {"INFRAHUB_ADDRESS": relay.url, "XDG_CACHE_HOME": str(occupied)}
         for _ in range(2):
             result = await asyncio.to_thread(here.run, "plan", "--config-file", "config.yml", **variables)

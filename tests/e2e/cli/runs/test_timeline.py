@@ -93,7 +93,7 @@ def test_stopped_run_shows_actor_and_reason(cli: CommandLine, here: InProcessCli
 
     again = here.run("stop", planned["run"])
     assert again.returncode != 0
-    assert f"stop run {planned['run_id']}" in again.stderr
+    assert f"Could not stop run {planned['run_id']}" in again.stderr
     assert "apply-ledger resume" in again.stderr
     assert "LG0" not in again.stderr
     assert "submit" not in again.stderr

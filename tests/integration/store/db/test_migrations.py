@@ -85,7 +85,7 @@ async def test_g08_upgraded_schema_equals_fresh_schema(
     async with connection_to(empty_admin_dsn) as connection:
         branches = [row["branch"] for row in await connection.fetch("select branch from ledger.binding order by id")]
     assert branches == [str(count) for count in range(4, len(VERSIONS) + 1)]
-    postgres_server.drop_database(postgres_server.database_of(other))
+    postgres_server.drop_database(postgres_server.get_database_name(other))
 
 
 async def test_migrations_are_recorded_and_applied_once(empty_admin_dsn: str) -> None:
@@ -228,7 +228,7 @@ async def test_g12_password_is_sent_as_scram_verifier(
     assert stored.startswith("SCRAM-SHA-256$4096:")
     assert "p@ss" not in stored
     dsn = postgres_server.cluster.dsn(
-        postgres_server.database_of(admin_dsn), user="ledger_reader", password="p@ss'word \\ %"
+        postgres_server.get_database_name(admin_dsn), user="ledger_reader", password="p@ss'word \\ %"
     )
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         assert await ledger.get_binding(BINDING) is None

@@ -15,7 +15,7 @@ from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.db.notifications import CHANNEL, CommandListener, CommandNotifier
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import make_commit
-from tests.support.proxies.postgres import relay_to
+from tests.support.proxies.postgres import postgres_proxy
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration]
@@ -137,11 +137,11 @@ async def test_listener_ignores_unknown_payloads(ledger_dsns: dict[str, str], bi
 
 async def test_listener_retries_after_listen_timeout(ledger_dsns: dict[str, str]) -> None:
     timeouts, stop = Timeouts(statement=0.2, grace=0.0), asyncio.Event()
-    async with relay_to(ledger_dsns["writer"]) as (proxy, dsn):
+    async with postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn):
         listener = CommandListener(dsn, check_interval=0.05, timeouts=timeouts)
         proxy.arm("hold", after=_LOGIN_MESSAGES)
         task = asyncio.create_task(listener.run_until(stop))
-        await proxy.met.wait()
+        await proxy.triggered.wait()
         await until(lambda: listener.is_listening)
         assert proxy.accepted == 2
         stop.set()

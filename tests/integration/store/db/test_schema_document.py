@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_schema_file_is_current(postgres18_server: PostgresServer, postgres18_admin_dsn: str) -> None:
-    database = postgres18_server.database_of(postgres18_admin_dsn)
+    database = postgres18_server.get_database_name(postgres18_admin_dsn)
     assert PAGE.read_text(encoding="utf-8") == dump(postgres18_server, database), "run `make rules`"
 
 

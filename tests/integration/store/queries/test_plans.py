@@ -19,7 +19,7 @@ from ledger.store.db.errors import (
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import StoredArtifact
 from tests.support.ledgers.store import TinyPlan, connection_to
-from tests.support.proxies.postgres import relay_to
+from tests.support.proxies.postgres import postgres_proxy
 
 pytestmark = pytest.mark.integration
 
@@ -164,15 +164,15 @@ async def test_invalid_object_keys_are_rejected(ledger: Ledger) -> None:
 @pytest.mark.rules("G7")
 async def test_g07_plan_is_stored_once_after_lost_response(ledger_dsns: dict[str, str]) -> None:
     async with (
-        relay_to(ledger_dsns["writer"]) as (proxy, dsn),
+        postgres_proxy(ledger_dsns["writer"]) as (proxy, dsn),
         await Ledger.open(dsn, connections=1, allow_unsafe_fsync=True) as ledger,
     ):
         await TinyPlan.of(["warm up"]).store(ledger)
         # begin, open, lines, seal: the next message is the commit.
-        proxy.arm("lose answer", after=4)
+        proxy.arm("lose response", after=4)
         plan = TinyPlan.of(NAMES)
         await plan.store(ledger)
-        assert proxy.met.is_set()
+        assert proxy.triggered.is_set()
         assert proxy.accepted == 2
         assert tuple([line async for line in ledger.iter_plan_lines(plan.checksum)]) == plan.lines
 

@@ -183,8 +183,8 @@ class Episode:
                 database.relay.arm("hold", after=timed.number)
                 await asyncio.sleep(self._script.times["lease_ttl"])
                 database.relay.disarm()
-            case "lose answer":
-                database.relay.arm("lose answer", after=timed.number)
+            case "lose response":
+                database.relay.arm("lose response", after=timed.number)
             case _:
                 database.relay.arm("lose request", after=timed.number)
 

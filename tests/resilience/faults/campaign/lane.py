@@ -25,7 +25,7 @@ from tests.resilience.faults.campaign.episode import Episode
 from tests.resilience.faults.campaign.plans import Pool, prepare
 from tests.resilience.faults.campaign.script import generate_script
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
-from tests.support.proxies.postgres import PostgresRelay, relay_to
+from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 from tests.support.servers.postgres import ROLES, PostgresServer, Version, migrate_fully
 
 
@@ -35,7 +35,7 @@ class Database:
 
     server: PostgresServer
     name: str
-    relay: PostgresRelay
+    relay: PostgresProxy
     relayed: str
 
     @property
@@ -75,7 +75,7 @@ class Lane:
             self._stack.callback(server.stop)
             name = await asyncio.to_thread(server.template, "newest", migrate_fully)
             dsn = server.dsn(name, user=ROLES["writer"])
-            relay, relayed = await self._stack.enter_async_context(relay_to(dsn))
+            relay, relayed = await self._stack.enter_async_context(postgres_proxy(dsn))
             self._databases[version] = Database(server, name, relay, relayed)
         return self._databases[version]
 

@@ -14,7 +14,7 @@ from tests.resilience.faults.campaign.trail import Action, SelfFault
 from tests.support.servers.postgres import Version
 
 Doom = Literal["stale id", "missing peer"]
-OnDatabase = Literal["kill postmaster", "kill all", "restart", "lose answer", "lose request", "hold", "cut"]
+OnDatabase = Literal["kill postmaster", "kill all", "restart", "lose response", "lose request", "hold", "cut"]
 
 _WEIGHTED_STEPS: Sequence[tuple[str, int]] = (
     *((str(point), 2) for point in Failpoint),
@@ -190,7 +190,7 @@ def _draw_database_faults(rng: random.Random, lasts: float, *, by_relay: bool) -
         happens.append(ScheduledAction(rng.uniform(0.1, lasts), what))
     if by_relay:
         for _ in range(rng.randint(1, 4)):
-            what = rng.choice(("lose answer", "lose answer", "lose request", "hold", "cut"))
+            what = rng.choice(("lose response", "lose response", "lose request", "hold", "cut"))
             happens.append(ScheduledAction(rng.uniform(0.0, lasts), what, rng.randint(0, 20)))
     return tuple(sorted(happens, key=lambda timed: timed.at))
 

@@ -24,7 +24,7 @@ from consumers.infrahub.client.bodies import (
 from consumers.infrahub.client.exchange import Event, FailedExchange
 from consumers.infrahub.client.transport import PooledTransport
 from tests.support.fakes.scripted_infrahub import TOKEN, Guard, ScriptedInfrahub, graphql, lab_settings, text
-from tests.support.servers.raw_http import Behaviour, answers, raw_server
+from tests.support.servers.raw_http import Behaviour, raw_server, respond
 from tests.unit.infrahub.client.test_transport import CLEAN, open_transport, post, post_expecting_failure
 
 BODY = b'{"data": {"LabSite": {"count": 12345}}}'
@@ -160,7 +160,7 @@ def respond_with_trailer(body: bytes, trailer: bytes) -> Behaviour:
 )
 async def test_g06_trailing_bytes_are_not_read_as_next_response(trailer: bytes) -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.extend([respond_with_trailer(CLEAN, trailer), answers(BODY)])
+        server.behaviours.extend([respond_with_trailer(CLEAN, trailer), respond(BODY)])
         assert (await post(transport, server.url)).content == CLEAN
         assert (await post(transport, server.url)).content == BODY
         assert (server.connections, len(server.requests)) == (2, 2)

@@ -14,7 +14,7 @@ from infrahub_sdk.types import HTTPMethod
 from consumers.infrahub.client.exchange import FailedExchange
 from consumers.infrahub.client.transport import LARGE_REQUEST, PooledTransport
 from tests.support.fakes.scripted_infrahub import Guard, lab_settings
-from tests.support.servers.raw_http import Behaviour, RawServer, answers, raw_server
+from tests.support.servers.raw_http import Behaviour, RawServer, raw_server, respond
 
 UNSOLICITED = b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "made up"}}}}'
 GENUINE = b'{"data": {"LabSiteUpsert": {"ok": true, "object": {"id": "true"}}}}'
@@ -62,7 +62,7 @@ FIRST_RESPONSES: dict[str, tuple[bytes, str]] = {
 async def test_g06_unsolicited_response_is_discarded(body: bytes, headers: str) -> None:
     """This also holds if the first response is unreadable."""
     async with connect() as (server, transport):
-        server.behaviours.extend([respond_twice(body, UNSOLICITED, headers), answers(GENUINE)])
+        server.behaviours.extend([respond_twice(body, UNSOLICITED, headers), respond(GENUINE)])
         with suppress(FailedExchange):
             await post(server, transport)
         assert (await post(server, transport)).content == GENUINE
@@ -74,7 +74,7 @@ async def test_g06_unsolicited_response_is_discarded(body: bytes, headers: str) 
 async def test_g05_connection_is_not_reused_after_large_request(size: int, connections: int) -> None:
     """Infrahub closes such a connection without notice, which would lose the next request."""
     async with connect() as (server, transport):
-        server.behaviours.extend([answers(GENUINE), answers(GENUINE)])
+        server.behaviours.extend([respond(GENUINE), respond(GENUINE)])
         for text in ("x" * size, ""):
             await post(server, transport, text)
         assert (server.connections, len(server.requests)) == (connections, 2)

@@ -26,7 +26,7 @@ from tests.support.fakes.scripted_infrahub import (
     text,
 )
 from tests.support.plans.operations import create, one
-from tests.support.servers.raw_http import hangs, raw_server
+from tests.support.servers.raw_http import hang, raw_server
 
 SHED_BODY = {
     "data": None,
@@ -147,7 +147,7 @@ async def test_g05_lookup_retries_are_limited() -> None:
 async def test_retry_timeout_stops_retries_against_hung_server(retry_timeout: float, requests: int) -> None:
     """Planning can afford to retry a slow server, but an apply waits for one timeout only."""
     async with raw_server() as server:
-        server.behaviours.extend([hangs(server.ended)] * 3)
+        server.behaviours.extend([hang(server.ended)] * 3)
         settings = lab_settings(url=server.url, attempts=2)
         transport = PooledTransport(settings, guard=Guard(), deadline=0.2)
         gateway = InfrahubGateway(create_client(settings, transport), settings, retry_timeout=retry_timeout)

@@ -22,7 +22,15 @@ from tests.support.fakes.scripted_infrahub import (
     lab_settings,
     text,
 )
-from tests.support.servers.raw_http import Behaviour, answers, answers_half, closes, dribbles, hangs, raw_server
+from tests.support.servers.raw_http import (
+    Behaviour,
+    disconnect,
+    hang,
+    raw_server,
+    respond,
+    respond_partially,
+    respond_slowly,
+)
 
 CLEAN = b'{"data": {"LabSite": {"count": 0}}}'
 
@@ -71,7 +79,7 @@ async def test_g05_unknown_host_is_unsent() -> None:
 
 
 @pytest.mark.rules("G5", "P128")
-@pytest.mark.parametrize("behaviour", [closes(), answers_half()], ids=["closed", "half an answer"])
+@pytest.mark.parametrize("behaviour", [disconnect(), respond_partially()], ids=["closed", "half an answer"])
 async def test_g05_connection_lost_after_sending_counts_as_sent(behaviour: Behaviour) -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
         server.behaviours.append(behaviour)
@@ -81,7 +89,7 @@ async def test_g05_connection_lost_after_sending_counts_as_sent(behaviour: Behav
 
 
 @pytest.mark.rules("G5", "P128")
-@pytest.mark.parametrize("behaviour", [hangs, dribbles])
+@pytest.mark.parametrize("behaviour", [hang, respond_slowly])
 async def test_g05_response_timeout_counts_as_sent(
     behaviour: Callable[[asyncio.Event], Behaviour],
 ) -> None:
@@ -156,7 +164,7 @@ def test_httpx_error_cases_are_complete() -> None:
 async def test_g02_guard_error_prevents_sending() -> None:
     guard = Guard(refuse_from=2)
     async with raw_server() as server, open_transport(server.url, guard) as transport:
-        server.behaviours.append(answers(CLEAN))
+        server.behaviours.append(respond(CLEAN))
         await post(transport, server.url)
         with pytest.raises(LeaseTooShortError):
             await post(transport, server.url)
@@ -168,7 +176,7 @@ async def test_g02_guard_error_prevents_sending() -> None:
 async def test_g04_request_waits_for_in_flight_marker() -> None:
     guard = Guard(marked=asyncio.Event())
     async with raw_server() as server, open_transport(server.url, guard) as transport:
-        server.behaviours.append(answers(CLEAN))
+        server.behaviours.append(respond(CLEAN))
         posting = asyncio.create_task(post(transport, server.url))
         await guard.waited_for.wait()
         assert (guard.calls, len(server.requests)) == (0, 0)
@@ -179,7 +187,7 @@ async def test_g04_request_waits_for_in_flight_marker() -> None:
 
 async def test_connections_are_reused() -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.extend([answers(CLEAN)] * 3)
+        server.behaviours.extend([respond(CLEAN)] * 3)
         for _ in range(3):
             await post(transport, server.url)
         assert (server.connections, len(server.requests)) == (1, 3)
@@ -189,7 +197,7 @@ async def test_connections_are_reused() -> None:
 @pytest.mark.parametrize("status", ["500 Internal Server Error", "503 Unavailable"])
 async def test_g05_connections_are_dropped_after_a_server_fault(status: str) -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.extend([answers(b"Internal Server Error", status), answers(CLEAN)])
+        server.behaviours.extend([respond(b"Internal Server Error", status), respond(CLEAN)])
         exchange = await post_expecting_failure(transport, server.url)
         assert (exchange.status, exchange.body) == (int(status[:3]), b"Internal Server Error")
         await post(transport, server.url)
@@ -198,7 +206,7 @@ async def test_g05_connections_are_dropped_after_a_server_fault(status: str) -> 
 
 async def test_redirect_is_not_followed() -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.append(answers(b"", "302 Found", f"location: {server.url}/elsewhere\r\n"))
+        server.behaviours.append(respond(b"", "302 Found", f"location: {server.url}/elsewhere\r\n"))
         exchange = await post_expecting_failure(transport, server.url)
         assert (exchange.status, len(server.requests)) == (302, 1)
 
@@ -207,7 +215,7 @@ async def test_proxy_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> N
     for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "HTTPS_PROXY"):
         monkeypatch.setenv(name, f"http://127.0.0.1:{closed_port()}")
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.append(answers(CLEAN))
+        server.behaviours.append(respond(CLEAN))
         assert (await post(transport, server.url)).status_code == 200
 
 
@@ -240,7 +248,7 @@ async def test_only_successful_responses_reach_sdk(response: httpx.Response) -> 
 
 async def test_corrupt_encoding_is_reported_as_undecodable() -> None:
     async with raw_server() as server, open_transport(server.url) as transport:
-        server.behaviours.append(answers(b"no gzip", headers="content-encoding: gzip\r\n"))
+        server.behaviours.append(respond(b"no gzip", headers="content-encoding: gzip\r\n"))
         assert (await post_expecting_failure(transport, server.url)).event is Event.UNDECODABLE
 
 
@@ -288,12 +296,12 @@ async def test_retired_pool_lets_active_request_finish() -> None:
         async def slow(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             arrived.set()
             await release.wait()
-            await answers(CLEAN)(reader, writer)
+            await respond(CLEAN)(reader, writer)
 
         server.behaviours.append(slow)
         waiting = asyncio.create_task(post(transport, server.url))
         await arrived.wait()
-        server.behaviours.append(answers(b"broken", "500 Internal Server Error"))
+        server.behaviours.append(respond(b"broken", "500 Internal Server Error"))
         await post_expecting_failure(transport, server.url)
         release.set()
         assert (await waiting).status_code == 200
