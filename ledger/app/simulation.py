@@ -162,11 +162,14 @@ class Simulation:
     ) -> Baseline:
         # A plan for an empty destination has a coverage report but no snapshot files.
         observed = has_snapshot(run_dir) or artifact.manifest.coverage is not None
+        planned = artifact.manifest.destination_binding
+        if planned is not None and not planned.same_as(binding):
+            observed = False  # the snapshot is of another destination
         if schema_file is not None:
             document = load_schema_document(schema_file)
             schema, source = parse_schema(document), f"{schema_file} (the destination was not contacted)"
             if not observed:
-                return Baseline(document, schema, source, [], "an empty destination (the plan has no snapshot)")
+                return Baseline(document, schema, source, [], "an empty destination (the plan has no snapshot of it)")
         else:
             async with open_reader(
                 build_infrahub_settings(self._settings, self._settings.get_destination(binding))

@@ -231,7 +231,7 @@ class Audit:
         for row in rows:
             lower = max(after, await resolve_lower_bound(ledger, row, start))
             upper = await resolve_upper_bound(ledger, row, end)
-            ranges = [(lower, upper)]
+            ranges = [(lower, upper)] if lower < upper else []
             if kind is not None:
                 own = [history for history in histories if (history.url, history.branch) == (row.url, row.branch)]
                 positions = sorted(write.outcome.position for history in own for write in history.assertions)
@@ -302,7 +302,7 @@ class Audit:
     ) -> list[tuple[PublishedCheckpoint, Path]]:
         """Sign the head of each binding, and return each checkpoint with the path of its file.
 
-        ``folder`` defaults to the ``checkpoint_dir`` setting. A binding without events is skipped unless ``url`` is given.
+        ``folder`` defaults to the ``checkpoint_dir`` setting. Empty bindings are skipped unless ``url`` is given.
 
         Raises:
             CannotSignError: There is no private key, or nothing to sign.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -111,7 +112,11 @@ def _print_dry_run(result: DryRunResult, secrets: SecretFields, *, detail: bool)
         page.add_line(Text(f"An apply would stop at {stop}. Nothing was written.", style="red"))
     page.finish(Text(" · ".join(f"{count:,} {outcome}" for outcome, count in summary.counts.items()), "bold"))
     if result.passed and summary.operations:
-        print_next(f"apply-ledger apply {result.run} --expected-checksum {result.commit.plan_checksum}")
+        commit = result.commit
+        command = ["apply-ledger", "apply", result.run, "--expected-checksum", commit.plan_checksum]
+        if commit.policy.allow_destination_change:
+            command += ["--allow-destination-change", "--url", commit.binding.url, "--branch", commit.binding.branch]
+        print_next(shlex.join(command))
 
 
 def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:

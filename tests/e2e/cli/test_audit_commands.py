@@ -193,6 +193,7 @@ def test_g08_options_apply_across_two_bindings(cli: CommandLine, here: InProcess
     assert [report["branch"] for report in reports] == branches
     assert _run_json(cli, "replay", "--run", planned["run"], "--branch", branches[0]) == []
     assert _run_json(cli, "replay", "--run", planned["run"], "--branch", branches[1]) != []
+    assert _run_json(cli, "replay", "--after", str(2**70)) == []
 
 
 _PREFIXES = """

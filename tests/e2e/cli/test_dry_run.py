@@ -165,12 +165,25 @@ def test_g12_undeclared_address_receives_no_request(cli: CommandLine, here: InPr
         assert cli.apply(cli.plan()).returncode == 0
         requests.clear()
         for arguments in (
-            ("apply", "--dry-run", json.loads(planned.stdout)["run"]),
+            ("apply", "--dry-run", json.loads(planned.stdout)["run"], "--url", url),
             ("replay", "--onto", url, "--url", cli.sandbox.url, "--record-branch", cli.branch),
         ):
             result = here.run(*arguments)
             assert (result.returncode, requests) == (1, [])
             assert "declared" in result.stderr
+
+
+@pytest.mark.rules("C27")
+def test_other_destination_is_read_instead_of_snapshot(cli: CommandLine, here: InProcessCli) -> None:
+    cli.source({"name": "red"})
+    other = f"{cli.branch}-other"
+    cli.sandbox.store.create_branch(other)
+    planned = here.run("plan", "--config-file", "config.yml", "--output", "json", INFRAHUB_DEFAULT_BRANCH=other)
+    assert cli.apply(cli.plan()).returncode == 0
+    run = json.loads(planned.stdout)["run"]
+    result = here.run("apply", "--dry-run", run, "--allow-destination-change", "--branch", cli.branch)
+    assert "0 created · 0 updated · 1 unchanged" in result.stdout, result.stderr
+    assert f"--allow-destination-change --url {cli.sandbox.url} --branch {cli.branch}" in result.stderr
 
 
 @contextmanager

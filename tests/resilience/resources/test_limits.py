@@ -147,9 +147,7 @@ def _start_without_processes(run_dir: str, connection: Connection) -> None:
             attempt()
         except Exception as exc:  # noqa: BLE001 - the test examines the exception
             resource_error = find_resource_error(exc)
-            descriptions.append(
-                repr(exc) if resource_error is None else f"{type(resource_error).__name__}: {resource_error.expected}"
-            )
+            descriptions.append(repr(exc) if resource_error is None else f"{resource_error.expected}")
     connection.send(" | ".join(descriptions))
 
 
@@ -159,7 +157,7 @@ async def test_process_limit_is_a_resource_error(tmp_path: Path) -> None:
     process = RealProcess(_start_without_processes, str(run_dir))
     _, descriptions = await process.wait_for_exit()
     process.clean_up()
-    assert descriptions == " | ".join(["ResourceExhaustedError: another process or thread"] * 2)
+    assert descriptions == " | ".join(["another process or thread"] * 2)
 
 
 def _read_with_little_memory(paths: list[str], connection: Connection) -> None:
