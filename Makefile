@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo demo-kafka test test-heavy test-full live live-crash live-start live-stop lint rules fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
+.PHONY: help demo demo-kafka test test-heavy test-full live live-crash live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -116,18 +116,8 @@ lint: $(BIN)/.installed ## run ruff, mypy --strict and import-linter
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-rules: $(BIN)/.installed ## write the pages of docs/ that are made from code and tests anew
-	@$(BIN)/python -m scripts.docs.rules
-	@$(BIN)/python -m scripts.docs.errors
-	@$(BIN)/python -m scripts.docs.field_failures
-	@$(BIN)/python -m scripts.docs.classification
-	@$(BIN)/python -m scripts.docs.messages
-	@$(BIN)/python -m scripts.docs.contract
-	@$(BIN)/python -m scripts.docs.openapi
-	@$(BIN)/python -m scripts.docs.metrics
-	@$(BIN)/python -m scripts.docs.cli
-	@$(BIN)/python -m scripts.docs.log_events
-	@$(BIN)/python -m scripts.docs.schema
+generate: $(BIN)/.installed ## regenerate the reference pages and sql/schema.sql
+	@$(CLEAN) $(BIN)/python -m scripts.docs
 
 fuzz: N = 10000
 fuzz: SEED = 1

@@ -4,7 +4,7 @@ set -eu
 here="$(dirname "$0")"
 bash "$here/require_kafka.sh" # Java and Maven: the broker needs the same
 python="${1:-python3}"
-cd "$here/../.."
+cd "$here/.."
 if "$python" -m scripts.servers.infrahub.installation 2>/dev/null; then exit 0; fi
 
 # Debian 13 and later, Ubuntu 24.04 and later have one; elsewhere uv brings one where it may download

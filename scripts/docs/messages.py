@@ -1,13 +1,8 @@
-"""Makes the pages of ``docs/reference/messages``: JSON Schemas of both messages, and the AsyncAPI document of both topics.
-
-``python -m scripts.docs.messages`` writes them; a test fails while one is stale. Everything comes from the
-models and from the modules that make up the messages; nothing is described twice.
-"""
+"""JSON Schemas of the Kafka messages, and the AsyncAPI document of their topics."""
 
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable, Mapping
 from importlib.metadata import version
 from typing import Any
@@ -23,7 +18,7 @@ FOLDER = ROOT / "docs/reference/messages"
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _KEY = {
     "type": "string",
-    "description": "canonical JSON of [url, branch] of the destination, both normalised; what orders its messages",
+    "description": "Canonical JSON of the destination's normalized [url, branch]. Messages are ordered per key.",
     "examples": ['["http://infrahub.example:8000","main"]'],
 }
 _TRACE = {"traceparent": {"type": "string", "description": "W3C trace context of the committer"}}
@@ -38,15 +33,17 @@ _COMMIT_HEADERS = {
 }
 
 
-def commit_schema() -> dict[str, Any]:
-    """Of the body of a plan commit."""
+def build_commit_schema() -> dict[str, Any]:
+    """Return the JSON Schema of a plan commit."""
     schema = PlanCommit.model_json_schema(mode="validation")
-    described = f"Body of a plan commit: canonical JSON of at most {MAX_MESSAGE_BYTES:,} bytes; carries no operations."
-    return {"$schema": _DIALECT, "$id": "urn:apply-ledger:schema:plan-commit.v1", **schema, "description": described}
+    description = (
+        f"Body of a plan commit: canonical JSON of at most {MAX_MESSAGE_BYTES:,} bytes; carries no operations."
+    )
+    return {"$schema": _DIALECT, "$id": "urn:apply-ledger:schema:plan-commit.v1", **schema, "description": description}
 
 
-def event_schema() -> dict[str, Any]:
-    """Of the body of a ledger event: one shape for each kind, which the header ``ledger_kind`` names."""
+def build_event_schema() -> dict[str, Any]:
+    """Return the JSON Schema of a ledger event, with one definition per event kind."""
     definitions: dict[str, Any] = {}
     shapes: list[dict[str, Any]] = []
     for kind, model in sorted(BODIES.items()):
@@ -58,14 +55,14 @@ def event_schema() -> dict[str, Any]:
         "$schema": _DIALECT,
         "$id": f"urn:apply-ledger:schema:ledger-event.v{SCHEMA_VERSION}",
         "title": "LedgerEvent",
-        "description": "Body of an event: the very bytes that were stored and hashed. ledger_kind says which shape.",
+        "description": "Body of an event, exactly as stored and hashed. The ledger_kind header selects the schema.",
         "anyOf": shapes,
         "$defs": definitions,
     }
 
 
-def asyncapi() -> dict[str, Any]:
-    """Both topics, with keys, headers and bodies."""
+def build_asyncapi() -> dict[str, Any]:
+    """Return the AsyncAPI document of both topics."""
     defaults = KafkaSettings()
     return {
         "asyncapi": "3.0.0",
@@ -77,34 +74,38 @@ def asyncapi() -> dict[str, Any]:
         },
         "defaultContentType": CONTENT_TYPE,
         "channels": {
-            "planCommits": _channel(defaults.commits_topic, "planCommit", "Orders to apply a plan; at least once."),
-            "ledgerEvents": _channel(
+            "planCommits": _build_channel(
+                defaults.commits_topic, "planCommit", "Plans to apply, delivered at least once."
+            ),
+            "ledgerEvents": _build_channel(
                 defaults.events_topic,
                 "ledgerEvent",
-                "Every event of every binding in its order; at least once, so a position may come again.",
+                "The events of each binding, in order. Delivery is at least once, so a position may repeat.",
             ),
         },
         "operations": {
-            "takeCommit": _operation("receive", "planCommits", "planCommit"),
-            "relayEvent": _operation("send", "ledgerEvents", "ledgerEvent"),
+            "takeCommit": _build_operation("receive", "planCommits", "planCommit"),
+            "relayEvent": _build_operation("send", "ledgerEvents", "ledgerEvent"),
         },
         "components": {
             "messages": {
-                "planCommit": _message("plan-commit.schema.json", _COMMIT_HEADERS | _TRACE, tuple(_COMMIT_HEADERS)),
-                "ledgerEvent": _message("ledger-event.schema.json", _event_headers(), tuple(HEADERS)),
+                "planCommit": _build_message(
+                    "plan-commit.schema.json", _COMMIT_HEADERS | _TRACE, tuple(_COMMIT_HEADERS)
+                ),
+                "ledgerEvent": _build_message("ledger-event.schema.json", _build_event_headers(), tuple(HEADERS)),
             }
         },
     }
 
 
-def _event_headers() -> dict[str, Any]:
+def _build_event_headers() -> dict[str, Any]:
     texts: Mapping[str, str] = {**HEADERS, **OPTIONAL_HEADERS}
     headers = {name: {"type": "string", "description": text} for name, text in texts.items()}
     fixed = {"ce_specversion": CLOUD_EVENTS_VERSION, "ce_type": EVENT_TYPE, "content-type": CONTENT_TYPE}
     return headers | {name: {"const": value} for name, value in fixed.items()}
 
 
-def _channel(topic: str, message: str, description: str) -> dict[str, Any]:
+def _build_channel(topic: str, message: str, description: str) -> dict[str, Any]:
     return {
         "address": topic,
         "description": description,
@@ -113,7 +114,7 @@ def _channel(topic: str, message: str, description: str) -> dict[str, Any]:
     }
 
 
-def _operation(action: str, channel: str, message: str) -> dict[str, Any]:
+def _build_operation(action: str, channel: str, message: str) -> dict[str, Any]:
     return {
         "action": action,
         "channel": {"$ref": f"#/channels/{channel}"},
@@ -121,7 +122,7 @@ def _operation(action: str, channel: str, message: str) -> dict[str, Any]:
     }
 
 
-def _message(schema: str, headers: Mapping[str, Any], required: tuple[str, ...]) -> dict[str, Any]:
+def _build_message(schema: str, headers: Mapping[str, Any], required: tuple[str, ...]) -> dict[str, Any]:
     return {
         "contentType": CONTENT_TYPE,
         "headers": {"type": "object", "required": list(required), "properties": dict(headers)},
@@ -131,19 +132,12 @@ def _message(schema: str, headers: Mapping[str, Any], required: tuple[str, ...])
 
 
 DOCUMENTS: Mapping[str, Callable[[], dict[str, Any]]] = {
-    "plan-commit.schema.json": commit_schema,
-    "ledger-event.schema.json": event_schema,
-    "asyncapi.json": asyncapi,
+    "plan-commit.schema.json": build_commit_schema,
+    "ledger-event.schema.json": build_event_schema,
+    "asyncapi.json": build_asyncapi,
 }
 
 
 def render(name: str) -> str:
-    """One document as it stands in its file."""
+    """Return the document called ``name`` as JSON."""
     return json.dumps(DOCUMENTS[name](), indent=2, ensure_ascii=False) + "\n"
-
-
-if __name__ == "__main__":
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    for name in DOCUMENTS:
-        (FOLDER / name).write_text(render(name), encoding="utf-8")
-    sys.stdout.write(f"wrote docs/reference/messages/{', '.join(DOCUMENTS)}\n")

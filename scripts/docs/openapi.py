@@ -1,7 +1,4 @@
-"""Makes ``docs/reference/openapi.json``: the API as its own document says it.
-
-``python -m scripts.docs.openapi`` writes the file; a test fails while it is stale.
-"""
+"""OpenAPI document of the HTTP API."""
 
 from __future__ import annotations
 
@@ -18,26 +15,22 @@ from scripts.paths import ROOT
 PAGE = ROOT / "docs/reference/openapi.json"
 
 
-def document() -> dict[str, Any]:
-    """The document of an application that has nothing to read from: routes do not depend on it."""
-    nothing = cast("Any", None)
+def build_document() -> dict[str, Any]:
+    """Return the OpenAPI document. No request is served, so the application needs no database."""
+    unused = cast("Any", None)
     service = ApiService(
-        reader=nothing,
-        watch=nothing,
+        reader=unused,
+        watch=unused,
         submitter=None,
         limits=ApiLimits(),
         slots=StreamSlots(1, 1),
         metrics=ApiMetrics(),
-        audits=nothing,
-        keys=nothing,
+        audits=unused,
+        keys=unused,
     )
     return create_app(service, None).app.openapi()
 
 
 def render() -> str:
-    """The file's text."""
-    return json.dumps(document(), indent=1, ensure_ascii=False) + "\n"
-
-
-if __name__ == "__main__":
-    PAGE.write_text(render(), encoding="utf-8")
+    """Return the document as JSON."""
+    return json.dumps(build_document(), indent=1, ensure_ascii=False) + "\n"

@@ -1,4 +1,4 @@
-"""What the packages import is declared as a dependency: a user's environment has nothing of what only tests need."""
+"""Every package that the product imports is a declared runtime dependency."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from importlib.metadata import packages_distributions
 
 from scripts.paths import ROOT
 
-OURS = ("ledger", "producers", "consumers")
+PACKAGES = ("ledger", "producers", "consumers")
 
 
-def _imported() -> Iterator[tuple[str, str]]:
-    """Each file and the package outside the standard library that it imports."""
-    for package in OURS:
+def _find_imports() -> Iterator[tuple[str, str]]:
+    """Yield ``(file, package)`` for each third-party import."""
+    for package in PACKAGES:
         for path in sorted((ROOT / package).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_bytes())):
                 names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
@@ -24,19 +24,21 @@ def _imported() -> Iterator[tuple[str, str]]:
                     names = [node.module]
                 for name in names:
                     top = name.partition(".")[0]
-                    if top not in sys.stdlib_module_names and top not in OURS:
+                    if top not in sys.stdlib_module_names and top not in PACKAGES:
                         yield str(path.relative_to(ROOT)), top
 
 
-def _plain(name: str) -> str:
+def _normalize(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
-def test_every_package_that_is_imported_is_a_declared_dependency() -> None:
+def test_imported_packages_are_declared() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    declared = {_plain(match[0]) for text in project["dependencies"] if (match := re.match(r"[\w.-]+", text))}
-    known = packages_distributions()
-    imported = list(_imported())
+    declared = {_normalize(match[0]) for text in project["dependencies"] if (match := re.match(r"[\w.-]+", text))}
+    distributions = packages_distributions()
+    imported = list(_find_imports())
     assert {"asyncpg", "pyarrow", "infrahub_sdk"} <= {top for _, top in imported}
-    undeclared = {(path, top) for path, top in imported if not declared & {_plain(name) for name in known[top]}}
+    undeclared = {
+        (path, top) for path, top in imported if not declared & {_normalize(name) for name in distributions[top]}
+    }
     assert undeclared == set()

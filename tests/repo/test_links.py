@@ -1,4 +1,4 @@
-"""Every relative link of the documents leads to a file, and every anchor to a heading of it."""
+"""Relative links in the documentation point to existing files and headings."""
 
 from __future__ import annotations
 
@@ -16,49 +16,48 @@ _LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#{1,6} +(.+?) *$", re.MULTILINE)
 
 
-def _links(text: str) -> Iterator[str]:
+def _extract_links(text: str) -> Iterator[str]:
     for target in _LINK.findall(text):
         if not re.match(r"[a-z]+:", target):
             yield target
 
 
 @cache
-def _anchors(path: Path) -> frozenset[str]:
-    """As GitHub makes them: lower case, no punctuation, a dash for each blank, a number for what comes again."""
-    found: list[str] = []
+def _read_anchors(path: Path) -> frozenset[str]:
+    """Return the heading anchors of a page, following GitHub's rules."""
+    anchors: list[str] = []
     for heading in _HEADING.findall(path.read_text(encoding="utf-8")):
         words = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", heading)
         slug = re.sub(r"[^\w\- ]", "", words.lower()).replace(" ", "-")
-        found.append(slug if slug not in found else f"{slug}-{found.count(slug)}")
-    return frozenset(found)
+        anchors.append(slug if slug not in anchors else f"{slug}-{anchors.count(slug)}")
+    return frozenset(anchors)
 
 
-def _broken(document: Path, text: str) -> list[str]:
+def _find_broken_links(document: Path, text: str) -> list[str]:
     broken = []
-    for target in _links(text):
+    for target in _extract_links(text):
         name, _, anchor = target.partition("#")
         path = (document.parent / name).resolve() if name else document
-        if not path.exists() or not path.is_relative_to(ROOT) or (anchor and anchor not in _anchors(path)):
+        if not path.exists() or not path.is_relative_to(ROOT) or (anchor and anchor not in _read_anchors(path)):
             broken.append(target)
     return broken
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
 def test_every_relative_link_resolves(document: Path) -> None:
-    assert _broken(document, document.read_text(encoding="utf-8")) == []
+    assert _find_broken_links(document, document.read_text(encoding="utf-8")) == []
 
 
-def test_a_broken_link_is_noticed() -> None:
-    text = "[a](docs/nowhere.md) [b](README.md#nowhere) [c](../outside.md) [d](README.md#exit-codes) [e](https://x.y)"
-    assert _broken(ROOT / "README.md", text) == ["docs/nowhere.md", "README.md#nowhere", "../outside.md"]
+def test_broken_links_are_detected() -> None:
+    text = "[a](docs/nowhere.md) [b](README.md#nowhere) [c](../outside.md) [d](README.md#apply-ledger) [e](https://x.y)"
+    assert _find_broken_links(ROOT / "README.md", text) == ["docs/nowhere.md", "README.md#nowhere", "../outside.md"]
 
 
-def test_the_guide_and_the_readme_lead_to_every_page() -> None:
-    """A page that nothing leads to is read by nobody."""
-    start = (ROOT / "README.md", ROOT / "docs/index.md", ROOT / "docs/development/adr/README.md")
+def test_every_page_is_linked_from_an_index() -> None:
+    indexes = (ROOT / "README.md", ROOT / "docs/index.md", ROOT / "docs/development/adr/README.md")
     linked = {
         (document.parent / target.partition("#")[0]).resolve()
-        for document in start
-        for target in _links(document.read_text(encoding="utf-8"))
+        for document in indexes
+        for target in _extract_links(document.read_text(encoding="utf-8"))
     }
-    assert [str(path.relative_to(ROOT)) for path in DOCUMENTS if path not in linked and path not in start] == []
+    assert [str(path.relative_to(ROOT)) for path in DOCUMENTS if path not in linked and path not in indexes] == []

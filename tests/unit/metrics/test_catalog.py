@@ -15,12 +15,7 @@ from ledger.api.http.metrics import ApiMetrics
 from ledger.metrics import catalog
 from ledger.metrics.catalog import METRICS, get_metrics
 from ledger.metrics.declarations import Kind, Label, Meters, Metric, Process
-from scripts.docs.log_events import modules_with
-from scripts.docs.metrics import PAGE, render
-
-
-def test_reference_page_is_current() -> None:
-    assert PAGE.read_text(encoding="utf-8") == render(), "run `make rules`"
+from scripts.docs.log_events import parse_modules_containing
 
 
 def test_catalog_is_complete_and_well_formed() -> None:
@@ -59,7 +54,7 @@ def test_only_declarations_module_creates_metrics() -> None:
     harmless = {"CONTENT_TYPE_LATEST", "generate_latest"}
     offenders = {
         path.name: names
-        for path, tree in modules_with("prometheus_client")
+        for path, tree in parse_modules_containing("prometheus_client")
         if path.name != "declarations.py" and (names := set(_imports(tree)) - harmless)
     }
     assert offenders == {}

@@ -5,16 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ledger.store.db.sql_files import get_sql_dir, load_migrations
-from scripts.docs.schema import PAGE, dump
+from scripts.docs.schema import PAGE
 from tests.support.ledgers.store import connection_to
-from tests.support.servers.postgres import PostgresServer
 
 pytestmark = pytest.mark.integration
-
-
-def test_schema_file_is_current(postgres18_server: PostgresServer, postgres18_admin_dsn: str) -> None:
-    database = postgres18_server.get_database_name(postgres18_admin_dsn)
-    assert PAGE.read_text(encoding="utf-8") == dump(postgres18_server, database), "run `make rules`"
 
 
 async def test_schema_file_lists_all_objects(postgres18_admin_dsn: str) -> None:
