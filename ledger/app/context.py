@@ -53,7 +53,7 @@ class LogReporter:
         """Log a warning."""
         logger.warning(message)
 
-    def progress(self, unit: str) -> AbstractContextManager[ProgressCallback]:
+    def progress(self, unit: str) -> AbstractContextManager[ProgressCallback]:  # noqa: ARG002
         """Ignore progress."""
         return nullcontext(lambda _phase, _done, _total: None)
 

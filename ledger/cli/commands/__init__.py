@@ -58,7 +58,7 @@ COMMANDS = {name: (module, summary) for commands in SECTIONS.values() for name, 
 class LazyGroup(TyperGroup):
     """The root command, which loads subcommands on demand and lists them in sections."""
 
-    def list_commands(self, ctx: Context) -> list[str]:
+    def list_commands(self, ctx: Context) -> list[str]:  # noqa: ARG002
         """Return the names of all commands."""
         return list(COMMANDS)
 
@@ -75,7 +75,7 @@ class LazyGroup(TyperGroup):
         command.short_help = summary
         return command
 
-    def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:
+    def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:  # noqa: ARG002
         """Write the sections of the help."""
         width = max(map(len, COMMANDS))
         for title, commands in SECTIONS.items():

@@ -1,6 +1,6 @@
 """Setup of stdout and stderr.
 
-Failing to write data is an error. Failing to write a message is not: a full log disk or a closed pipe must not interrupt
+Failing to write data is an error. Failing to write a message is not: a full disk or a closed pipe must not interrupt
 a run.
 """
 
