@@ -194,7 +194,7 @@ async def test_local_mode_rejects_foreign_host_and_origin(postgres18_ledger_dsns
             response = await client.post(path, json={}, headers={"Host": "localhost", **headers})
             assert response.json()["code"] == "ForeignOriginError", headers
         own = await client.post(path, json={}, headers={"Host": "localhost", "Origin": "http://localhost"})
-        assert own.json()["code"] == "ReadOnlyServerError"
+        assert own.json()["code"] == "OrdersNotTakenError"
         plain = await client.post(path, content=b"{}", headers={"Host": "localhost", "Content-Type": "text/plain"})
         assert plain.status_code == 415
 
@@ -322,7 +322,7 @@ async def test_internal_error_hides_exception_text(api: Served, monkeypatch: pyt
     monkeypatch.setattr(api.service.reader, "list_workers", broken)
     async with api.client() as client:
         response = await client.get(f"{BASE}/workers")
-    assert (response.status_code, response.json()["code"]) == (500, "InternalError")
+    assert (response.status_code, response.json()["code"]) == (500, "DefectError")
     assert "hunter2" not in response.text
     assert response.headers["x-content-type-options"] == "nosniff"
 

@@ -168,4 +168,4 @@ async def test_undeclared_destination_rejects_commands(
 async def test_read_only_server_rejects_commands(api: Served) -> None:
     for path in (RESUME, STOP, f"{BASE}/commits"):
         body = {"run": "a/b", "expected_checksum": "a" * 64} if path.endswith("commits") else {}
-        assert (await _post(api, path, body, status=403))["code"] == "ReadOnlyServerError"
+        assert (await _post(api, path, body, status=403))["code"] == "OrdersNotTakenError"

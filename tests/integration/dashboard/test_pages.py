@@ -169,7 +169,7 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
         "/runs?since=0001-01-01T00:00:00%2B14:00": (422, "InvalidRequestError"),
         "/runs?until=9999-12-31T23:59:59-14:00": (422, "InvalidRequestError"),
         "/runs?cursor=AAAA": (400, "InvalidCursorError"),
-        "/commit": (403, "ReadOnlyServerError"),
+        "/commit": (403, "OrdersNotTakenError"),
     }
     async with visitor(site, Role.OPERATOR) as user:
         for path, (status, code) in failures.items():
@@ -197,7 +197,7 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
 
         monkeypatch.setattr(site.service.reader.ledger, "projections_are_behind", broken)
         response = await user.get("/")
-        assert (response.status_code, "InternalError" in response.text, "hunter2" in response.text) == (
+        assert (response.status_code, "DefectError" in response.text, "hunter2" in response.text) == (
             500,
             True,
             False,
