@@ -16,6 +16,7 @@ pytestmark = pytest.mark.integration
 TAGS = ({"name": "prod", "description": "Production"}, {"name": "lab", "description": None})
 
 
+@pytest.mark.slow
 def test_full_stdout_exits_1_without_traceback(cli: CommandLine) -> None:
     cli.source(*TAGS)
     planned = cli.plan()
@@ -43,6 +44,7 @@ def test_verify_writes_ndjson(cli: CommandLine) -> None:
     assert [json.loads(line)["holds"] for line in lines[1:]] == [True]
 
 
+@pytest.mark.slow
 def test_closed_or_ascii_stdout_is_tolerated(cli: CommandLine) -> None:
     cli.source(*TAGS)
     planned = cli.plan()

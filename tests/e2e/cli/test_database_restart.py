@@ -17,7 +17,7 @@ from ledger.store.embedded.cluster import find_processes
 from ledger.store.embedded.server import EmbeddedPostgres
 from tests.support.harness.cli import CommandLine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 COUNT = 60
 

@@ -31,6 +31,7 @@ def _write_sync(cli: CommandLine) -> str:
 
 
 @pytest.mark.rules("G12", "P43")
+@pytest.mark.slow
 def test_healthy_installation_passes_all_checks(cli: CommandLine, here: InProcessCli) -> None:
     config = _write_sync(cli)
     cli.plan()  # Creates the ledger.
@@ -62,6 +63,7 @@ def test_failed_check_exits_1_with_next_step(cli: CommandLine, here: InProcessCl
     assert "1 failed" in lines[-1]
 
 
+@pytest.mark.slow
 def test_ledger_is_checked_without_destination(cli: CommandLine, here: InProcessCli) -> None:
     assert here.run("migrate").returncode == 0
     result = here.run("doctor", "--output", "ndjson", INFRAHUB_ADDRESS="")
@@ -73,6 +75,7 @@ def test_ledger_is_checked_without_destination(cli: CommandLine, here: InProcess
     assert any(record["check"] == "migrations" for record in records)
 
 
+@pytest.mark.slow
 def test_missing_ledger_passes_and_is_not_created(cli: CommandLine, here: InProcessCli, tmp_path: Path) -> None:
     nowhere = tmp_path / "nowhere"
     result = here.run("doctor", "--output", "json", APPLY_LEDGER_DATA_DIR=str(nowhere))
@@ -81,6 +84,7 @@ def test_missing_ledger_passes_and_is_not_created(cli: CommandLine, here: InProc
     assert not nowhere.exists()
 
 
+@pytest.mark.slow
 def test_unknown_kind_fails_kinds_check(cli: CommandLine, here: InProcessCli) -> None:
     config = Path(_write_sync(cli))
     config.write_text(config.read_text("utf-8").replace("BuiltinTag", "BuiltinTagg"), "utf-8")
@@ -89,6 +93,7 @@ def test_unknown_kind_fails_kinds_check(cli: CommandLine, here: InProcessCli) ->
     assert "BuiltinTagg" in _parse_checks(result.stdout)["destination", "kinds"]["found"]
 
 
+@pytest.mark.slow
 def test_unreadable_source_fails_source_checks(cli: CommandLine, here: InProcessCli) -> None:
     config = Path(_write_sync(cli))
 

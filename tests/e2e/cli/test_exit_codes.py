@@ -86,6 +86,7 @@ def test_update_of_deleted_node_exits_4(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G5", "P128", "P129", "P130")
+@pytest.mark.slow
 def test_g05_lost_response_exits_5_and_can_be_resumed(cli: CommandLine) -> None:
     cli.source(*TAGS)
     planned = cli.plan()
@@ -103,6 +104,7 @@ def test_g05_lost_response_exits_5_and_can_be_resumed(cli: CommandLine) -> None:
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 2
 
 
+@pytest.mark.slow
 def test_stale_plan_exits_6(cli: CommandLine) -> None:
     cli.source(TAGS[0])
     older = cli.plan()
@@ -123,6 +125,7 @@ def _get_dsns(cli: CommandLine) -> tuple[str, str]:
     return dsns.writer, dsns.admin
 
 
+@pytest.mark.slow
 def test_wait_timeout_exits_8(cli: CommandLine) -> None:
     cli.source(*TAGS)
     planned = cli.plan()
@@ -143,6 +146,7 @@ def test_wait_timeout_exits_8(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G8")
+@pytest.mark.slow
 def test_g08_edited_event_exits_9(cli: CommandLine) -> None:
     cli.source(*TAGS)
     assert cli.apply(cli.plan()).returncode == 0
@@ -197,6 +201,7 @@ def test_usage_error_exits_64(cli: CommandLine, arguments: tuple[str, ...]) -> N
     assert result.stdout == ""
 
 
+@pytest.mark.slow
 def test_unknown_run_exits_1(cli: CommandLine) -> None:
     cli.source(*TAGS)
     planned = cli.plan()
@@ -303,6 +308,7 @@ def test_g01_edited_manifest_exits_3(cli: CommandLine) -> None:
     assert "AlteredPlanError" in result.stderr
 
 
+@pytest.mark.slow
 def test_failed_and_refused_runs_show_cause_and_next_step(cli: CommandLine) -> None:
     cli.source(TAGS[0])
     older = cli.plan()
@@ -328,6 +334,7 @@ def test_undeclared_destination_exits_1(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("P143")
+@pytest.mark.slow
 def test_sigint_stops_run_cleanly_and_exits_130(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag-{number:03}", "description": None} for number in range(200)))
     planned = cli.plan()

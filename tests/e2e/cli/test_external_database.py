@@ -54,6 +54,7 @@ async def _create_login(service_dsn: str, admin_dsn: str, roles: str) -> str:
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 def test_g12_commands_work_on_external_server(cli: CommandLine) -> None:
     embedded = asyncio.run(EmbeddedPostgres(cli.data_dir).ensure_running())
     admin_dsn, service_dsn = asyncio.run(_create_database(embedded.admin))
@@ -112,6 +113,7 @@ def test_g12_commands_work_on_external_server(cli: CommandLine) -> None:
 
 
 @pytest.mark.rules("G12")
+@pytest.mark.slow
 def test_g12_invalid_dsn_hides_password(cli: CommandLine) -> None:
     result = cli.run("runs", APPLY_LEDGER_DSN=f"postgresql://me:{PASSWORD}@127.0.0.1:1/nowhere")
     assert result.returncode in (1, 8)

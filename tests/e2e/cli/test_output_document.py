@@ -94,6 +94,7 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.slow
 def test_documented_fields_match_output(here: InProcessCli) -> None:
     rows: dict[str, str] = {}
     silent = []

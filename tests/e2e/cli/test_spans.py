@@ -16,7 +16,7 @@ from tests.support.proxies.http import HttpProxy, http_proxy
 from tests.support.servers.span_collector import span_collector
 from tests.support.waiting import until_true
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 _TRACEPARENT = re.compile(rb"\r\ntraceparent: 00-([0-9a-f]{32})-([0-9a-f]{16})-01\r\n")
 _CALLER = "00-" + "c" * 32 + "-" + "d" * 16 + "-01"

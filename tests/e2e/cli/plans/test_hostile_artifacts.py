@@ -14,7 +14,7 @@ from tests.security.fuzz.artifacts.checker import CANARY, check_text
 from tests.security.fuzz.artifacts.corpus.catalog import CORPUS
 from tests.support.harness.cli import CommandLine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SHOW_EXIT_CODES = {
     "an escaped U+0000": ExitCode.REFUSED,

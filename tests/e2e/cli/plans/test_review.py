@@ -136,6 +136,7 @@ def test_ff02_rowcount_drop_can_be_allowed_per_kind(cli: CommandLine, here: InPr
 
 @pytest.mark.parametrize("ended", [False, True])
 @pytest.mark.rules("G11")
+@pytest.mark.slow
 def test_g11_incomplete_read_names_concurrent_run(
     cli: CommandLine, here: InProcessCli, monkeypatch: pytest.MonkeyPatch, ended: bool
 ) -> None:

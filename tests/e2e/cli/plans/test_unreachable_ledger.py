@@ -13,6 +13,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.rules("A85")
+@pytest.mark.slow
 def test_plan_and_show_warn_about_unreachable_ledger(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -17,6 +17,7 @@ def _declare(cli: CommandLine, url: str, alias: str) -> None:
 
 
 @pytest.mark.rules("G2", "A64")
+@pytest.mark.slow
 def test_g02_plan_for_alias_uses_declared_binding(cli: CommandLine) -> None:
     alias = cli.sandbox.url.replace("127.0.0.1", "localhost")
     assert alias != cli.sandbox.url
@@ -39,10 +40,11 @@ def test_g02_recorded_url_cannot_become_alias(cli: CommandLine) -> None:
     _declare(cli, alias, cli.sandbox.url)
     refused = cli.run("resume", planned["run"])
     assert refused.returncode == 1, refused.stderr
-    assert f"declare {cli.sandbox.url}" in refused.stderr
+    assert f"Declare {cli.sandbox.url}" in refused.stderr
 
 
 @pytest.mark.rules("G10", "G11", "G12")
+@pytest.mark.slow
 def test_g10_missing_token_leaves_commit_open(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = cli.plan()

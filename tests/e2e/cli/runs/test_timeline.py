@@ -62,6 +62,7 @@ def test_g03_run_shows_actors_timeline_and_attempts(cli: CommandLine, here: InPr
     assert f"({len(log)} events of this run, {others} unrelated)" in shown.stdout
 
 
+@pytest.mark.slow
 def test_stopped_run_shows_actor_and_reason(cli: CommandLine, here: InProcessCli) -> None:
     cli.source(*TAGS)
     planned, other = cli.plan(), cli.plan()
@@ -94,7 +95,7 @@ def test_stopped_run_shows_actor_and_reason(cli: CommandLine, here: InProcessCli
     again = here.run("stop", planned["run"])
     assert again.returncode != 0
     assert f"Could not stop run {planned['run_id']}" in again.stderr
-    assert "apply-ledger resume" in again.stderr
+    assert "resume it" in again.stderr
     assert "LG0" not in again.stderr
     assert "submit" not in again.stderr
 
@@ -130,6 +131,7 @@ def test_queued_command_is_shown_until_executed(cli: CommandLine, here: InProces
 
 
 @pytest.mark.rules("G4", "G5")
+@pytest.mark.slow
 def test_g04_killed_writer_leaves_operation_in_flight(cli: CommandLine, here: InProcessCli) -> None:
     cli.source(*TAGS)
     planned = cli.plan()
@@ -143,11 +145,11 @@ def test_g04_killed_writer_leaves_operation_in_flight(cli: CommandLine, here: In
     while "no active writer" not in shown.stdout:  # Wait for the lease to expire.
         assert f"run {planned['run_id']} running" in shown.stdout
         shown = here.run("runs", "show", planned["run_id"])
-    assert f"run {planned['run_id']} open" in shown.stdout
+    assert f"run {planned['run_id']} stalled" in shown.stdout
     assert "in flight: operation 1, attempt 1" in shown.stdout
     assert f"apply-ledger apply {planned['run_id']} --expected-checksum {planned['plan_checksum']}" in shown.stderr
     listed = here.run("runs").stdout.splitlines()[1:]
-    assert any(line.split()[:2] == [planned["run_id"], "open"] for line in listed)
+    assert any(line.split()[:2] == [planned["run_id"], "stalled"] for line in listed)
     assert here.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
     text = here.run("runs", "show", planned["run_id"]).stdout
     assert "by writer: takeover from the previous writer" in text

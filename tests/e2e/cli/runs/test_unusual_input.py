@@ -24,6 +24,7 @@ def test_g06_missing_run_record_does_not_change_result(cli: CommandLine) -> None
 
 
 @pytest.mark.rules("G11")
+@pytest.mark.slow
 def test_reason_and_actor_must_be_utf8(cli: CommandLine) -> None:
     for command, option in (("stop", "--reason"), ("resume", "--actor"), ("commit", "--reason")):
         result = subprocess.run(

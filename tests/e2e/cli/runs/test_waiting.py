@@ -10,7 +10,7 @@ import pytest
 from consumers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CommandLine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.mark.rules("G3")
