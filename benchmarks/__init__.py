@@ -1,0 +1,1 @@
+"""Benchmarks. See docs/development/benchmarks.md."""

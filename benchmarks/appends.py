@@ -1,4 +1,4 @@
-"""Outcomes appended one by one through the store, each with the mark of the next operation."""
+"""Timing of single appends, made as the writer makes them."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from ledger.store.queries.records import InFlight, Lease
 from ledger.store.writer import WriterStore
 
 
-class Appends:
-    """A claimed binding; each round writes ``count`` outcomes of a run of its own."""
+class AppendTimer:
+    """Appends ``count`` outcomes of a new run in each round."""
 
     def __init__(self, writer: WriterStore, lease: Lease, count: int) -> None:
         self._writer = writer
@@ -23,7 +23,7 @@ class Appends:
         self._rounds = 0
 
     @classmethod
-    async def on(cls, writer: WriterStore, dsns: Dsns, binding: DestinationBinding, count: int) -> Appends:
+    async def claim(cls, writer: WriterStore, dsns: Dsns, binding: DestinationBinding, count: int) -> AppendTimer:
         """Claim the binding."""
         async with await Ledger.open(dsns.writer) as ledger:
             binding_id = await ledger.register_binding(binding)
@@ -33,24 +33,24 @@ class Appends:
         return cls(writer, lease, count)
 
     async def append(self) -> float:
-        """Events in a second through the append function."""
-        events = self.events()
+        """Run one round and return events per second."""
+        events = self.build_events()
         started = time.perf_counter()
         for ordinal, event in enumerate(events, start=1):
-            mark = InFlight(event.run_id or "", ordinal, 1) if ordinal < self.count else None
-            await self._writer.append(self.lease, [event], in_flight=mark)
+            marker = InFlight(event.run_id or "", ordinal, 1) if ordinal < self.count else None
+            await self._writer.append(self.lease, [event], in_flight=marker)
         return self.count / (time.perf_counter() - started)
 
     async def release(self) -> None:
-        """Give the lease back."""
+        """Release the lease."""
         await self._writer.release(self.lease)
 
-    def events(self) -> list[NewEvent]:
-        """The outcomes of the next round."""
+    def build_events(self) -> list[NewEvent]:
+        """Return the outcomes for the next round."""
         self._rounds += 1
-        return list(self._outcomes(f"20261130T120000-{self._rounds:08x}"))
+        return list(self._build_outcomes(f"20261130T120000-{self._rounds:08x}"))
 
-    def _outcomes(self, run_id: str) -> Iterator[NewEvent]:
+    def _build_outcomes(self, run_id: str) -> Iterator[NewEvent]:
         for ordinal in range(self.count):
             node = f"18c1f3a0-{ordinal:04x}-4c5e-b3a1-0123456789ab"
             yield new_event(

@@ -1,4 +1,4 @@
-"""The sandbox Infrahub in a process of its own, as a real destination is; and what is written to it."""
+"""The sandbox destination and the operations that the benchmarks write to it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from multiprocessing.connection import Connection
 import httpx
 from pydantic import SecretStr
 
-from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, SchemaCache, build_settings_lookup
-from consumers.infrahub.client.transport import TransportFactory
+from consumers.infrahub.adapter.connection import InfrahubOpener, InfrahubSettings, build_settings_lookup
 from consumers.sandbox.faults import FaultRule
 from consumers.sandbox.server import serve
 from ledger.plan.format.model import PlannedOperation
@@ -25,17 +24,17 @@ _PORTS = 25
 
 
 @contextmanager
-def sandbox_apart(*, seconds: float = 0.0) -> Iterator[str]:
-    """Serve a sandbox elsewhere and give its address; each write there takes ``seconds`` longer."""
+def run_sandbox(*, write_delay: float = 0.0) -> Iterator[str]:
+    """Run a sandbox in a subprocess and yield its URL. ``write_delay`` is in seconds."""
     context = multiprocessing.get_context("spawn")
-    ours, theirs = context.Pipe(duplex=False)
-    process = context.Process(target=_serve, args=(theirs,))
+    receiver, sender = context.Pipe(duplex=False)
+    process = context.Process(target=_serve, args=(sender,))
     process.start()
-    theirs.close()
+    sender.close()
     try:
-        url = str(ours.recv())
-        if seconds > 0:
-            rule = FaultRule(delay_before_write=seconds, count=None)
+        url = str(receiver.recv())
+        if write_delay > 0:
+            rule = FaultRule(delay_before_write=write_delay, count=None)
             httpx.post(
                 f"{url}/sandbox/faults",
                 json=rule.model_dump(mode="json"),
@@ -46,24 +45,17 @@ def sandbox_apart(*, seconds: float = 0.0) -> Iterator[str]:
     finally:
         process.terminate()
         process.join()
-        ours.close()
+        receiver.close()
 
 
-def opener(
-    url: str,
-    *,
-    branch: str = BRANCH,
-    token: str = TOKEN,
-    factory: TransportFactory | None = None,
-    known: SchemaCache | None = None,
-) -> InfrahubOpener:
-    """The product's own client, with ordinary times; ``factory`` makes the layer below it, ``known`` is a worker's."""
-    settings = InfrahubSettings(url=url, branch=branch, token=SecretStr(token), request_timeout=REQUEST_TIMEOUT)
-    return InfrahubOpener(build_settings_lookup(settings), factory=factory, schema_cache=known)
+def build_opener(url: str, branch: str) -> InfrahubOpener:
+    """Return an opener for a branch of the sandbox."""
+    settings = InfrahubSettings(url=url, branch=branch, token=SecretStr(TOKEN), request_timeout=REQUEST_TIMEOUT)
+    return InfrahubOpener(build_settings_lookup(settings))
 
 
-def inventory(name: str, count: int) -> list[PlannedOperation]:
-    """``count`` creates as an inventory has them: a manufacturer, device types, and ports that refer to these."""
+def build_operations(name: str, count: int) -> list[PlannedOperation]:
+    """Return ``count`` creates: a manufacturer, its device types and their ports."""
     operations = [manufacturer(f"maker {name}")]
     while len(operations) < count:
         model = f"model {len(operations)}"

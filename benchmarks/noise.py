@@ -1,4 +1,4 @@
-"""How quiet the machine is: a fixed loop and a fixed number of writes to disk, before and after each case."""
+"""Measurement of background noise with a fixed CPU loop and fixed disk writes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _DOCUMENT = json.dumps({f"key {number}": list(range(20)) for number in range(60)
 
 @dataclass(frozen=True, slots=True)
 class Noise:
-    """Seconds of each round of the fixed loop and of each fdatasync."""
+    """Durations of the CPU loops and the fdatasync calls, in seconds."""
 
     loops: tuple[float, ...]
     syncs: tuple[float, ...]
@@ -28,51 +28,51 @@ class Noise:
 
     @property
     def loop_spread(self) -> float:
-        """By how much the slowest round of the loop exceeds the fastest, as a fraction: 0 on a quiet machine."""
+        """The fraction by which the slowest loop exceeds the fastest. It is near 0 on an idle machine."""
         return max(self.loops) / min(self.loops) - 1
 
     @property
     def loop_median(self) -> float:
-        """Seconds of the middle round: tells machines apart."""
+        """The median duration of the CPU loop."""
         return statistics.median(self.loops)
 
     @property
     def sync_median(self) -> float:
-        """Seconds of the middle fdatasync of one block: the floor of a durable commit."""
+        """The median duration of fdatasync, a lower bound for a durable commit."""
         return statistics.median(self.syncs)
 
     @property
-    def sync_slow(self) -> float:
-        """Seconds that one in twenty exceeds."""
+    def sync_p95(self) -> float:
+        """The 95th percentile of the fdatasync durations."""
         return statistics.quantiles(self.syncs, n=20)[-1]
 
 
-def listen(folder: Path) -> Noise:
-    """Measure now; ``folder`` is on the disk that counts. Takes less than a second."""
-    return Noise(tuple(_loop() for _ in range(_LOOPS)), _synced(folder))
+def measure_noise(folder: Path) -> Noise:
+    """Measure the CPU and the disk that holds ``folder``."""
+    return Noise(tuple(_time_loop() for _ in range(_LOOPS)), _time_syncs(folder))
 
 
-def _loop() -> float:
+def _time_loop() -> float:
     started = time.perf_counter()
     for _ in range(60):
         hashlib.sha256(json.dumps(json.loads(_DOCUMENT)).encode()).digest()
     return time.perf_counter() - started
 
 
-def _synced(folder: Path) -> tuple[float, ...]:
-    """Write blocks behind one another, as a database writes its log, into a file that has its size already."""
-    found = []
+def _time_syncs(folder: Path) -> tuple[float, ...]:
+    """Time sequential writes to a preallocated file, like those of a write-ahead log."""
+    durations = []
     with tempfile.TemporaryFile(dir=folder) as file:
-        number = file.fileno()
-        os.write(number, _BLOCK * _SYNCS)
-        os.fsync(number)
-        os.lseek(number, 0, os.SEEK_SET)
+        descriptor = file.fileno()
+        os.write(descriptor, _BLOCK * _SYNCS)
+        os.fsync(descriptor)
+        os.lseek(descriptor, 0, os.SEEK_SET)
         for _ in range(_SYNCS):
             started = time.perf_counter()
-            os.write(number, _BLOCK)
-            _data_sync(number)
-            found.append(time.perf_counter() - started)
-    return tuple(found)
+            os.write(descriptor, _BLOCK)
+            _data_sync(descriptor)
+            durations.append(time.perf_counter() - started)
+    return tuple(durations)
 
 
 _data_sync = getattr(os, "fdatasync", os.fsync)

@@ -1,4 +1,4 @@
-"""The figures of one run: as a table for people, as JSON for programs, both kept in a file."""
+"""Benchmark results as a table and as JSON."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from benchmarks.frame import Case, Figure, Series
+from benchmarks.model import Case, Figure, Series
 from benchmarks.noise import Noise
 
 
 @dataclass(frozen=True, slots=True)
 class CaseResult:
-    """One case as it was measured. ``noise`` is that of the machine right before and right after it."""
+    """The results of one case, and the noise measured before and after it."""
 
     case: Case
     figures: Sequence[Figure]
@@ -29,41 +29,41 @@ class CaseResult:
     seconds: float
 
 
-def machine() -> str:
-    """What was measured on, in one line."""
-    return f"{os.cpu_count()} cores, {_processor()}, {platform.system()} {platform.release()}, Python {_python()}"
+def describe_machine() -> str:
+    """Return a one-line description of this machine."""
+    return f"{os.cpu_count()} cores, {_get_cpu()}, {platform.system()} {platform.release()}, Python {_get_version()}"
 
 
-def as_json(results: Sequence[CaseResult]) -> dict[str, Any]:
-    """Everything, with each round's values."""
-    return {"machine": machine(), "cases": [_case_record(result) for result in results]}
+def to_json(results: Sequence[CaseResult]) -> dict[str, Any]:
+    """Return the results as a JSON object, including the value of each round."""
+    return {"machine": describe_machine(), "cases": [_serialize_case(result) for result in results]}
 
 
 def print_table(results: Sequence[CaseResult], *, smoke: bool, file: TextIO | None = None) -> None:
-    """One line a figure with its parts below it; min – median – max of all rounds."""
+    """Print the minimum, median and maximum of each figure."""
     console = Console(file=file, width=150, highlight=False)
-    console.print(machine())
+    console.print(describe_machine())
     if smoke:
-        console.print("A smoke run: it shows that the cases work; its figures mean nothing.")
+        console.print("Smoke run: the inputs are too small for meaningful figures.")
     for result in results:
         console.print()
-        console.print(_table(result))
-        console.print(f"{result.seconds:.0f} s · {_noise_line(result.noise)}")
-        console.print(f"again: {result.case.command}", markup=False, soft_wrap=True)
+        console.print(_build_table(result))
+        console.print(f"{result.seconds:.0f} s · {_format_noise(result.noise)}")
+        console.print(f"To repeat: {result.case.command}", markup=False, soft_wrap=True)
 
 
-def keep(results: Sequence[CaseResult], folder: Path, *, smoke: bool) -> tuple[Path, Path]:
-    """Write both forms below ``folder``; returns their paths."""
+def save_results(results: Sequence[CaseResult], folder: Path, *, smoke: bool) -> tuple[Path, Path]:
+    """Write ``bench.txt`` and ``bench.json`` to ``folder`` and return their paths."""
     table, document = folder / "bench.txt", folder / "bench.json"
     with table.open("w", encoding="utf-8") as file:
         print_table(results, smoke=smoke, file=file)
-    document.write_text(json.dumps(as_json(results), indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
+    document.write_text(json.dumps(to_json(results), indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
     return table, document
 
 
-def _table(result: CaseResult) -> Table:
+def _build_table(result: CaseResult) -> Table:
     table = Table(
-        title=f"{result.case.name}: {result.case.what}", title_justify="left", expand=True, title_style="bold"
+        title=f"{result.case.name}: {result.case.description}", title_justify="left", expand=True, title_style="bold"
     )
     table.add_column("figure", ratio=3)
     for heading in ("min", "median", "max"):
@@ -72,57 +72,57 @@ def _table(result: CaseResult) -> Table:
     table.add_column("target", ratio=1)
     table.add_column("", ratio=1)
     for figure in result.figures:
-        told = "" if figure.met is None else ("met" if figure.met else "MISSED")
+        status = "" if figure.met is None else ("met" if figure.met else "MISSED")
         target = "" if figure.target is None else f"{figure.target.limit} {figure.target.bound:g}"
-        table.add_row(figure.name, *_spread(figure.value), figure.value.unit, target, told, style="bold")
-        for part in figure.beside:
-            table.add_row(f"  {part.label}", *_spread(part), part.unit, "", "")
+        table.add_row(figure.name, *_format_range(figure.value), figure.value.unit, target, status, style="bold")
+        for part in figure.details:
+            table.add_row(f"  {part.label}", *_format_range(part), part.unit, "", "")
         for remark in figure.remarks:
             table.add_row(Text(f"  {remark}"))
     return table
 
 
-def _spread(series: Series) -> Iterator[str]:
+def _format_range(series: Series) -> Iterator[str]:
     for value in (series.low, series.median, series.high):
         yield f"{value:,.0f}" if abs(value) >= 1000 else f"{value:.3g}"
 
 
-def _noise_line(noise: Noise) -> str:
+def _format_noise(noise: Noise) -> str:
     return (
         f"noise: fixed loop {noise.loop_median * 1000:.1f} ms, slowest {noise.loop_spread:.0%} above the fastest;"
-        f" fdatasync {noise.sync_median * 1000:.2f} ms, one in twenty above {noise.sync_slow * 1000:.2f} ms"
+        f" fdatasync {noise.sync_median * 1000:.2f} ms, p95 {noise.sync_p95 * 1000:.2f} ms"
     )
 
 
-def _case_record(result: CaseResult) -> dict[str, Any]:
+def _serialize_case(result: CaseResult) -> dict[str, Any]:
     return {
         "name": result.case.name,
-        "what": result.case.what,
+        "description": result.case.description,
         "command": result.case.command,
         "seconds": round(result.seconds, 1),
         "noise": {
             "loop_ms": round(result.noise.loop_median * 1000, 3),
             "loop_spread": round(result.noise.loop_spread, 3),
             "fdatasync_ms": round(result.noise.sync_median * 1000, 3),
-            "fdatasync_p95_ms": round(result.noise.sync_slow * 1000, 3),
+            "fdatasync_p95_ms": round(result.noise.sync_p95 * 1000, 3),
         },
-        "figures": [_figure_record(figure) for figure in result.figures],
+        "figures": [_serialize_figure(figure) for figure in result.figures],
     }
 
 
-def _figure_record(figure: Figure) -> dict[str, Any]:
+def _serialize_figure(figure: Figure) -> dict[str, Any]:
     target = None if figure.target is None else {"limit": figure.target.limit, "bound": figure.target.bound}
     return {
         "name": figure.name,
         "target": target,
         "met": figure.met,
-        "value": _series_record(figure.value),
-        "beside": [_series_record(series) for series in figure.beside],
+        "value": _serialize_series(figure.value),
+        "details": [_serialize_series(series) for series in figure.details],
         "remarks": list(figure.remarks),
     }
 
 
-def _series_record(series: Series) -> dict[str, Any]:
+def _serialize_series(series: Series) -> dict[str, Any]:
     return {
         "label": series.label,
         "unit": series.unit,
@@ -133,8 +133,8 @@ def _series_record(series: Series) -> dict[str, Any]:
     }
 
 
-def _processor() -> str:
-    """The processor's name; the standard library does not know it on Linux."""
+def _get_cpu() -> str:
+    """Return the CPU model, which ``platform`` does not report on Linux."""
     cpus = Path("/proc/cpuinfo")
     if cpus.exists():
         for line in cpus.read_text(encoding="utf-8", errors="replace").splitlines():
@@ -143,5 +143,5 @@ def _processor() -> str:
     return platform.processor() or platform.machine()
 
 
-def _python() -> str:
+def _get_version() -> str:
     return ".".join(map(str, sys.version_info[:3]))

@@ -1,4 +1,4 @@
-"""A PostgreSQL server of the bench's own, as the product starts it: embedded, migrated, with fsync on."""
+"""An embedded PostgreSQL server with production settings, including fsync."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ async def ledger_server(folder: Path) -> AsyncIterator[Dsns]:
 
 
 @asynccontextmanager
-async def connection_to(dsn: str) -> AsyncIterator[asyncpg.Connection]:
-    """A bare connection, to do what the product is compared with."""
+async def open_connection(dsn: str) -> AsyncIterator[asyncpg.Connection]:
+    """Open a plain asyncpg connection."""
     connection = await asyncpg.connect(dsn)
     try:
         yield connection

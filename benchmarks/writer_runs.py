@@ -1,4 +1,4 @@
-"""Whole runs by the product's own writer, from a saved plan to the terminal event."""
+"""Timing of complete runs, from a saved plan to the final event."""
 
 from __future__ import annotations
 
@@ -7,21 +7,16 @@ from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
-from benchmarks.destination import BRANCH, REQUEST_TIMEOUT, inventory, opener
-from consumers.writer.state.ports import StoreConnector
+from benchmarks.destination import BRANCH, REQUEST_TIMEOUT, build_opener, build_operations
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
-from ledger.destination import DestinationOpener
 from ledger.store.ledger import Ledger
 from tests.support.plans.committed import commit_of, save
 
 
 class WriterRuns:
-    """Each round applies ``count`` creates of its own; ``prefix`` keeps them apart from those of others.
-
-    ``opening`` and ``connect`` replace the product's own ways to the destination and to the ledger.
-    """
+    """Applies ``count`` new creates in each round. ``prefix`` makes their names unique."""
 
     def __init__(
         self,
@@ -33,11 +28,8 @@ class WriterRuns:
         *,
         prefix: str = "run",
         branch: str = BRANCH,
-        opening: DestinationOpener | None = None,
-        connect: StoreConnector | None = None,
     ) -> None:
-        self._opening = opening or opener(url)
-        self._connect = connect
+        self._opener = build_opener(url, branch)
         self._dsn = dsn
         self._ledger = ledger
         self._root = root
@@ -46,37 +38,37 @@ class WriterRuns:
         self._rounds = 0
         self._binding = DestinationBinding(url=url, branch=branch)
 
-    async def loop(self) -> float:
-        """Operations in a second between run.started and run.applied, by the times of these events."""
+    async def measure_rate(self) -> float:
+        """Apply a run and return operations per second between ``run.started`` and ``run.applied``."""
         run_id = await self._commit()
-        await self._work(run_id)
-        at = await self._times(run_id)
-        return self._count / (at["run.applied"] - at["run.started"]).total_seconds()
+        await self._apply(run_id)
+        times = await self._read_event_times(run_id)
+        return self._count / (times["run.applied"] - times["run.started"]).total_seconds()
 
-    async def whole(self) -> float:
-        """Seconds from the claim to the release: the gate, the plan's way into the ledger and the loop."""
+    async def time_run(self) -> float:
+        """Apply a run and return the seconds from claiming the lease to releasing it."""
         run_id = await self._commit()
         started = time.perf_counter()
-        await self._work(run_id)
+        await self._apply(run_id)
         return time.perf_counter() - started
 
     async def _commit(self) -> str:
         self._rounds += 1
         run_id = f"{self._prefix}-{self._rounds}"
-        run_dir = save(self._root, run_id, inventory(run_id, self._count), binding=self._binding)
+        run_dir = save(self._root, run_id, build_operations(run_id, self._count), binding=self._binding)
         row = await self._ledger.get_binding(self._binding)
         position = 0 if row is None else row.head_position
         commit = commit_of(self._root, run_dir, binding=self._binding, ledger_position=position)
         await self._ledger.submit_commit(await self._ledger.register_binding(self._binding), commit)
         return run_id
 
-    async def _work(self, run_id: str) -> None:
+    async def _apply(self, run_id: str) -> None:
         settings = WriterSettings(artifact_root=self._root, request_timeout=REQUEST_TIMEOUT)
-        writer = BindingWriter(self._dsn, self._binding, self._opening, settings, connect=self._connect)
+        writer = BindingWriter(self._dsn, self._binding, self._opener, settings)
         outcome = await writer.drain(run_id, by="bench")
         if outcome.ending != "run.applied":
-            raise RuntimeError(f"the bench's own run ended with {outcome.ending}: {outcome.findings}")
+            raise RuntimeError(f"The benchmark run ended with {outcome.ending}: {outcome.findings}")
 
-    async def _times(self, run_id: str) -> Mapping[str, datetime]:
+    async def _read_event_times(self, run_id: str) -> Mapping[str, datetime]:
         binding_id = await self._ledger.register_binding(self._binding)
         return {event.kind: event.recorded_at async for event in self._ledger.iter_events(binding_id, run_id=run_id)}

@@ -2,12 +2,12 @@
 # The live tests run a real Infrahub: Java 17 or later and Maven for its database, Python 3.12 or 3.13 for the server.
 set -eu
 here="$(dirname "$0")"
-bash "$here/require_kafka.sh" # Java and Maven: the broker needs the same
+bash "$here/require_kafka.sh" # Installs Java and Maven.
 python="${1:-python3}"
 cd "$here/.."
 if "$python" -m scripts.servers.infrahub.installation 2>/dev/null; then exit 0; fi
 
-# Debian 13 and later, Ubuntu 24.04 and later have one; elsewhere uv brings one where it may download
+# Debian 13 and Ubuntu 24.04 package a suitable Python. Elsewhere, try uv.
 if [ "$(id -u)" = 0 ]; then sudo=""; elif sudo -n true 2>/dev/null; then sudo="sudo -n"; else sudo="none"; fi
 if [ "$sudo" != none ]; then
     $sudo apt-get update -qq
@@ -17,6 +17,6 @@ if [ "$sudo" != none ]; then
     fi
 fi
 if ! "$python" -m scripts.servers.infrahub.installation 2>/dev/null && command -v uv >/dev/null; then
-    uv python install 3.12 || true # where it fails the check below says what is missing
+    uv python install 3.12 || true # The check below reports a failure.
 fi
 "$python" -m scripts.servers.infrahub.installation

@@ -6,7 +6,7 @@ if java_is_new_enough && command -v mvn >/dev/null; then exit 0; fi
 
 install="apt-get install --yes --no-install-recommends openjdk-17-jre-headless maven"
 if [ "$(id -u)" = 0 ]; then sudo=""; elif sudo -n true 2>/dev/null; then sudo="sudo -n"; else
-    echo "The tests need Java 17 and Maven for a real Kafka broker and may not install them. Run: sudo $install" >&2
+    echo "The tests need Java 17 and Maven, and installing them requires root. Run: sudo $install" >&2
     exit 1
 fi
 $sudo apt-get update -qq

@@ -1,9 +1,8 @@
-"""All cases, in the order in which they run. A new one is a module here with a ``CASE``, and a line below."""
+"""Benchmark cases, in execution order. Each module defines one ``CASE``."""
 
 from __future__ import annotations
 
 from benchmarks.cases import (
-    append,
     apply,
     audit,
     bindings,
@@ -12,22 +11,16 @@ from benchmarks.cases import (
     million,
     pages,
     plan_rows,
-    replay,
-    verify_parse,
 )
-from benchmarks.frame import Case
+from benchmarks.model import Case
 
 CASES: tuple[Case, ...] = (
-    apply.AT_ONCE,
-    apply.SLOW,
+    apply.CASE,
     bindings.CASE,
     dispatch.CASE,
     broker.CASE,
-    append.CASE,
-    replay.CASE,
     audit.CASE,
     pages.CASE,
     million.CASE,
-    verify_parse.CASE,
     plan_rows.CASE,
 )

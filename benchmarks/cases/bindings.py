@@ -1,8 +1,6 @@
-"""Eight bindings beside one: how much a process gains by working on several destinations at once.
+"""Throughput of eight concurrent bindings compared with one.
 
-Each run has as many operations, and each write takes 20 ms at the destination, as a real one does. One writer for each
-binding, all in one process, as in ``apply-ledger work``; the time is from the first ``run.started`` to the last
-``run.applied``. The sandbox is in a process of its own and takes requests of different branches side by side.
+All writers share one process, as in ``apply-ledger work``. The sandbox delays each write by 20 ms.
 """
 
 from __future__ import annotations
@@ -14,8 +12,8 @@ from pathlib import Path
 
 import httpx
 
-from benchmarks.destination import opener, sandbox_apart
-from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
+from benchmarks.destination import run_sandbox
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
 from benchmarks.server import ledger_server
 from benchmarks.writer_runs import WriterRuns
 from examples.demo.workplace import CREATE_BRANCH
@@ -23,52 +21,51 @@ from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN
 
 _BINDINGS = 8
-_SECONDS = 0.02
+_WRITE_DELAY = 0.02
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """Operations in a second over all bindings, and the ratio."""
-    return asyncio.run(_measure(setting, setting.sized(150, 6)))
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure total operations per second with eight bindings and with one."""
+    return asyncio.run(_measure(options, options.choose_size(150, 1)))
 
 
-async def _measure(setting: Setting, count: int) -> Sequence[Figure]:
-    with sandbox_apart(seconds=_SECONDS) as url:
+async def _measure(options: RunOptions, count: int) -> Sequence[Figure]:
+    with run_sandbox(write_delay=_WRITE_DELAY) as url:
         branches = [f"binding-{number}" for number in range(_BINDINGS)]
         for branch in branches:
-            _create(url, branch)
-        async with ledger_server(setting.scratch) as dsns, await Ledger.open(dsns.writer) as ledger:
-            runs = [_runs(url, dsns.writer, ledger, setting.scratch, branch, count) for branch in branches]
+            _create_branch(url, branch)
+        async with ledger_server(options.scratch) as dsns, await Ledger.open(dsns.writer) as ledger:
+            runs = [_build_runs(url, dsns.writer, ledger, options.scratch, branch, count) for branch in branches]
 
-            async def eight() -> float:
-                return await _rate(runs, count)
+            async def run_all() -> float:
+                return await _measure_rate(runs, count)
 
-            async def one() -> float:
-                return await _rate(runs[:1], count)
+            async def run_single() -> float:
+                return await _measure_rate(runs[:1], count)
 
-            rates = await interleaved_async(setting.rounds, {"eight": eight, "one": one})
+            rates = await run_interleaved_async(options.rounds, {"eight": run_all, "one": run_single})
     return [
-        ratio(
-            "eight bindings ÷ one, a destination of 20 ms",
-            Series("eight at once", "operations/s", rates["eight"]),
-            Series("one", "operations/s", rates["one"]),
+        compute_ratio(
+            "eight bindings ÷ one binding",
+            Series("eight bindings", "operations/s", rates["eight"]),
+            Series("one binding", "operations/s", rates["one"]),
             Target("at least", 3),
         )
     ]
 
 
-def _runs(url: str, dsn: str, ledger: Ledger, scratch: Path, branch: str, count: int) -> WriterRuns:
-    opening = opener(url, branch=branch)
-    return WriterRuns(url, dsn, ledger, scratch / branch, count, prefix=branch, branch=branch, opening=opening)
+def _build_runs(url: str, dsn: str, ledger: Ledger, scratch: Path, branch: str, count: int) -> WriterRuns:
+    return WriterRuns(url, dsn, ledger, scratch / branch, count, prefix=branch, branch=branch)
 
 
-async def _rate(runs: Sequence[WriterRuns], count: int) -> float:
-    """Operations in a second over all of them, claims and gates included."""
+async def _measure_rate(runs: Sequence[WriterRuns], count: int) -> float:
+    """Return total operations per second, including lease claims and admission."""
     started = time.perf_counter()
-    await asyncio.gather(*(run.whole() for run in runs))
+    await asyncio.gather(*(run.time_run() for run in runs))
     return len(runs) * count / (time.perf_counter() - started)
 
 
-def _create(url: str, branch: str) -> None:
+def _create_branch(url: str, branch: str) -> None:
     httpx.post(
         f"{url}/graphql",
         headers={"X-INFRAHUB-KEY": TOKEN},

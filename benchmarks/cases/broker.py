@@ -1,9 +1,7 @@
-"""Through a real broker: the intake beside a loop that keeps messages as plainly as can be, the relay beside one that
-sends as plainly.
+"""Throughput of the intake and the relay compared with minimal aiokafka loops.
 
-The plain intake keeps the bytes of each message by one INSERT that the server commits by itself, and commits the offset
-of each batch: less than that could lose a message. The plain relay reads the same events from the ledger and sends them
-with the same producer's settings; it keeps no cursor.
+The baseline intake stores each message with one INSERT and commits offsets per batch. The baseline relay sends the same
+events with the same producer settings, but keeps no cursor.
 """
 
 from __future__ import annotations
@@ -16,9 +14,9 @@ from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
-from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
-from benchmarks.recorded import record_runs
-from benchmarks.server import connection_to, ledger_server
+from benchmarks.ledgers import record_runs
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
+from benchmarks.server import ledger_server, open_connection
 from consumers.intake.consumer import Heartbeat, Intake
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from consumers.intake.settings import IntakeSettings
@@ -35,32 +33,36 @@ from tests.support.kafka.faults import make_commits
 from tests.support.kafka.topics import new_topics
 from tests.support.ledgers.store import BINDING
 
-_PLAIN = "insert into bench.message (place, value) values ($1, $2)"
+_INSERT = "insert into bench.message (id, value) values ($1, $2)"
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """Messages and events in a second, and their ratios."""
-    with KafkaCluster(broker_jars(), setting.scratch / "kafka") as kafka:
-        return asyncio.run(_measure(setting, kafka.bootstrap()))
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure the intake and the relay on a real broker."""
+    with KafkaCluster(broker_jars(), options.scratch / "kafka") as kafka:
+        return asyncio.run(_measure(options, kafka.bootstrap()))
 
 
-async def _measure(setting: Setting, brokers: str) -> Sequence[Figure]:
-    async with ledger_server(setting.scratch) as dsns, connection_to(dsns.admin) as connection:
+async def _measure(options: RunOptions, brokers: str) -> Sequence[Figure]:
+    async with ledger_server(options.scratch) as dsns, open_connection(dsns.admin) as connection:
         await connection.execute("create schema bench")
-        await connection.execute("create table bench.message (place text primary key, value bytea not null)")
-        intake = await _Intake.of(brokers, dsns, connection, setting.sized(2000, 20), setting.rounds)
-        taken = await interleaved_async(setting.rounds, {"intake": intake.ours, "plain": intake.plain})
-        binding_id = await record_runs(dsns, runs=1, operations=setting.sized(20_000, 50))
-        relay = _Relaying(brokers, dsns, binding_id)
-        sent = await interleaved_async(setting.rounds, {"relay": relay.ours, "plain": relay.plain})
+        await connection.execute("create table bench.message (id text primary key, value bytea not null)")
+        intake = await _IntakeBenchmark.set_up(brokers, dsns, connection, options.choose_size(2000, 2), options.rounds)
+        handled = await run_interleaved_async(
+            options.rounds, {"intake": intake.measure_product, "plain": intake.measure_baseline}
+        )
+        binding_id = await record_runs(dsns, runs=1, operations=options.choose_size(20_000, 2))
+        relay = _RelayBenchmark(brokers, dsns, binding_id)
+        sent = await run_interleaved_async(
+            options.rounds, {"relay": relay.measure_product, "plain": relay.measure_baseline}
+        )
     return [
-        ratio(
+        compute_ratio(
             "intake ÷ a plain loop",
-            Series("the intake: check, insert, commit the offset", "messages/s", taken["intake"]),
-            Series("aiokafka, one INSERT for each message", "messages/s", taken["plain"]),
+            Series("the intake: check, insert, commit the offset", "messages/s", handled["intake"]),
+            Series("aiokafka, one INSERT for each message", "messages/s", handled["plain"]),
             Target("at least", 0.5),
         ),
-        ratio(
+        compute_ratio(
             "relay ÷ a plain loop",
             Series("the relay, with its cursor", "events/s", sent["relay"]),
             Series("read, send, wait for the brokers", "events/s", sent["plain"]),
@@ -69,8 +71,8 @@ async def _measure(setting: Setting, brokers: str) -> Sequence[Figure]:
     ]
 
 
-class _Intake:
-    """Topics with distinct commits, of which each variant reads one in each round."""
+class _IntakeBenchmark:
+    """Intake benchmark. Each measurement consumes one prefilled topic."""
 
     def __init__(self, dsns: Dsns, connection: Any, topics: list[CommitTopic], count: int) -> None:
         self._dsns = dsns
@@ -79,37 +81,39 @@ class _Intake:
         self._count = count
 
     @classmethod
-    async def of(cls, brokers: str, dsns: Dsns, connection: Any, count: int, rounds: int) -> _Intake:
-        """Fill the topics: every commit once, so that each is new to the inbox."""
-        every = make_commits(count * rounds * 2)
+    async def set_up(cls, brokers: str, dsns: Dsns, connection: Any, count: int, rounds: int) -> _IntakeBenchmark:
+        """Fill the topics with distinct commits, so that none is a duplicate."""
+        commits = make_commits(count * rounds * 2)
         topics = []
         for number in range(rounds * 2):
             topic = CommitTopic(brokers, f"commits-{uuid.uuid4().hex[:8]}")
             await topic.create()
-            await _send_all(topic, [encode_commit(each) for each in every[number * count : (number + 1) * count]])
+            await _send_all(
+                topic, [encode_commit(plan_commit) for plan_commit in commits[number * count : (number + 1) * count]]
+            )
             topics.append(topic)
         return cls(dsns, connection, topics, count)
 
-    async def ours(self) -> float:
-        """Messages in a second through the intake, its start and end included."""
-        topic, stop, taken = self._topics.pop(), asyncio.Event(), 0
+    async def measure_product(self) -> float:
+        """Return the intake's messages per second, including startup and shutdown."""
+        topic, stop, handled = self._topics.pop(), asyncio.Event(), 0
         async with await Ledger.open(self._dsns.writer) as ledger:
             await ledger.register_binding(BINDING)
-            taker = MessageHandler(ledger, [BINDING])
+            handler = MessageHandler(ledger, [BINDING])
 
-            async def take(messages: Sequence[ReceivedMessage], alive: Heartbeat) -> None:
-                nonlocal taken
-                taken += len(await taker.handle_batch(messages, heartbeat=alive))
-                if taken == self._count:
+            async def handle_and_count(messages: Sequence[ReceivedMessage], send_heartbeat: Heartbeat) -> None:
+                nonlocal handled
+                handled += len(await handler.handle_batch(messages, heartbeat=send_heartbeat))
+                if handled == self._count:
                     stop.set()
 
             settings = IntakeSettings(brokers=topic.brokers, topic=topic.name, group=f"intake-{topic.name}")
             started = time.perf_counter()
-            await Intake(settings, taker.handle, handle_batch=take).run_until(stop)
+            await Intake(settings, handler.handle, handle_batch=handle_and_count).run_until(stop)
             return self._count / (time.perf_counter() - started)
 
-    async def plain(self) -> float:
-        """Messages in a second through the plain loop, its start and end included."""
+    async def measure_baseline(self) -> float:
+        """Return the baseline's messages per second, including startup and shutdown."""
         topic = self._topics.pop()
         consumer = AIOKafkaConsumer(
             topic.name,
@@ -118,7 +122,7 @@ class _Intake:
             enable_auto_commit=False,
             auto_offset_reset="earliest",
         )
-        statement = await self._connection.prepare(_PLAIN)
+        statement = await self._connection.prepare(_INSERT)
         started, done = time.perf_counter(), 0
         await consumer.start()
         try:
@@ -143,35 +147,37 @@ async def _send_all(topic: CommitTopic, messages: Sequence[Any]) -> None:
         await producer.stop()
 
 
-class _Relaying:
-    """One long log, put onto a new topic in each round."""
+class _RelayBenchmark:
+    """Relay benchmark. Each measurement sends the same events to a new topic."""
 
     def __init__(self, brokers: str, dsns: Dsns, binding_id: int) -> None:
         self._brokers = brokers
         self._dsns = dsns
         self._binding_id = binding_id
 
-    async def ours(self) -> float:
-        """Events in a second through the relay."""
-        settings, stop = RelaySettings(brokers=self._brokers, topic=await self._topic()), asyncio.Event()
+    async def measure_product(self) -> float:
+        """Return the relay's events per second."""
+        settings, stop = RelaySettings(brokers=self._brokers, topic=await self._create_topic()), asyncio.Event()
         async with await Ledger.open(self._dsns.writer) as ledger:
             row = next(row for row in await ledger.list_bindings() if row.id == self._binding_id)
 
-            def relayed(url: str, branch: str, count: int, position: int) -> None:
+            def stop_at_head(url: str, branch: str, count: int, position: int) -> None:
                 if (url, branch, position) == (row.url, row.branch, row.head_position):
                     stop.set()
 
             sender = EventSender(settings)
             started = time.perf_counter()
             try:
-                await Relay(settings, _OneBinding(ledger, row.id), sender, on_batch=relayed).run_until(stop)
+                await Relay(settings, _SingleBindingLedger(ledger, row.id), sender, on_batch=stop_at_head).run_until(
+                    stop
+                )
                 return row.head_position / (time.perf_counter() - started)
             finally:
                 await sender.close()
 
-    async def plain(self) -> float:
-        """Events in a second by reading and sending alone, in batches of the same size."""
-        topic, count = await self._topic(), 0
+    async def measure_baseline(self) -> float:
+        """Return the baseline's events per second."""
+        topic, count = await self._create_topic(), 0
         producer = AIOKafkaProducer(bootstrap_servers=self._brokers, acks="all", enable_idempotence=True)
         async with await Ledger.open(self._dsns.writer) as ledger:
             started = time.perf_counter()
@@ -189,25 +195,22 @@ class _Relaying:
             finally:
                 await producer.stop()
 
-    async def _topic(self) -> str:
+    async def _create_topic(self) -> str:
         return (await new_topics(self._brokers)).events_topic
 
 
-class _OneBinding:
-    """A ledger of which one binding alone is to be seen."""
+class _SingleBindingLedger:
+    """A ledger that lists only one of its bindings."""
 
     def __init__(self, ledger: Ledger, binding_id: int) -> None:
         self._ledger = ledger
         self._binding_id = binding_id
 
     async def list_bindings(self) -> list[Any]:
-        """The one."""
         return [row for row in await self._ledger.list_bindings() if row.id == self._binding_id]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._ledger, name)
 
 
-CASE = Case(
-    "broker", "through a real broker: intake ÷ a plain loop of aiokafka, relay ÷ a plain loop that sends", measure
-)
+CASE = Case("broker", "intake and relay throughput compared with plain aiokafka loops", measure)

@@ -1,9 +1,6 @@
-"""From a commit to the first request of its run, with the writer in a process of its own: ``apply-ledger work``.
+"""Latency from a commit to the first write of its run.
 
-The clock starts before the commit is handed over, to the ledger or to the broker, and ends when the request arrives at
-the destination. The writer holds its lease and is idle, as it is nearly always; each run is a small plan of its own,
-made and saved before. In between lie the inbox, the gate with its look at the destination, and the plan's way into the
-ledger.
+An idle ``apply-ledger work`` process holds the lease. The time covers the inbox, admission and storing the plan.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from benchmarks.destination import BRANCH
-from benchmarks.frame import Case, Figure, Series, Setting, Target
+from benchmarks.model import Case, Figure, RunOptions, Series, Target
 from benchmarks.server import ledger_server
 from consumers.sandbox import RunningSandbox
 from ledger.core.binding import DestinationBinding
@@ -37,30 +34,30 @@ from tests.support.waiting import until
 
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main", "work")
 _OPERATIONS = 3
-_WARM = 5
-"""Runs before the first that counts: the schema is known then, and statements are prepared."""
+_WARMUP_RUNS = 5
+"""Untimed runs that fill the schema cache and prepare the SQL statements."""
 
 Commit = Callable[[PlanCommit], Awaitable[object]]
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """Milliseconds of each way in."""
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure the latency of direct commits and of commits through Kafka."""
     with (
         RunningSandbox(REAL_SCHEMA, token=TOKEN, seed="bench") as sandbox,
-        KafkaCluster(broker_jars(), setting.scratch / "kafka") as kafka,
+        KafkaCluster(broker_jars(), options.scratch / "kafka") as kafka,
     ):
-        return asyncio.run(_measure(setting, sandbox, kafka.bootstrap()))
+        return asyncio.run(_measure(options, sandbox, kafka.bootstrap()))
 
 
-async def _measure(setting: Setting, sandbox: RunningSandbox, brokers: str) -> Sequence[Figure]:
-    count = setting.sized(60, 3)
-    async with ledger_server(setting.scratch) as dsns, await Ledger.open(dsns.writer) as ledger:
-        runs = _Runs(sandbox, setting.scratch / "runs")
+async def _measure(options: RunOptions, sandbox: RunningSandbox, brokers: str) -> Sequence[Figure]:
+    count = options.choose_size(60, 1)
+    async with ledger_server(options.scratch) as dsns, await Ledger.open(dsns.writer) as ledger:
+        runs = _Runs(sandbox, options.scratch / "runs")
         topics = await new_topics(brokers)
         settings = PublishSettings(brokers=brokers, topic=topics.commits_topic)
         binding_id = await ledger.register_binding(runs.binding)
 
-        async def directly(commit: PlanCommit) -> object:
+        async def submit_directly(commit: PlanCommit) -> object:
             return await ledger.submit_commit(binding_id, commit)
 
         async with CommitPublisher(settings) as publisher:
@@ -69,68 +66,70 @@ async def _measure(setting: Setting, sandbox: RunningSandbox, brokers: str) -> S
                 "APPLY_LEDGER_KAFKA__COMMITS_TOPIC": topics.commits_topic,
                 "APPLY_LEDGER_KAFKA__EVENTS_TOPIC": topics.events_topic,
             }
-            with _worker(dsns, sandbox, setting.scratch, variables):
-                ways: dict[str, Commit] = {"embedded": directly, "kafka": publisher.publish}
-                for way in ways.values():
-                    await runs.times(way, _WARM)
-                found = await _rounds(runs, ways, setting.rounds, count)
+            with _run_worker(dsns, sandbox, options.scratch, variables):
+                submitters: dict[str, Commit] = {"embedded": submit_directly, "kafka": publisher.publish}
+                for submit in submitters.values():
+                    await runs.time_runs(submit, options.choose_size(_WARMUP_RUNS, 0))
+                latencies = await _run_rounds(runs, submitters, options.rounds, count)
     return [
-        *_figures("embedded", "into the ledger itself", found["embedded"], bound=50),
-        *_figures("kafka", "through the broker", found["kafka"], bound=150),
+        *_build_figures("direct", latencies["embedded"], bound=50),
+        *_build_figures("Kafka", latencies["kafka"], bound=150),
     ]
 
 
-async def _rounds(runs: _Runs, ways: Mapping[str, Commit], rounds: int, count: int) -> dict[str, list[list[float]]]:
-    found: dict[str, list[list[float]]] = {name: [] for name in ways}
+async def _run_rounds(
+    runs: _Runs, submitters: Mapping[str, Commit], rounds: int, count: int
+) -> dict[str, list[list[float]]]:
+    latencies: dict[str, list[list[float]]] = {name: [] for name in submitters}
     for number in range(rounds):
-        for name in ways if number % 2 == 0 else list(ways)[::-1]:
-            found[name].append(await runs.times(ways[name], count))
-    return found
+        for name in submitters if number % 2 == 0 else list(submitters)[::-1]:
+            latencies[name].append(await runs.time_runs(submitters[name], count))
+    return latencies
 
 
-def _figures(name: str, how: str, rounds: Sequence[Sequence[float]], *, bound: float) -> list[Figure]:
-    middle = Series("p50", "ms", tuple(statistics.median(times) for times in rounds))
-    slow = Series("p99", "ms", tuple(sorted(times)[round(0.99 * (len(times) - 1))] for times in rounds))
-    title = f"commit {how} to first request ({name})"
-    return [Figure(f"{title}, p50", middle, Target("at most", bound)), Figure(f"{title}, p99", slow)]
+def _build_figures(name: str, rounds: Sequence[Sequence[float]], *, bound: float) -> list[Figure]:
+    p50 = Series("p50", "ms", tuple(statistics.median(times) for times in rounds))
+    p99 = Series("p99", "ms", tuple(sorted(times)[round(0.99 * (len(times) - 1))] for times in rounds))
+    title = f"commit to first write ({name})"
+    return [Figure(f"{title}, p50", p50, Target("at most", bound)), Figure(f"{title}, p99", p99)]
 
 
 @dataclass
 class _Runs:
-    """Plans that each make objects of their own, and the moments at which their first requests arrived."""
+    """Commits small plans and times the arrival of their first write."""
 
     sandbox: RunningSandbox
     root: Path
-    _made: int = 0
-    _seen: int = field(default=0)
+    _run_count: int = 0
+    _write_count: int = field(default=0)
 
     @property
     def binding(self) -> DestinationBinding:
         """The destination."""
         return DestinationBinding(url=self.sandbox.url, branch=BRANCH)
 
-    async def times(self, commit: Commit, count: int) -> list[float]:
-        """Milliseconds of so many runs, one after the other, each begun when the one before had ended."""
-        return [await self._time(commit) for _ in range(count)]
+    async def time_runs(self, commit: Commit, count: int) -> list[float]:
+        """Run ``count`` plans in sequence and return their latencies in milliseconds."""
+        return [await self._time_run(commit) for _ in range(count)]
 
-    async def _time(self, commit: Commit) -> float:
-        self._made += 1
-        name = f"run-{self._made}"
+    async def _time_run(self, commit: Commit) -> float:
+        self._run_count += 1
+        name = f"run-{self._run_count}"
         operations = in_order([manufacturer(f"{name} {number}") for number in range(_OPERATIONS)])
         run_dir = save(self.root, name, operations, binding=self.binding)
-        order = commit_of(self.root, run_dir, binding=self.binding, policy=Policy(allow_stale=True))
-        began = time.time()
-        await commit(order)
-        await until(lambda: len(self.sandbox.journal) >= self._seen + _OPERATIONS)
-        (first, *_) = self.sandbox.journal.entries(after=self._seen)
-        self._seen += _OPERATIONS
-        await asyncio.sleep(0.05)  # the end of the run is recorded, and the writer is idle again
-        return (first.received_at - began) * 1000
+        plan_commit = commit_of(self.root, run_dir, binding=self.binding, policy=Policy(allow_stale=True))
+        started = time.time()
+        await commit(plan_commit)
+        await until(lambda: len(self.sandbox.journal) >= self._write_count + _OPERATIONS)
+        (first, *_) = self.sandbox.journal.entries(after=self._write_count)
+        self._write_count += _OPERATIONS
+        await asyncio.sleep(0.05)  # Let the writer finish the run and become idle.
+        return (first.received_at - started) * 1000
 
 
 @contextmanager
-def _worker(dsns: Dsns, sandbox: RunningSandbox, scratch: Path, variables: Mapping[str, str]) -> Iterator[None]:
-    """The service, as it is started anywhere; ready when it has taken its first run."""
+def _run_worker(dsns: Dsns, sandbox: RunningSandbox, scratch: Path, variables: Mapping[str, str]) -> Iterator[None]:
+    """Run ``apply-ledger work`` in a subprocess."""
     (scratch / "apply-ledger.toml").write_text("", encoding="utf-8")
     environment = {
         **{name: value for name, value in os.environ.items() if not name.startswith(("INFRAHUB", "APPLY_LEDGER"))},
@@ -151,6 +150,4 @@ def _worker(dsns: Dsns, sandbox: RunningSandbox, scratch: Path, variables: Mappi
             process.wait()
 
 
-CASE = Case(
-    "dispatch", "from a commit to the first request of its run, without and with a broker between them", measure
-)
+CASE = Case("dispatch", "latency from a commit to its first write, with and without Kafka", measure)

@@ -1,105 +1,84 @@
-"""What a long log costs: an operation with a million outcomes recorded beside one with a thousand, and the audit of it.
+"""Cost of a write in a ledger with a million outcomes compared with a thousand.
 
-Two servers, because indexes are shared by all bindings of a database. The million stands there as a hundred runs that
-one source applied to the same ten thousand objects, with the plan of each.
+The two ledgers use separate servers, because all bindings of a database share its indexes.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 
-from benchmarks.apart import run_in_thread
-from benchmarks.appends import Appends
-from benchmarks.destination import BRANCH, sandbox_apart
-from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved_async, ratio
-from benchmarks.recorded import record_runs
+from benchmarks.appends import AppendTimer
+from benchmarks.destination import BRANCH, run_sandbox
+from benchmarks.ledgers import record_runs
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
 from benchmarks.server import ledger_server
 from benchmarks.writer_runs import WriterRuns
-from ledger.audit.verification.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.store.embedded.server import Dsns
 from ledger.store.ledger import Ledger
 from ledger.store.writer import WriterStore
 
-_AT_MOST = Target("at most", 1.1)
+_TARGET = Target("at most", 1.1)
 _SMALL = 1_000
 _LEDGERS = {"few": "1,000 recorded", "many": "1,000,000 recorded"}
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """Time of an append and of a whole run on both, then time and memory of the audit."""
-    return asyncio.run(_measure(setting))
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Time single appends and complete runs on both ledgers."""
+    return asyncio.run(_measure(options))
 
 
-async def _measure(setting: Setting) -> Sequence[Figure]:
-    small, large = setting.scratch / "small", setting.scratch / "large"
-    with sandbox_apart() as url:
+async def _measure(options: RunOptions) -> Sequence[Figure]:
+    small_dir, large_dir = options.scratch / "small", options.scratch / "large"
+    with run_sandbox() as url:
         binding = DestinationBinding(url=url, branch=BRANCH)
-        async with ledger_server(small) as few, ledger_server(large) as many:
-            await record_runs(few, runs=1, operations=setting.sized(_SMALL, 20), binding=binding)
-            await record_runs(many, runs=setting.sized(100, 3), operations=setting.sized(10_000, 40), binding=binding)
-            audited = _audit(many, binding)
-            appended = await _appends(setting, few, many, binding)
-            applied = await _runs(setting, few, many, url)
+        async with ledger_server(small_dir) as small_dsns, ledger_server(large_dir) as large_dsns:
+            await record_runs(small_dsns, runs=1, operations=options.choose_size(_SMALL, 2), binding=binding)
+            await record_runs(
+                large_dsns, runs=options.choose_size(100, 2), operations=options.choose_size(10_000, 2), binding=binding
+            )
+            appended = await _time_appends(options, small_dsns, large_dsns, binding)
+            applied = await _time_runs(options, small_dsns, large_dsns, url)
     return [
-        ratio("an append at 1,000,000 outcomes ÷ at 1,000", appended[1], appended[0], _AT_MOST),
-        ratio("an operation of a whole run, gate and all", applied[1], applied[0], _AT_MOST),
-        *audited,
+        compute_ratio("an append at 1,000,000 outcomes ÷ at 1,000", appended[1], appended[0], _TARGET),
+        compute_ratio("an operation at 1,000,000 outcomes ÷ at 1,000", applied[1], applied[0], _TARGET),
     ]
 
 
-async def _appends(setting: Setting, few: Dsns, many: Dsns, binding: DestinationBinding) -> list[Series]:
-    """Microseconds of one append."""
-    count = setting.sized(1000, 10)
-    async with await WriterStore.open(few.writer) as one, await WriterStore.open(many.writer) as other:
-        on_few, on_many = await Appends.on(one, few, binding, count), await Appends.on(other, many, binding, count)
-        costs = await interleaved_async(setting.rounds, {"few": on_few.append, "many": on_many.append})
-        await on_few.release()
-        await on_many.release()
+async def _time_appends(
+    options: RunOptions, small_dsns: Dsns, large_dsns: Dsns, binding: DestinationBinding
+) -> list[Series]:
+    """Return microseconds per append for each ledger."""
+    count = options.choose_size(1000, 2)
+    async with (
+        await WriterStore.open(small_dsns.writer) as small_store,
+        await WriterStore.open(large_dsns.writer) as large_store,
+    ):
+        small_timer, large_timer = (
+            await AppendTimer.claim(small_store, small_dsns, binding, count),
+            await AppendTimer.claim(large_store, large_dsns, binding, count),
+        )
+        costs = await run_interleaved_async(options.rounds, {"few": small_timer.append, "many": large_timer.append})
+        await small_timer.release()
+        await large_timer.release()
     return [
-        Series(f"WriterStore.append, {text}", "µs", tuple(1e6 / rate for rate in costs[name]))
-        for name, text in _LEDGERS.items()
+        Series(f"WriterStore.append, {label}", "µs", tuple(1e6 / rate for rate in costs[name]))
+        for name, label in _LEDGERS.items()
     ]
 
 
-async def _runs(setting: Setting, few: Dsns, many: Dsns, url: str) -> list[Series]:
-    """Milliseconds of one operation of a run, from its commit to its last event."""
-    count, root = setting.sized(300, 10), setting.scratch / "plans"
-    async with await Ledger.open(few.writer) as one, await Ledger.open(many.writer) as other:
-        on_few = WriterRuns(url, few.writer, one, root / "few", count, prefix="few")
-        on_many = WriterRuns(url, many.writer, other, root / "many", count, prefix="many")
-        costs = await interleaved_async(setting.rounds, {"few": on_few.whole, "many": on_many.whole})
+async def _time_runs(options: RunOptions, small_dsns: Dsns, large_dsns: Dsns, url: str) -> list[Series]:
+    """Return milliseconds per operation for each ledger, including admission."""
+    count, root = options.choose_size(300, 1), options.scratch / "plans"
+    async with await Ledger.open(small_dsns.writer) as small_store, await Ledger.open(large_dsns.writer) as large_store:
+        small_timer = WriterRuns(url, small_dsns.writer, small_store, root / "few", count, prefix="few")
+        large_timer = WriterRuns(url, large_dsns.writer, large_store, root / "many", count, prefix="many")
+        costs = await run_interleaved_async(options.rounds, {"few": small_timer.time_run, "many": large_timer.time_run})
     return [
-        Series(f"a run against the sandbox, {text}", "ms", tuple(seconds / count * 1e3 for seconds in costs[name]))
-        for name, text in _LEDGERS.items()
+        Series(f"a run against the sandbox, {label}", "ms", tuple(seconds / count * 1e3 for seconds in costs[name]))
+        for name, label in _LEDGERS.items()
     ]
 
 
-def _audit(many: Dsns, binding: DestinationBinding) -> list[Figure]:
-    """The audit in a process of its own, once."""
-    (events, seconds), peak = run_in_thread(audit_apart, many.reader, binding.url, binding.branch)
-    return [
-        Figure(f"verify of {events:,} events with their plans", Series("time", "s", (seconds,))),
-        Figure("its peak memory, interpreter and libraries included", Series("peak", "MiB", (peak,))),
-    ]
-
-
-def audit_apart(dsn: str, url: str, branch: str) -> tuple[int, float]:
-    """How many events were audited, and the seconds that it took."""
-    return asyncio.run(_audited(dsn, DestinationBinding(url=url, branch=branch)))
-
-
-async def _audited(dsn: str, binding: DestinationBinding) -> tuple[int, float]:
-    async with await Ledger.open(dsn) as ledger:
-        started = time.perf_counter()
-        report = await verify_binding(ledger, binding)
-        seconds = time.perf_counter() - started
-    report.require_intact()
-    return report.events, seconds
-
-
-CASE = Case(
-    "million", "cost of an operation with 1,000,000 outcomes recorded ÷ with 1,000; and verify of the million", measure
-)
+CASE = Case("million", "cost of a write with 1,000,000 recorded outcomes compared with 1,000", measure)

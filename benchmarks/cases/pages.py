@@ -1,8 +1,7 @@
-"""Every address of the API and every page that is read, of a long ledger: how long the real server takes to answer.
+"""Response times of all read-only API routes and dashboard pages on a large ledger.
 
-Addresses are those that the rights tables name, so that one that is added is measured too. Each is asked again and
-again with other runs, positions and objects, one request at a time; the slowest twentieth decides. That no answer walks
-through the whole log is told by the database, which counts sequential scans.
+Routes come from the permission tables, so new ones are included automatically. Each is requested sequentially with
+random parameters. PostgreSQL's statistics show whether any request scanned the whole event table.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from urllib.parse import quote
 
 import httpx
 
-from benchmarks.frame import Case, Figure, Series, Setting, Target
-from benchmarks.recorded import SOURCE, record_runs
-from benchmarks.server import connection_to, ledger_server
+from benchmarks.ledgers import SOURCE, record_runs
+from benchmarks.model import Case, Figure, RunOptions, Series, Target
+from benchmarks.server import ledger_server, open_connection
 from ledger.api.http.permissions import PERMISSIONS
 from ledger.dashboard.rendering.permissions import PAGE_PERMISSIONS
 from ledger.store.embedded.server import Dsns
@@ -35,10 +34,10 @@ from ledger.store.projections import ProjectionStore
 _PROGRAM = (sys.executable, "-m", "ledger.cli.main")
 _REQUESTS = 60
 _TARGET = Target("at most", 200)
-_NO_PAGE = re.compile(r"/(stream|state|state/diff|export|proofs/{operation_id}|checkpoints/{checkpoint})$")
-"""Streams have no end, and audits read a whole log; the case ``audit`` measures these."""
+_EXCLUDED = re.compile(r"/(stream|state|state/diff|export|proofs/{operation_id}|checkpoints/{checkpoint})$")
+"""Streams never end, and the ``audit`` case covers the audits."""
 _DEPTH = 3
-"""Pages of a list that are turned, so that not only its beginning is measured."""
+"""Number of additional pages to follow in a list."""
 _FILTERS = {
     "/api/v1/runs": [f"source={SOURCE}", "state=applied", "limit=500"],
     "/runs": [f"source={SOURCE}", "state=applied"],
@@ -49,21 +48,21 @@ _FILTERS = {
     "/api/v1/bindings/{binding_id}/runs/{run_id}/events": ["operation={operation_id}"],
     "/objects": ["kind=BuiltinTag&identity=name%3D{name}"],
 }
-"""What lists are asked for beside their beginning."""
-_NEEDED = {"/api/v1/objects": "kind=BuiltinTag&identity=%7B%22name%22%3A%22{name}%22%7D"}
-"""Addresses that do not answer without a question."""
+"""Additional query strings to measure for each list."""
+_REQUIRED_QUERIES = {"/api/v1/objects": "kind=BuiltinTag&identity=%7B%22name%22%3A%22{name}%22%7D"}
+"""Query strings of routes with required parameters."""
 
 
 @dataclass(frozen=True)
-class _Ledger:
-    """What can be asked about: each name of an address's parts, and a value for it by chance."""
+class _Parameters:
+    """Values in the ledger from which request parameters are drawn."""
 
     binding_id: int
     head: int
     runs: Sequence[str]
     operations: Sequence[Mapping[str, Any]]
 
-    def values(self, random: Random) -> dict[str, str]:
+    def sample(self, random: Random) -> dict[str, str]:
         operation = random.choice(self.operations)
         return {
             "binding_id": str(self.binding_id),
@@ -76,92 +75,82 @@ class _Ledger:
         }
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """The slowest twentieth of each address, the slowest address beside the target."""
-    return asyncio.run(_measure(setting))
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure the 95th percentile of each route's response time."""
+    return asyncio.run(_measure(options))
 
 
-async def _measure(setting: Setting) -> Sequence[Figure]:
-    async with ledger_server(setting.scratch) as dsns:
-        runs, operations = setting.sized(1000, 3), setting.sized(1000, 20)
+async def _measure(options: RunOptions) -> Sequence[Figure]:
+    async with ledger_server(options.scratch) as dsns:
+        runs, operations = options.choose_size(1000, 2), options.choose_size(1000, 2)
         await record_runs(dsns, runs=runs, operations=operations)
         async with await ProjectionStore.open(dsns.projector) as projections:
             await projections.catch_up()
-        async with connection_to(dsns.admin) as admin:
+        async with open_connection(dsns.admin) as admin:
             await admin.execute("vacuum (analyze) ledger.projection_document")
-        ledger = await _known(dsns)
-        before = await _scans(dsns)
-        with _serving(dsns, setting.scratch) as url:
+        ledger = await _load_parameters(dsns)
+        before = await _count_scans(dsns)
+        with _run_server(dsns, options.scratch) as url:
             async with httpx.AsyncClient(base_url=url, timeout=60.0) as client:
-                found = {
-                    address: await _times(client, address, ledger, setting.sized(_REQUESTS, 2))
-                    for address in _addresses()
+                timings = {
+                    route: await _time_route(client, route, ledger, options.choose_size(_REQUESTS, 1))
+                    for route in _iter_routes()
                 }
-        scans = await _scans(dsns) - before
-    return [*_figures(found), _scanned(scans, runs, operations)]
-
-
-def _figures(found: Mapping[str, Sequence[float]]) -> Iterator[Figure]:
-    slow = {address: _slowest_twentieth(times) for address, times in found.items()}
-    for address, milliseconds in sorted(slow.items(), key=lambda item: -item[1]):
-        middle = Series("half of them at most", "ms", (sorted(found[address])[len(found[address]) // 2],))
-        yield Figure(address, Series("95 of 100 at most", "ms", (milliseconds,)), _TARGET, beside=(middle,))
-
-
-def _scanned(scans: int, runs: int, operations: int) -> Figure:
-    """The log has too many pages for a scan of it to be missed; the count begins at 1, for a figure is no zero."""
-    words = (
-        f"{scans} sequential scans of the log of {runs:,} runs with {operations:,} operations each, over all requests"
+        scans = await _count_scans(dsns) - before
+    scan_figure = Figure(
+        "sequential scans of the event table", Series("scans", "scans", (scans,)), Target("at most", 0)
     )
-    return Figure(
-        "sequential scans of the log, and one",
-        Series("scans", "", (1.0 + scans,)),
-        Target("at most", 1),
-        remarks=(words,),
-    )
+    return [*_build_figures(timings), scan_figure]
 
 
-def _slowest_twentieth(times: Sequence[float]) -> float:
+def _build_figures(timings: Mapping[str, Sequence[float]]) -> Iterator[Figure]:
+    p95 = {route: _compute_p95(times) for route, times in timings.items()}
+    for route, milliseconds in sorted(p95.items(), key=lambda item: -item[1]):
+        p50 = Series("p50", "ms", (sorted(timings[route])[len(timings[route]) // 2],))
+        yield Figure(route, Series("p95", "ms", (milliseconds,)), _TARGET, details=(p50,))
+
+
+def _compute_p95(times: Sequence[float]) -> float:
     return sorted(times)[min(int(len(times) * 0.95), len(times) - 1)]
 
 
-def _addresses() -> Iterator[str]:
-    """Each address that is read, and each of its filters."""
+def _iter_routes() -> Iterator[str]:
+    """Yield each GET route, with and without its filters."""
     for method, path in [*PERMISSIONS, *PAGE_PERMISSIONS]:
-        if method == "GET" and not _NO_PAGE.search(path):
-            yield f"{path}?{_NEEDED[path]}" if path in _NEEDED else path
-            yield from (f"{path}?{chosen}" for chosen in _FILTERS.get(path, ()))
+        if method == "GET" and not _EXCLUDED.search(path):
+            yield f"{path}?{_REQUIRED_QUERIES[path]}" if path in _REQUIRED_QUERIES else path
+            yield from (f"{path}?{query}" for query in _FILTERS.get(path, ()))
 
 
-async def _times(client: httpx.AsyncClient, address: str, ledger: _Ledger, count: int) -> list[float]:
-    """Milliseconds of each answer, pages behind the first one among them."""
-    random, deeper = Random(address), None
+async def _time_route(client: httpx.AsyncClient, route: str, ledger: _Parameters, count: int) -> list[float]:
+    """Return response times in milliseconds, following pagination."""
+    random, next_url = Random(route), None
     times: list[float] = []
     while len(times) < count:
-        path = deeper or address.format_map(ledger.values(random))
-        began = time.perf_counter()
-        answer = await client.get(path)
-        times.append((time.perf_counter() - began) * 1000)
-        if answer.status_code != 200:
-            raise RuntimeError(f"{path}: {answer.status_code} {answer.text[:500]}")
-        deeper = _behind(path, answer) if len(times) % (_DEPTH + 1) else None
-    return times[1:] if len(times) > 1 else times  # the first one finds nothing prepared
+        path = next_url or route.format_map(ledger.sample(random))
+        started = time.perf_counter()
+        response = await client.get(path)
+        times.append((time.perf_counter() - started) * 1000)
+        if response.status_code != 200:
+            raise RuntimeError(f"{path}: {response.status_code} {response.text[:500]}")
+        next_url = _get_next_url(path, response) if len(times) % (_DEPTH + 1) else None
+    return times[1:] if len(times) > 1 else times  # The first request is a warm-up.
 
 
-def _behind(path: str, answer: httpx.Response) -> str | None:
-    """The next page of a list, where there is one."""
-    if not answer.headers["content-type"].startswith("application/json"):
+def _get_next_url(path: str, response: httpx.Response) -> str | None:
+    """Return the URL of the next page, if there is one."""
+    if not response.headers["content-type"].startswith("application/json"):
         return None
-    document = answer.json()
+    document = response.json()
     cursor = document.get("next") if isinstance(document, dict) else None
     if not isinstance(cursor, str):
         return None
-    bare = re.sub(r"([?&])(cursor|after)=[^&]*&?", r"\1", path).rstrip("?&")
-    return f"{bare}{'&' if '?' in bare else '?'}cursor={quote(cursor)}"
+    base = re.sub(r"([?&])(cursor|after)=[^&]*&?", r"\1", path).rstrip("?&")
+    return f"{base}{'&' if '?' in base else '?'}cursor={quote(cursor)}"
 
 
-async def _known(dsns: Dsns) -> _Ledger:
-    async with connection_to(dsns.reader) as connection:
+async def _load_parameters(dsns: Dsns) -> _Parameters:
+    async with open_connection(dsns.reader) as connection:
         runs = [row["run_id"] for row in await connection.fetch("select run_id from ledger.artifact order by run_id")]
         operations = await connection.fetch(
             "select ordinal, operation_id, object_key, line::json -> 'identity' ->> 'name' as name"
@@ -169,12 +158,12 @@ async def _known(dsns: Dsns) -> _Ledger:
             " order by ordinal limit 1000"
         )
         head = await connection.fetchval("select head_position from ledger.binding where id = 1")
-    return _Ledger(1, head, runs, [dict(row) for row in operations])
+    return _Parameters(1, head, runs, [dict(row) for row in operations])
 
 
-async def _scans(dsns: Dsns) -> int:
-    """How often anybody has gone through the whole log; what sessions have counted is there once they have ended."""
-    async with connection_to(dsns.admin) as admin:
+async def _count_scans(dsns: Dsns) -> int:
+    """Return the number of sequential scans of the event table. Open sessions may not have reported theirs yet."""
+    async with open_connection(dsns.admin) as admin:
         await admin.execute("select pg_stat_force_next_flush()")
         await admin.execute("select pg_stat_clear_snapshot()")
         return int(
@@ -183,9 +172,9 @@ async def _scans(dsns: Dsns) -> int:
 
 
 @contextmanager
-def _serving(dsns: Dsns, scratch: Path) -> Iterator[str]:
-    """`serve` as a process of its own; the address."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("APPLY_LEDGER", "INFRAHUB"))}
+def _run_server(dsns: Dsns, scratch: Path) -> Iterator[str]:
+    """Run ``apply-ledger serve`` in a subprocess and yield its URL."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("APPLY_LEDGER", "INFRAHUB"))}
     variables = {
         "APPLY_LEDGER_DSN": dsns.writer,
         "APPLY_LEDGER_API__REQUESTS_PER_SECOND": "100000",
@@ -195,27 +184,25 @@ def _serving(dsns: Dsns, scratch: Path) -> Iterator[str]:
     with subprocess.Popen(
         [*_PROGRAM, "serve", "--local", "--port", "0"],
         cwd=scratch,
-        env=kept | variables,
+        env=inherited | variables,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         text=True,
     ) as process:
         try:
-            yield _address(process)
+            yield _read_url(process)
         finally:
             process.send_signal(signal.SIGTERM)
 
 
-def _address(process: subprocess.Popen[str]) -> str:
-    said = []
+def _read_url(process: subprocess.Popen[str]) -> str:
+    output = []
     for line in process.stderr or ():
-        said.append(line)
+        output.append(line)
         if line.startswith("API: "):
             return line.removeprefix("API: ").strip().removesuffix("/api/v1")
-    raise RuntimeError("".join(said))
+    raise RuntimeError("".join(output))
 
 
-CASE = Case(
-    "api-pages", "every address and page that is read, at 1,000,000 events and 1,000 runs, on the real server", measure
-)
+CASE = Case("api-pages", "API and dashboard response times at 1,000,000 events and 1,000 runs", measure)

@@ -1,9 +1,7 @@
-"""Plan: source rows and a destination's objects to an artifact on disk, beside a bare diffsync diff of the same.
+"""Planning time compared with a plain diffsync diff of the same objects.
 
-The objects are the device-type library several times over, each copy under names of its own. The destination has most
-of them as wanted, some with another value, and lacks some. The bare diff reads the same two sides: rows decoded,
-transformed and their mapped fields taken, objects as served, references through a dictionary, one DiffSyncModel class
-for each kind with the mapping's identifiers and fields, and ``diff_from``. It checks no value and writes nothing.
+The source is several renamed copies of the device-type library, and about a tenth of it differs at the destination. The
+baseline loads and maps both sides and calls ``diff_from``. It validates nothing and writes nothing.
 """
 
 from __future__ import annotations
@@ -23,8 +21,8 @@ import structlog
 import yaml
 from diffsync import Adapter, DiffSyncModel
 
-from benchmarks.apart import imported, run_in_thread
-from benchmarks.frame import Case, Figure, Series, Setting, Target, interleaved, ratio
+from benchmarks.memory import do_nothing, run_in_subprocess
+from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.destination import FieldSelection, ObservedObject, PeerPointer
@@ -38,80 +36,73 @@ from tests.support.fakes.reader import DATA, real_schema
 
 _LIBRARY = DATA / "devicetype-library" / "day1"
 _CONFIGURATION = DATA / "configs" / "devicetype-library.config.yml"
-_ROWS, _SIDE, _WORK = "rows", "destination", "work"
-_NAMED = {"id", "name", "model", "slug"}
-_CHANGED, _LACKING = 20, 21
+_ROWS, _DESTINATION, _WORK = "rows", "destination", "work"
+_NAME_FIELDS = {"id", "name", "model", "slug"}
+_CHANGE_EVERY, _OMIT_EVERY = 20, 21
 
 
-def measure(setting: Setting) -> Sequence[Figure]:
-    """Seconds of both and their ratio, and the peak memory of each."""
-    copies, at_most = setting.sized(6, 1), setting.sized(1_000_000, 60)
-    rows = run_in_thread(write_world, setting.scratch, copies, at_most)[0]
+def measure(options: RunOptions) -> Sequence[Figure]:
+    """Measure the time and peak memory of the planner and the baseline."""
+    copies, max_device_types = options.choose_size(6, 1), options.choose_size(1_000_000, 5)
+    rows = run_in_subprocess(write_inputs, options.scratch, copies, max_device_types)[0]
     peaks: dict[str, list[float]] = {"plan": [], "bare": []}
 
-    def measured(name: str) -> float:
-        (seconds, found), peak = run_in_thread(_WORKS[name], setting.scratch)
-        if found != rows:
-            raise RuntimeError(f"{name} saw {found} of {rows} objects")
+    def time_variant(name: str) -> float:
+        (seconds, count), peak = run_in_subprocess(_VARIANTS[name], options.scratch)
+        if count != rows:
+            raise RuntimeError(f"{name} saw {count} of {rows} objects")
         peaks[name].append(peak)
         return seconds
 
-    seconds = interleaved(setting.rounds, {name: partial(measured, name) for name in _WORKS})
-    _, alone = run_in_thread(imported)
+    seconds = run_interleaved(options.rounds, {name: partial(time_variant, name) for name in _VARIANTS})
+    _, idle_peak = run_in_subprocess(do_nothing)
     return [
-        ratio(
+        compute_ratio(
             f"plan of {rows:,} rows ÷ bare diffsync diff of the same objects, both with loading",
             Series("make_plan: both sides read, artifact and snapshots on disk", "s", seconds["plan"]),
             Series("json.loads, DiffSyncModel, Adapter.add of both sides, diff_from", "s", seconds["bare"]),
             Target("at most", 1.5),
         ),
         Figure(
-            "peak memory of a process that plans them",
+            "peak memory of the planner",
             Series("peak memory", "MiB", tuple(peaks["plan"])),
-            beside=(
-                Series("of the bare diff", "MiB", tuple(peaks["bare"])),
-                Series("the interpreter alone", "MiB", (alone,)),
+            details=(
+                Series("diffsync baseline", "MiB", tuple(peaks["bare"])),
+                Series("idle interpreter", "MiB", (idle_peak,)),
             ),
         ),
     ]
 
 
-# --- the world ------------------------------------------------------------------------------------------------------
-
-
-def write_world(scratch: Path, copies: int, at_most: int) -> int:
-    """Write the source rows, of at most so many device types a copy, and the destination's objects.
-
-    Returns:
-        The number of rows.
-    """
+def write_inputs(scratch: Path, copies: int, max_device_types: int) -> int:
+    """Write the source rows and the destination's objects, and return the number of rows."""
     (scratch / _ROWS).mkdir()
-    types = {row["id"] for row in _decoded(_LIBRARY / "dcim.device-types.jsonl")[:at_most]}
+    types = {row["id"] for row in _read_rows(_LIBRARY / "dcim.device-types.jsonl")[:max_device_types]}
     total = 0
     for path in sorted(_LIBRARY.glob("*.jsonl")):
-        rows = [row for row in _decoded(path) if row.get("device_type", {"id": None})["id"] in {None, *types}]
+        rows = [row for row in _read_rows(path) if row.get("device_type", {"id": None})["id"] in {None, *types}]
         if "device-types" in path.name:
             rows = [row for row in rows if row["id"] in types]
         with (scratch / _ROWS / path.name).open("w", encoding="utf-8") as file:
             for copy in range(copies):
                 for row in rows:
-                    file.write(json.dumps(_copied(row, copy), ensure_ascii=False) + "\n")
+                    file.write(json.dumps(_copy_row(row, copy), ensure_ascii=False) + "\n")
                     total += 1
-    run = asyncio.run(_make(scratch, _FileDestination(scratch / "empty")))
-    _write_destination(scratch / _SIDE, run)
+    run = asyncio.run(_run_planner(scratch, _FileDestination(scratch / "empty")))
+    _write_destination(scratch / _DESTINATION, run)
     return total
 
 
-def _decoded(path: Path) -> list[dict[str, Any]]:
+def _read_rows(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text(encoding="utf-8").split("\n")[:-1]]
 
 
-def _copied(row: dict[str, Any], copy: int) -> dict[str, Any]:
-    return {name: _renamed(name, value, copy) for name, value in row.items()} if copy else row
+def _copy_row(row: dict[str, Any], copy: int) -> dict[str, Any]:
+    return {name: _add_suffix(name, value, copy) for name, value in row.items()} if copy else row
 
 
-def _renamed(name: str, value: Any, copy: int) -> Any:
-    if name in _NAMED and isinstance(value, str):
+def _add_suffix(name: str, value: Any, copy: int) -> Any:
+    if name in _NAME_FIELDS and isinstance(value, str):
         return f"{value}-{copy}"
     if name in ("manufacturer", "device_type"):
         return {**value, "id": f"{value['id']}-{copy}"}
@@ -119,32 +110,32 @@ def _renamed(name: str, value: Any, copy: int) -> Any:
 
 
 def _write_destination(folder: Path, run: PlannedRun) -> None:
-    """The objects that applying the plan of an empty destination leaves, one in twenty otherwise or not at all."""
+    """Write the objects that ``run`` would create, with about 5% changed and 5% missing."""
     folder.mkdir()
     files: dict[str, list[str]] = {}
     for number, operation in enumerate(load_plan_artifact(run.run_dir).operations):
         leaf = operation.kind.endswith("Template")
-        if leaf and number % _LACKING == 0:
+        if leaf and number % _OMIT_EVERY == 0:
             continue
         payload = dict(operation.payload or {})
-        if leaf and number % _CHANGED == 0:
+        if leaf and number % _CHANGE_EVERY == 0:
             payload["label"] = "relabelled"
         one = {
-            reference.field: [reference.peer_kind, _node_id(reference.peer_kind, reference.peers[0])]
+            reference.field: [reference.peer_kind, _derive_node_id(reference.peer_kind, reference.peers[0])]
             for reference in operation.relationships or ()
         }
-        record = {"id": _node_id(operation.kind, operation.identity), "attributes": payload, "one": one}
+        record = {"id": _derive_node_id(operation.kind, operation.identity), "attributes": payload, "one": one}
         files.setdefault(operation.kind, []).append(json.dumps(record, ensure_ascii=False))
     for kind, lines in files.items():
         (folder / f"{kind}.jsonl").write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 
-def _node_id(kind: str, identity: Mapping[str, Any]) -> str:
+def _derive_node_id(kind: str, identity: Mapping[str, Any]) -> str:
     return str(uuid.uuid5(uuid.NAMESPACE_URL, json.dumps([kind, identity], sort_keys=True)))
 
 
 class _FileDestination:
-    """A destination that is read from files, so that it takes no memory of the process that is measured."""
+    """A destination that streams from files, so that it does not add to the measured memory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -155,48 +146,45 @@ class _FileDestination:
         return self._schema
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
-        return {kind: sum(1 for _ in self._lines(kind)) for kind in kinds}
+        return {kind: sum(1 for _ in self._read_lines(kind)) for kind in kinds}
 
-    def _lines(self, kind: str) -> Iterator[str]:
+    def _read_lines(self, kind: str) -> Iterator[str]:
         path = self._folder / f"{kind}.jsonl"
         if path.exists():
             with path.open(encoding="utf-8") as file:
                 yield from file
 
-    def objects(self, kind: str, fields: FieldSelection) -> Iterator[ObservedObject]:
-        """All objects; an attribute that was never set has its default."""
+    def iter_objects(self, kind: str, fields: FieldSelection) -> Iterator[ObservedObject]:
+        """Yield the objects of a kind, with defaults for unset attributes."""
         attributes = self._schema.kinds[kind].attributes
-        for line in self._lines(kind):
+        for line in self._read_lines(kind):
             record = json.loads(line)
-            given, one = record["attributes"], record["one"]
+            stored, one = record["attributes"], record["one"]
             yield ObservedObject(
                 kind=kind,
                 id=record["id"],
-                attributes={name: given.get(name, attributes[name].default) for name in fields.attributes},
+                attributes={name: stored.get(name, attributes[name].default) for name in fields.attributes},
                 one={name: PeerPointer(*one[name]) if name in one else None for name in fields.one},
                 many=dict.fromkeys(fields.many, ()),
             )
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:
-        for item in self.objects(kind, fields):
+        for item in self.iter_objects(kind, fields):
             yield item
 
 
-# --- both ways ------------------------------------------------------------------------------------------------------
-
-
-def plan_them(scratch: Path) -> tuple[float, int]:
-    """Seconds of ``make_plan`` as a command calls it, and how many resources it accounts for."""
-    _quiet()
-    destination = _FileDestination(scratch / _SIDE)
+def time_plan(scratch: Path) -> tuple[float, int]:
+    """Return the duration of planning in seconds, and the number of objects."""
+    _silence_logs()
+    destination = _FileDestination(scratch / _DESTINATION)
     started = time.perf_counter()
-    run = asyncio.run(_make(scratch, destination))
+    run = asyncio.run(_run_planner(scratch, destination))
     return time.perf_counter() - started, sum(run.counts.values())
 
 
-async def _make(scratch: Path, destination: _FileDestination) -> PlannedRun:
+async def _run_planner(scratch: Path, destination: _FileDestination) -> PlannedRun:
     return await make_plan(
-        _configuration(scratch),
+        _write_configuration(scratch),
         destination,
         root=scratch / _WORK,
         options=PlanOptions(allow_rowcount_drop=True),
@@ -205,7 +193,7 @@ async def _make(scratch: Path, destination: _FileDestination) -> PlannedRun:
     )
 
 
-def _configuration(scratch: Path) -> LoadedConfiguration:
+def _write_configuration(scratch: Path) -> LoadedConfiguration:
     document = yaml.safe_load(_CONFIGURATION.read_text(encoding="utf-8"))
     document["source"]["settings"]["directory"] = str(scratch / _ROWS)
     path = scratch / "library.yml"
@@ -213,31 +201,31 @@ def _configuration(scratch: Path) -> LoadedConfiguration:
     return load_configuration(path)
 
 
-def diff_them(scratch: Path) -> tuple[float, int]:
-    """Seconds of a bare diff of both sides, and how many objects it looked at."""
-    _quiet()
-    destination = _FileDestination(scratch / _SIDE)
+def time_diff(scratch: Path) -> tuple[float, int]:
+    """Return the duration of the baseline diff in seconds, and the number of objects."""
+    _silence_logs()
+    destination = _FileDestination(scratch / _DESTINATION)
     started = time.perf_counter()
-    mapping = compile_mapping(_configuration(scratch).config, real_schema())
-    models = {kind: _model(mapping, kind) for kind in mapping.kinds}
-    wanted, observed = (type(name, (Adapter,), {**models, "top_level": list(models)})() for name in ("Wanted", "Seen"))
+    mapping = compile_mapping(_write_configuration(scratch).config, real_schema())
+    models = {kind: _build_model(mapping, kind) for kind in mapping.kinds}
+    desired, observed = (type(name, (Adapter,), {**models, "top_level": list(models)})() for name in ("Wanted", "Seen"))
     rows: dict[str, str] = {}
     nodes: dict[str, str] = {}
     for kind, model in models.items():
-        for row_id, fields in _source_fields(scratch, mapping, kind, rows):
+        for row_id, fields in _iter_source_fields(scratch, mapping, kind, rows):
             item = model(**fields)
             rows[row_id] = item.get_unique_id()
-            wanted.add(item)
-        for served in destination.objects(kind, mapping.select_fields(kind)):
-            one = {name: None if pointer is None else nodes[pointer.id] for name, pointer in served.one.items()}
-            item = model(**served.attributes, **one)
-            nodes[served.id] = item.get_unique_id()
+            desired.add(item)
+        for node in destination.iter_objects(kind, mapping.select_fields(kind)):
+            one = {name: None if pointer is None else nodes[pointer.id] for name, pointer in node.one.items()}
+            item = model(**node.attributes, **one)
+            nodes[node.id] = item.get_unique_id()
             observed.add(item)
-    diff = observed.diff_from(wanted)
+    diff = observed.diff_from(desired)
     return time.perf_counter() - started, len(list(diff.get_children()))
 
 
-def _model(mapping: CompiledMapping, kind: str) -> type[DiffSyncModel]:
+def _build_model(mapping: CompiledMapping, kind: str) -> type[DiffSyncModel]:
     plan = mapping.kinds[kind]
     attributes = [name for name in plan.fields if name not in plan.identifiers]
     return type(
@@ -254,12 +242,12 @@ def _model(mapping: CompiledMapping, kind: str) -> type[DiffSyncModel]:
     )
 
 
-def _source_fields(
+def _iter_source_fields(
     scratch: Path, mapping: CompiledMapping, kind: str, rows: Mapping[str, str]
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Each row's id and mapped fields; a reference is the unique id of the row that it names."""
+    """Yield the id and mapped fields of each row. References become diffsync unique ids."""
     (entry,) = mapping.kinds[kind].entries
-    known = mapping.schema.kinds[kind].attributes
+    attribute_schemas = mapping.schema.kinds[kind].attributes
     with (scratch / _ROWS / f"{entry.endpoint}.jsonl").open(encoding="utf-8") as file:
         for line in file:
             row = json.loads(line)
@@ -272,19 +260,19 @@ def _source_fields(
                 elif isinstance(value, str | int | float | bool):
                     fields[plan.name] = value
                 else:
-                    fields[plan.name] = known[plan.name].default
+                    fields[plan.name] = attribute_schemas[plan.name].default
             yield row["id"], fields
 
 
-def _quiet() -> None:
-    """diffsync says on the terminal what it does; that is no part of either side's time."""
+def _silence_logs() -> None:
+    """Suppress diffsync's log output, which would distort the timing."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
 
 
-_WORKS = {"plan": plan_them, "bare": diff_them}
+_VARIANTS = {"plan": time_plan, "bare": time_diff}
 
 CASE = Case(
     "plan-rows",
-    "105,000 rows against a destination of which nine in ten agree: a plan on disk ÷ a bare diffsync diff of them",
+    "planning 105,000 rows compared with a plain diffsync diff",
     measure,
 )

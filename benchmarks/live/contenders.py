@@ -1,4 +1,4 @@
-"""The two programs as a person starts them: commands, each a process, that bring an inventory onto a branch."""
+"""Runners for the two programs under comparison."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Protocol
 
 from benchmarks.live.inventory import Inventory
-from benchmarks.live.processes import Need, run_measured
+from benchmarks.live.processes import Usage, run_measured
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.program import LiveProgram
 
-_FOREIGN = ("INFRAHUB", "APPLY_LEDGER", "PYTHON")
+_EXCLUDED_PREFIXES = ("INFRAHUB", "APPLY_LEDGER", "PYTHON")
 
 
 class Contender(Protocol):
@@ -23,17 +23,17 @@ class Contender(Protocol):
     label: str
 
     async def prepare(self, inventory: Inventory, rows: Path, branch: LiveBranch) -> None:
-        """What is done once and not timed."""
+        """Perform the untimed setup."""
         ...
 
-    async def bring(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Need:
-        """Bring everything onto the branch, over ``url``; what it needed."""
+    async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
+        """Sync the inventory to the branch through ``url``, and return the resource usage."""
         ...
 
 
 @dataclass
-class Ours:
-    """``plan`` and ``apply``: every operation is durable before it is sent, every outcome before the next one."""
+class ApplyLedger:
+    """Runs ``apply-ledger plan`` and ``apply-ledger apply``."""
 
     folder: Path
     database: Path
@@ -42,34 +42,34 @@ class Ours:
     _runs: int = 0
 
     async def prepare(self, inventory: Inventory, rows: Path, branch: LiveBranch) -> None:
-        """Nothing: the ledger's database is up, as it is where the program is a service."""
+        """Do nothing, because the database is already running."""
 
-    async def bring(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Need:
-        """Two commands; the plan that is applied is the one that was made."""
+    async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
+        """Create a plan and apply it."""
         self._runs += 1
         folder = self.folder / f"ours-{inventory.name}-{self._runs}"
         folder.mkdir(parents=True)
-        # a schema that an earlier round has kept would be half a second's start over the other one, which keeps none
-        cold = {"XDG_CACHE_HOME": str(folder / "cache")}
-        environment = LiveProgram(folder, self.database, branch).environment | {"INFRAHUB_ADDRESS": url} | cold
-        configuration = inventory.ours(folder / "sync.yml", rows)
-        printed, planning = await self._command(folder, environment, "plan", "--config-file", str(configuration))
-        planned = json.loads(printed)
+        # Start with an empty schema cache, because infrahub-sync has none.
+        empty_cache = {"XDG_CACHE_HOME": str(folder / "cache")}
+        environment = LiveProgram(folder, self.database, branch).environment | {"INFRAHUB_ADDRESS": url} | empty_cache
+        configuration = inventory.write_ledger_config(folder / "sync.yml", rows)
+        output, planning = await self._run_command(folder, environment, "plan", "--config-file", str(configuration))
+        planned = json.loads(output)
         expected = ("--expected-checksum", planned["plan_checksum"])
-        printed, applying = await self._command(folder, environment, "apply", planned["run"], *expected)
-        summary = json.loads(printed)
+        output, applying = await self._run_command(folder, environment, "apply", planned["run"], *expected)
+        summary = json.loads(output)
         if summary["state"] != "applied" or summary["applied"] != planned["counts"]["create"]:
-            raise RuntimeError(f"the bench's own run ended otherwise: {printed}")
+            raise RuntimeError(f"The benchmark run was not fully applied: {output}")
         return planning + applying
 
-    async def _command(self, folder: Path, environment: Mapping[str, str], *arguments: str) -> tuple[str, Need]:
+    async def _run_command(self, folder: Path, environment: Mapping[str, str], *arguments: str) -> tuple[str, Usage]:
         program = (str(self.program), *arguments, "--output", "json")
-        return await run_measured(program, folder=folder, environment=environment, report=folder / "need.json")
+        return await run_measured(program, folder=folder, environment=environment, report=folder / "usage.json")
 
 
 @dataclass
-class Theirs:
-    """``infrahub-sync sync`` with its own defaults; what ``generate`` writes is made once, outside the time."""
+class InfrahubSync:
+    """Runs ``infrahub-sync sync`` with its default settings."""
 
     folder: Path
     program: Path
@@ -77,35 +77,39 @@ class Theirs:
     _runs: int = 0
 
     async def prepare(self, inventory: Inventory, rows: Path, branch: LiveBranch) -> None:
-        """Let it write its models for this mapping."""
-        home = self._home(inventory)
+        """Generate the models for the mapping."""
+        home = self._get_home(inventory)
         home.mkdir(parents=True)
-        await self._command(home, inventory, rows, branch, branch.url, "generate")
+        await self._run_command(home, inventory, rows, branch, branch.url, "generate")
 
-    async def bring(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Need:
-        """One command."""
+    async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
+        """Run the sync."""
         self._runs += 1
-        folder = self._home(inventory) / f"run-{self._runs}"  # its cache remembers earlier runs of a folder
+        folder = self._get_home(inventory) / f"run-{self._runs}"  # A new folder gives an empty cache.
         folder.mkdir()
-        return await self._command(folder, inventory, rows, branch, url, "sync")
+        return await self._run_command(folder, inventory, rows, branch, url, "sync")
 
-    def _home(self, inventory: Inventory) -> Path:
+    def _get_home(self, inventory: Inventory) -> Path:
         return self.folder / f"theirs-{inventory.name}"
 
-    async def _command(
+    async def _run_command(
         self, folder: Path, inventory: Inventory, rows: Path, branch: LiveBranch, url: str, command: str
-    ) -> Need:
-        # generated models are looked for beside the configuration
-        configuration = inventory.theirs(self._home(inventory) / "sync.yml", rows, url=url, token=branch.token)
+    ) -> Usage:
+        # infrahub-sync looks for the generated models next to the configuration.
+        configuration = inventory.write_sync_config(
+            self._get_home(inventory) / "sync.yml", rows, url=url, token=branch.token
+        )
         arguments = (str(self.program), command, "--config-file", str(configuration), "--branch", branch.name)
-        _, need = await run_measured(arguments, folder=folder, environment=_environment(), report=folder / "need.json")
-        return need
+        _, usage = await run_measured(
+            arguments, folder=folder, environment=_build_environment(), report=folder / "usage.json"
+        )
+        return usage
 
 
-def _environment() -> dict[str, str]:
-    """Nothing of the user's that either program would read."""
+def _build_environment() -> dict[str, str]:
+    """Return the environment without the user's settings and proxies."""
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(_FOREIGN) and not name.lower().endswith("_proxy")
+        if not name.startswith(_EXCLUDED_PREFIXES) and not name.lower().endswith("_proxy")
     }

@@ -1,4 +1,4 @@
-"""What two branches hold, compared object by object: read by infrahub-sdk, named by the keys of the mapping."""
+"""Object-by-object comparison of two branches, read with infrahub-sdk."""
 
 from __future__ import annotations
 
@@ -14,43 +14,45 @@ Objects = Mapping[tuple[str, Any], Mapping[str, Any]]
 
 
 async def read_objects(branch: LiveBranch, mapping: Sequence[Mapping[str, Any]]) -> Objects:
-    """The objects of the mapped kinds with their mapped fields; a peer is named by its own key.
+    """Return the mapped fields of all mapped objects. Peers are represented by their keys.
 
-    Each further object of one key stands under that key with its number.
+    Duplicate keys get a numeric suffix.
     """
     content = await BranchContent.read(branch, {entry["name"] for entry in mapping})
-    reading = _Reading(content, mapping)
-    found: dict[tuple[str, Any], dict[str, Any]] = {}
+    reader = _NodeReader(content, mapping)
+    objects: dict[tuple[str, Any], dict[str, Any]] = {}
     seen: Counter[tuple[str, Any]] = Counter()
     for node_id, node in content.nodes.items():
-        kind, key = node.get_kind(), reading.key(node_id)
+        kind, key = node.get_kind(), reader.key(node_id)
         seen[kind, key] += 1
-        named = key if seen[kind, key] == 1 else (*key, f"number {seen[kind, key]}")
-        found[kind, named] = {name: reading.value(node_id, name) for name in sorted(reading.fields[kind])}
-    return found
+        unique_key = key if seen[kind, key] == 1 else (*key, f"number {seen[kind, key]}")
+        objects[kind, unique_key] = {name: reader.value(node_id, name) for name in sorted(reader.fields[kind])}
+    return objects
 
 
 def differences(ours: Objects, theirs: Objects) -> list[str]:
-    """In words: what only one side has, and which fields differ in how many objects, with one example each."""
+    """Describe the missing objects per kind and the differing values per field, with one example each."""
     lines = []
-    for who, only in (("only ours", ours.keys() - theirs.keys()), ("only theirs", theirs.keys() - ours.keys())):
-        for kind, count in sorted(Counter(kind for kind, _ in only).items()):
-            lines.append(f"{kind}: {count} {who}, such as {min(str(key) for found, key in only if found == kind)}")
+    for label, extra in (("only ours", ours.keys() - theirs.keys()), ("only theirs", theirs.keys() - ours.keys())):
+        for kind, count in sorted(Counter(kind for kind, _ in extra).items()):
+            lines.append(f"{kind}: {count} {label}, such as {min(str(key) for other, key in extra if other == kind)}")
     differing: dict[tuple[str, str], list[str]] = {}
     for kind, key in sorted(ours.keys() & theirs.keys(), key=str):
-        here, there = ours[kind, key], theirs[kind, key]
-        for name in here:
-            if here[name] != there[name]:
-                differing.setdefault((kind, name), []).append(f"ours {here[name]!r}, theirs {there[name]!r}")
+        our_fields, their_fields = ours[kind, key], theirs[kind, key]
+        for name in our_fields:
+            if our_fields[name] != their_fields[name]:
+                differing.setdefault((kind, name), []).append(
+                    f"ours {our_fields[name]!r}, theirs {their_fields[name]!r}"
+                )
     lines += [
-        f"{kind}.{name}: differs in {len(found)}, such as {found[0]}"
-        for (kind, name), found in sorted(differing.items())
+        f"{kind}.{name}: differs in {len(examples)}, such as {examples[0]}"
+        for (kind, name), examples in sorted(differing.items())
     ]
     return lines
 
 
-class _Reading:
-    """Values of what was read, as plain data."""
+class _NodeReader:
+    """Converts SDK nodes to plain values."""
 
     def __init__(self, content: BranchContent, mapping: Sequence[Mapping[str, Any]]) -> None:
         self._content = content
@@ -61,14 +63,14 @@ class _Reading:
             self._identifiers.setdefault(entry["name"], entry["identifiers"])
 
     def key(self, node_id: str) -> Any:
-        """What an object is called; an id where it is of a kind that was not read."""
+        """Return the key of an object, or its id if its kind was not read."""
         node = self._content.nodes.get(node_id)
         if node is None:
             return node_id
         return tuple(self.value(node_id, name) for name in self._identifiers[node.get_kind()])
 
     def value(self, node_id: str, name: str) -> Any:
-        """A field: of an attribute what is stored, of a relationship the keys of its peers."""
+        """Return the value of an attribute, or the peer keys of a relationship."""
         node = self._content.nodes[node_id]
         related = self._content.schemas[node.get_kind()].get_relationship_or_none(name)
         stored = getattr(node, name)

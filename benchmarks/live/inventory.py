@@ -1,7 +1,6 @@
-"""The two real inventories as each round of the bench needs them: the same objects under new names, on both sides.
+"""Inputs for the comparison: two real inventories, renamed for each round.
 
-Both programs read one configuration format. What differs in the two files is only what a program needs to find the
-source: ours reads JSON Lines by itself, infrahub-sync through the adapter beside this module.
+Both programs use the same mapping. infrahub-sync reads the rows through ``jsonl_adapter.py``.
 """
 
 from __future__ import annotations
@@ -19,24 +18,18 @@ from tests.support.fakes.reader import DATA
 from tests.support.plans.planning import LIBRARY, NETBOX
 
 ADAPTER = Path(__file__).with_name("jsonl_adapter.py")
-_NAMES = ("name", "slug", "model")
-_KEPT_NAMES = {"dcim.devices"}
-"""A transform of the configuration looks for one of their names; branches keep them apart all the same."""
+_NAME_FIELDS = ("name", "slug", "model")
+_NOT_RENAMED = {"dcim.devices"}
+"""Endpoints that are not renamed, because a transform in the mapping depends on their names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """Rows and the mapping of them.
-
-    Attributes:
-        name: for people and folders.
-        configuration: the document as it is in the tests' data, with the mapping that is used.
-        cut: puts the files of the rows into a new folder.
-    """
+    """A sync configuration and its rows. ``extract`` takes a scratch folder and returns the folder with the rows."""
 
     name: str
     configuration: dict[str, Any]
-    cut: Callable[[Path], Path]
+    extract: Callable[[Path], Path]
 
     @property
     def mapping(self) -> list[dict[str, Any]]:
@@ -44,50 +37,49 @@ class Inventory:
         entries: list[dict[str, Any]] = self.configuration["schema_mapping"]
         return entries
 
-    def rows(self, folder: Path, prefix: str) -> Path:
-        """The rows below ``folder``, with ``prefix`` before each name; returns where they are."""
+    def prepare_rows(self, folder: Path, prefix: str) -> Path:
+        """Write the rows under ``folder`` with ``prefix`` added to each name, and return their directory."""
         folder.mkdir(parents=True)
-        whole, renamed = self.cut(folder), folder / prefix
+        source_dir, renamed = self.extract(folder), folder / prefix
         renamed.mkdir()
         for endpoint in {entry["mapping"] for entry in self.mapping}:
-            rows = rows_of(whole / f"{endpoint}.jsonl")
-            names = () if endpoint in _KEPT_NAMES else _NAMES
-            write_rows(renamed / f"{endpoint}.jsonl", [_renamed(row, names, prefix) for row in rows])
+            rows = rows_of(source_dir / f"{endpoint}.jsonl")
+            names = () if endpoint in _NOT_RENAMED else _NAME_FIELDS
+            write_rows(renamed / f"{endpoint}.jsonl", [_add_prefix(row, names, prefix) for row in rows])
         return renamed
 
-    def ours(self, path: Path, rows: Path) -> Path:
-        """The configuration for our program."""
-        return self._saved(path, {"name": "jsonl", "settings": {"directory": str(rows)}}, self.configuration)
+    def write_ledger_config(self, path: Path, rows: Path) -> Path:
+        """Write the configuration for apply-ledger."""
+        return self._write_config(path, {"name": "jsonl", "settings": {"directory": str(rows)}}, self.configuration)
 
-    def theirs(self, path: Path, rows: Path, *, url: str, token: str) -> Path:
-        """The same for infrahub-sync."""
+    def write_sync_config(self, path: Path, rows: Path, *, url: str, token: str) -> Path:
+        """Write the configuration for infrahub-sync."""
         source = {"name": "jsonl", "adapter": str(ADAPTER), "settings": {"directory": str(rows)}}
         destination = {"name": "infrahub", "settings": {"url": url, "token": token}}
-        return self._saved(path, source, self.configuration | {"destination": destination})
+        return self._write_config(path, source, self.configuration | {"destination": destination})
 
     @staticmethod
-    def _saved(path: Path, source: dict[str, Any], document: dict[str, Any]) -> Path:
+    def _write_config(path: Path, source: dict[str, Any], document: dict[str, Any]) -> Path:
         path.write_text(
             yaml.safe_dump(document | {"source": source}, sort_keys=False, allow_unicode=True), encoding="utf-8"
         )
         return path
 
 
-def device_types(sizes: Sizes) -> Inventory:
-    """A part of the device-type library, from all over it."""
-    whole = DATA / "devicetype-library/day1"
+def load_device_types(sizes: Sizes) -> Inventory:
+    """Return a sample of the device-type library."""
+    source_dir = DATA / "devicetype-library/day1"
     return Inventory(
-        "device types", _document(LIBRARY), lambda folder: cut_library(whole, folder / "cut", sizes.device_types)
+        "device types", _load_yaml(LIBRARY), lambda folder: cut_library(source_dir, folder / "cut", sizes.device_types)
     )
 
 
-def netbox(sizes: Sizes) -> Inventory:
-    """The NetBox demo, from sites to devices, without references inside one kind.
+def load_netbox(sizes: Sizes) -> Inventory:
+    """Return the NetBox demo data from sites to devices, without references within a kind.
 
-    Regions below regions: infrahub-sync writes the objects of a kind in the order of their names and ends with an
-    error where a parent comes later. Ours writes them level by level, so on its own it would keep the trees.
+    infrahub-sync writes a kind in name order, and fails if a region comes before its parent.
     """
-    document = _document(NETBOX)
+    document = _load_yaml(NETBOX)
     document["schema_mapping"] = [
         entry | {"fields": [field for field in entry["fields"] if _is_kept(field, entry["name"], sizes)]}
         for entry in document["schema_mapping"]
@@ -101,10 +93,10 @@ def _is_kept(field: dict[str, Any], kind: str, sizes: Sizes) -> bool:
     return reference is None or (reference in sizes.netbox_kinds and reference != kind)
 
 
-def _document(path: Path) -> dict[str, Any]:
+def _load_yaml(path: Path) -> dict[str, Any]:
     document: dict[str, Any] = yaml.safe_load(path.read_text(encoding="utf-8"))
     return document
 
 
-def _renamed(row: dict[str, Any], names: tuple[str, ...], prefix: str) -> dict[str, Any]:
+def _add_prefix(row: dict[str, Any], names: tuple[str, ...], prefix: str) -> dict[str, Any]:
     return row | {name: f"{prefix}{row[name]}" for name in names if isinstance(row.get(name), str) and row[name]}

@@ -1,4 +1,4 @@
-"""Commands as processes of their own, and what each needed."""
+"""Resource usage of subprocesses."""
 
 from __future__ import annotations
 
@@ -10,32 +10,28 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _CHILD = Path(__file__).with_name("child.py")
-_SHOWN = 4000
+_MAX_ERROR_LENGTH = 4000
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
-    """What one or several commands needed: wall and processor time in seconds, and the peak of memory in MiB."""
+class Usage:
+    """Wall time, CPU time and peak memory of one or more commands."""
 
     seconds: float
     cpu_seconds: float
     peak_mib: float
 
-    def __add__(self, other: Need) -> Need:
-        """One after the other: the times add up, the memory does not."""
-        return Need(
+    def __add__(self, other: Usage) -> Usage:
+        """Combine the usage of two commands that ran in sequence."""
+        return Usage(
             self.seconds + other.seconds, self.cpu_seconds + other.cpu_seconds, max(self.peak_mib, other.peak_mib)
         )
 
 
 async def run_measured(
     command: Sequence[str], *, folder: Path, environment: Mapping[str, str], report: Path
-) -> tuple[str, Need]:
-    """Run a command in ``folder``; returns what it printed and what it needed.
-
-    Raises:
-        RuntimeError: it ended with something else than 0; the end of its messages is in the text.
-    """
+) -> tuple[str, Usage]:
+    """Run a command in ``folder`` and return its output and resource usage. Raise ``RuntimeError`` if it fails."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", str(_CHILD), str(report), *command),
         cwd=folder,
@@ -44,8 +40,8 @@ async def run_measured(
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    printed, messages = await process.communicate()
+    output, error_output = await process.communicate()
     if process.returncode != 0:
-        end = (messages or printed).decode(errors="replace")[-_SHOWN:]
-        raise RuntimeError(f"{' '.join(command)} ended with {process.returncode}\n{end}")
-    return printed.decode(), Need(**json.loads(report.read_text(encoding="ascii")))
+        tail = (error_output or output).decode(errors="replace")[-_MAX_ERROR_LENGTH:]
+        raise RuntimeError(f"{' '.join(command)} ended with {process.returncode}\n{tail}")
+    return output.decode(), Usage(**json.loads(report.read_text(encoding="ascii")))

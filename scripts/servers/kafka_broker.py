@@ -1,8 +1,4 @@
-"""Real Apache Kafka brokers on loopback: KRaft, broker and controller in one process, jars from Maven.
-
-with KafkaCluster(broker_jars(), tmp_path, brokers=1) as kafka:
-    AIOKafkaProducer(bootstrap_servers=kafka.bootstrap())
-"""
+"""Local Apache Kafka brokers in KRaft mode, installed with Maven."""
 
 from __future__ import annotations
 
@@ -21,7 +17,7 @@ POM = Path(__file__).parent / "kafka" / "pom.xml"
 HOST = "127.0.0.1"
 CONTROLLER = "CONTROLLER"
 CLUSTER_ID = "integration-tests-0000"  # any 16 bytes in URL-safe base64
-# C1 alone and the serial collector: a short-lived broker starts a third sooner.
+# The C1 compiler and the serial collector cut the startup time by a third.
 JVM_FLAGS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
 QUIET_LOG = (
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
@@ -31,31 +27,26 @@ QUIET_LOG = (
 
 
 class KafkaStartError(RuntimeError):
-    """A broker exited, or did not answer in time; the message holds the end of its log."""
+    """A broker could not be installed or started."""
 
 
 def broker_jars() -> Path:
-    """The folder of the broker's jars; Maven fills it where it is missing or older than the pom.
-
-    Raises:
-        KafkaStartError: Maven failed; its output is in the message.
-    """
+    """Return the directory of the broker's jars, running Maven if it is missing or older than the POM."""
     jars = POM.parent / "target" / "jars"
     if not jars.is_dir() or jars.stat().st_mtime < POM.stat().st_mtime:
-        done = subprocess.run(
+        result = subprocess.run(
             ["mvn", "-B", "-q", "package"], cwd=POM.parent, capture_output=True, text=True, check=False
         )
-        if done.returncode != 0:
-            raise KafkaStartError(f"mvn package failed\n{done.stdout[-3000:]}{done.stderr[-3000:]}")
+        if result.returncode != 0:
+            raise KafkaStartError(f"mvn package failed\n{result.stdout[-3000:]}{result.stderr[-3000:]}")
         jars.touch()
     return jars
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports nobody listens on, from below the kernel's ephemeral range.
+    """Return unused ports below the kernel's ephemeral range.
 
-    A port from the ephemeral range could be taken by any outgoing connection while its broker
-    is down, and a client that keeps dialling a dead one can even connect to itself.
+    While a broker is down, an outgoing connection could take its port if that were ephemeral.
     """
     ports: list[int] = []
     for port in random.sample(range(15000, 32000), 17000):
@@ -71,7 +62,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def live_brokers(port: int, timeout: float = 1.0) -> int:
-    """How many brokers the one at `port` sees alive: a Metadata v1 request, spelled out."""
+    """Return the number of brokers in a Metadata v1 response from ``port``, or 0 if there is no response."""
     body = struct.pack(">hhihi", 3, 1, 1, -1, 0)  # key, version, correlation, no client, no topics
     try:
         with socket.create_connection((HOST, port), timeout) as conn:
@@ -113,7 +104,7 @@ class Broker:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                start_new_session=True,  # a Ctrl-C in the terminal goes to the tests only
+                start_new_session=True,  # Keep Ctrl-C from reaching the broker.
             )
 
     def wait_ready(self, brokers: int, deadline: float) -> None:
@@ -128,25 +119,25 @@ class Broker:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
     def pause(self) -> None:
-        """Stop the process where it stands, as a long GC pause or a hung disk would."""
+        """Freeze the process, as a long GC pause or a hung disk would."""
         os.kill(self.pid, signal.SIGSTOP)
 
     def resume(self) -> None:
         os.kill(self.pid, signal.SIGCONT)
 
     def kill(self) -> None:
-        """SIGKILL: no controlled shutdown, no flush."""
+        """Send SIGKILL and wait for the process to exit."""
         if self.process is not None:
             self.process.kill()
             self.process.wait()
 
     def terminate(self) -> None:
         if self.process is not None and self.process.poll() is None:
-            self.process.send_signal(signal.SIGCONT)  # a paused process could not react
+            self.process.send_signal(signal.SIGCONT)  # A paused process cannot handle SIGTERM.
             self.process.terminate()
 
     def stop(self, grace: float = 10.0) -> None:
-        """SIGTERM, then SIGKILL after `grace` seconds."""
+        """Send SIGTERM, then SIGKILL after ``grace`` seconds."""
         if self.process is None:
             return
         self.terminate()
@@ -157,10 +148,10 @@ class Broker:
 
 
 class KafkaCluster:
-    """`brokers` Kafka brokers under `folder`; each is a voter of the KRaft quorum too.
+    """A context manager that runs a cluster in ``folder``. Every broker is also a KRaft controller.
 
-    `listeners` maps each client listener's name to its security protocol; the first one also
-    carries the traffic between brokers. `properties` adds to or replaces the broker's settings.
+    ``listeners`` maps listener names to security protocols, and the first also carries inter-broker traffic.
+    ``properties`` overrides broker settings.
     """
 
     def __init__(
@@ -188,14 +179,14 @@ class KafkaCluster:
         ]
 
     def bootstrap(self, listener: str | None = None) -> str:
-        """The `bootstrap_servers` for one listener, by default the first."""
+        """Return the ``bootstrap_servers`` of a listener, by default the first."""
         name = listener or next(iter(self.listeners))
         return ",".join(f"{HOST}:{broker.ports[name]}" for broker in self.brokers)
 
     def settings(self, broker: Broker) -> dict[str, str]:
         first = next(iter(self.listeners))
         count = len(self.brokers)
-        copies, quorate = str(min(3, count)), str(min(2, count))
+        replicas, min_in_sync = str(min(3, count)), str(min(2, count))
         protocols = {**self.listeners, CONTROLLER: "PLAINTEXT"}
         return {
             "process.roles": "broker,controller",
@@ -205,21 +196,21 @@ class KafkaCluster:
             "inter.broker.listener.name": first,
             "controller.listener.names": CONTROLLER,
             "controller.quorum.voters": ",".join(
-                f"{each.node_id}@{HOST}:{each.ports[CONTROLLER]}" for each in self.brokers
+                f"{voter.node_id}@{HOST}:{voter.ports[CONTROLLER]}" for voter in self.brokers
             ),
             "log.dirs": "data",
             "auto.create.topics.enable": "false",
-            "default.replication.factor": copies,
-            "min.insync.replicas": quorate,
+            "default.replication.factor": replicas,
+            "min.insync.replicas": min_in_sync,
             "offsets.topic.num.partitions": "1",
-            "offsets.topic.replication.factor": copies,
+            "offsets.topic.replication.factor": replicas,
             "transaction.state.log.num.partitions": "1",
-            "transaction.state.log.replication.factor": copies,
-            "transaction.state.log.min.isr": quorate,
+            "transaction.state.log.replication.factor": replicas,
+            "transaction.state.log.min.isr": min_in_sync,
             "group.initial.rebalance.delay.ms": "0",  # 3 s by default
-            "group.min.session.timeout.ms": "1000",  # 6 s: lets a test lose a member sooner
+            "group.min.session.timeout.ms": "1000",  # 6 s by default
             "broker.heartbeat.interval.ms": "500",
-            "broker.session.timeout.ms": "3000",  # 9 s by default: how long a dead leader is kept
+            "broker.session.timeout.ms": "3000",  # 9 s by default
             "log.cleaner.dedupe.buffer.size": "8388608",  # 128 MiB of heap by default
             "num.io.threads": "4",
             **self.properties,
@@ -254,15 +245,15 @@ class KafkaCluster:
         self.wait_ready(timeout)
 
     def wait_ready(self, timeout: float = 180.0) -> None:
-        """Return when every broker answers and sees all the others alive."""
+        """Wait until every broker sees all the others."""
         deadline = time.monotonic() + timeout
         for broker in self.brokers:
             broker.wait_ready(len(self.brokers), deadline)
 
     def stop(self, grace: float = 3.0) -> None:
-        """SIGTERM to all, then SIGKILL to those still there after `grace` seconds.
+        """Send SIGTERM to all brokers, then SIGKILL after ``grace`` seconds.
 
-        The last of several brokers waits 5 s for a quorum that is gone; nobody needs its data.
+        The grace period is short because the last broker would wait 5 s for the lost quorum.
         """
         deadline = time.monotonic() + grace
         for broker in self.brokers:

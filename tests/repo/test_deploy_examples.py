@@ -1,4 +1,4 @@
-"""The examples in ``examples/deploy`` fit the program: metrics exist, settings are read, commands are commands."""
+"""The files in ``examples/deploy`` use existing metrics, settings and commands."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ FOLDER = ROOT / "examples/deploy"
 UNITS = sorted(FOLDER.glob("*.service"))
 
 SERIES: Mapping[str, Metric] = {name: metric for metric in METRICS for name in metric.series}
-_WORDS = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
-_SELECTED = re.compile(r"(apply_ledger_\w+)(?:\{([^}]*)\})?")
+_IDENTIFIER = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
+_SELECTOR = re.compile(r"(apply_ledger_\w+)(?:\{([^}]*)\})?")
 _MATCHER = re.compile(r'(\w+)(?:=~|!~|!=|=)"([^"]*)"')
 _GROUPED = re.compile(r"\b(?:by|on) \(([^)]*)\)")
 _TEMPLATE = re.compile(r"\$labels\.(\w+)")
@@ -33,7 +33,7 @@ _TARGET_LABELS = {"instance", "job"}
 """Added by Prometheus itself."""
 
 
-def _rules() -> Iterator[dict[str, Any]]:
+def _load_rules() -> Iterator[dict[str, Any]]:
     document = yaml.safe_load((FOLDER / "alerts.yml").read_text(encoding="utf-8"))
     assert set(document) == {"groups"}
     for group in document["groups"]:
@@ -41,31 +41,31 @@ def _rules() -> Iterator[dict[str, Any]]:
         yield from group["rules"]
 
 
-RULES = list(_rules())
+RULES = list(_load_rules())
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
-def test_an_alert_asks_for_series_and_labels_that_exist(rule: dict[str, Any]) -> None:
+def test_alert_uses_existing_series_and_labels(rule: dict[str, Any]) -> None:
     expression = rule["expr"]
-    selected = _SELECTED.findall(expression)
+    selected = _SELECTOR.findall(expression)
     assert selected, expression
     assert set(re.findall(r"apply_ledger_\w+", expression)) <= set(SERIES), expression
     labels: set[str] = set(_TARGET_LABELS)
     for name, matchers in selected:
-        known = {label.name: label.values for label in SERIES[name].labels}
-        labels |= set(known)
+        label_values = {label.name: label.values for label in SERIES[name].labels}
+        labels |= set(label_values)
         for label, pattern in _MATCHER.findall(matchers):
-            assert label in known, (name, label)
-            for value in pattern.split("|") if known[label] else ():
-                assert value in known[label], (name, label, value)
+            assert label in label_values, (name, label)
+            for value in pattern.split("|") if label_values[label] else ():
+                assert value in label_values[label], (name, label, value)
     for grouped in _GROUPED.findall(expression):
-        assert set(_WORDS.findall(grouped)) <= labels, expression
-    shown = set(_TEMPLATE.findall(" ".join(rule["annotations"].values())))
-    kept = [set(_WORDS.findall(grouped)) for grouped in _GROUPED.findall(expression)]
-    assert shown <= (set.union(*kept) if kept else labels), rule["alert"]
+        assert set(_IDENTIFIER.findall(grouped)) <= labels, expression
+    template_labels = set(_TEMPLATE.findall(" ".join(rule["annotations"].values())))
+    group_labels = [set(_IDENTIFIER.findall(grouped)) for grouped in _GROUPED.findall(expression)]
+    assert template_labels <= (set.union(*group_labels) if group_labels else labels), rule["alert"]
 
 
-def test_an_alert_says_how_bad_it_is_what_it_is_and_what_to_do() -> None:
+def test_alerts_have_severity_summary_and_description() -> None:
     assert len({rule["alert"] for rule in RULES}) == len(RULES)
     for rule in RULES:
         assert set(rule) <= {"alert", "expr", "for", "labels", "annotations"}, rule
@@ -84,7 +84,7 @@ def expression_is_balanced(expression: str) -> bool:
     return depth == 0
 
 
-def test_the_example_of_settings_is_read_by_the_program(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_example_settings_load(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in [name for name in os.environ if name.startswith((PREFIX, "INFRAHUB_"))]:
         monkeypatch.delenv(name)
     settings = load_settings(config=FOLDER / "apply-ledger.toml.example")
@@ -93,28 +93,26 @@ def test_the_example_of_settings_is_read_by_the_program(monkeypatch: pytest.Monk
     assert settings.checkpoint_events == 10_000
 
 
-def test_each_key_that_the_example_leaves_out_is_a_key_as_well() -> None:
+def test_commented_out_settings_exist() -> None:
     text = (FOLDER / "apply-ledger.toml.example").read_text(encoding="utf-8")
-    in_table = {"aliases", "ca_file"}
+    nested_keys = {"aliases", "ca_file"}
     for key in re.findall(r"^# (\w+) = ", text, re.MULTILINE):
-        assert key in in_table | set(Settings.model_fields), key
+        assert key in nested_keys | set(Settings.model_fields), key
 
 
 @pytest.mark.parametrize("path", UNITS, ids=lambda path: path.name)
-def test_a_unit_starts_a_command_that_exists_with_options_that_it_has(
-    path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    program, *arguments = shlex.split(_unit(path)["Service"]["ExecStart"])
+def test_unit_command_is_valid(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    program, *arguments = shlex.split(_parse_unit(path)["Service"]["ExecStart"])
     assert Path(program).name == "apply-ledger"
     assert arguments[0] == "--config"
-    assert main([*arguments, "--help"]) == ExitCode.DONE  # every option is looked up before help is shown
+    assert main([*arguments, "--help"]) == ExitCode.DONE  # Options are parsed before help is shown.
     assert re.search(r"Usage: .* (work|serve) \[OPTIONS\]", capsys.readouterr().out)
     assert main([*arguments, "--no-such-option", "--help"]) == ExitCode.USAGE
 
 
 @pytest.mark.parametrize("path", UNITS, ids=lambda path: path.name)
-def test_a_unit_sets_variables_that_the_program_reads_and_ends_it_in_its_own_time(path: Path) -> None:
-    service = _unit(path)["Service"]
+def test_unit_has_valid_environment_and_stops_gracefully(path: Path) -> None:
+    service = _parse_unit(path)["Service"]
     names = {line.split("=", 1)[0] for line in service["Environment"].splitlines()}
     assert {name for name in names if name.startswith(PREFIX)} <= {f"{PREFIX}DSN_FILE"}
     assert service["KillSignal"] == "SIGTERM"
@@ -124,20 +122,20 @@ def test_a_unit_sets_variables_that_the_program_reads_and_ends_it_in_its_own_tim
         assert str(settings.destination[0].token_file).startswith(f"/run/credentials/{path.name}/")
 
 
-def test_there_are_units_to_look_at() -> None:
+def test_unit_files_exist() -> None:
     assert {path.name for path in UNITS} == {"apply-ledger.service", "apply-ledger-serve.service"}
 
 
-def _unit(path: Path) -> Mapping[str, Mapping[str, str]]:
-    """A unit file; a key that is given several times holds all its values, a line each."""
+def _parse_unit(path: Path) -> Mapping[str, Mapping[str, str]]:
+    """Parse a systemd unit. The values of a repeated key are joined by newlines."""
 
-    class Several(dict[str, Any]):
+    class MultiDict(dict[str, Any]):
         def __setitem__(self, key: str, value: Any) -> None:
             if isinstance(value, list) and isinstance(self.get(key), list):
                 value = [*self[key], *value]
             super().__setitem__(key, value)
 
-    parser = configparser.RawConfigParser(strict=False, dict_type=Several, interpolation=None)
-    parser.optionxform = str  # type: ignore[assignment,method-assign] # as the module's documentation says
+    parser = configparser.RawConfigParser(strict=False, dict_type=MultiDict, interpolation=None)
+    parser.optionxform = str  # type: ignore[assignment,method-assign]  # Keep the case of keys.
     parser.read_string(path.read_text(encoding="utf-8"))
     return {section: dict(parser[section]) for section in parser.sections()}

@@ -1,4 +1,4 @@
-"""What ``make live`` and its relatives run: every live test, nothing of the user's, nothing that was not asked for."""
+"""The live targets of the Makefile select the right tests and environment."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import pytest
 
 from scripts.paths import ROOT
 
-NAMED = "APPLY_LEDGER_TEST_INFRAHUB_ADDRESS=https://test.example"
+EXTERNAL_SERVER = "APPLY_LEDGER_TEST_INFRAHUB_ADDRESS=https://test.example"
 
 
-def commands(*arguments: str) -> list[str]:
-    """What make would run."""
+def dry_run_make(*arguments: str) -> list[str]:
+    """Return the commands that make would run."""
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("APPLY_LEDGER_", "MAKE"))}
-    done = subprocess.run(
+    result = subprocess.run(
         ["make", "--dry-run", "--no-print-directory", *arguments],
         cwd=ROOT,
         env=variables,
@@ -24,18 +24,18 @@ def commands(*arguments: str) -> list[str]:
         text=True,
         check=True,
     )
-    return done.stdout.splitlines()
+    return result.stdout.splitlines()
 
 
-def paths_of(*arguments: str) -> list[str]:
-    """What the one call of pytest among the commands is given."""
-    (line,) = (line for line in commands(*arguments) if " -m pytest " in line)
-    given = line.partition(" -m pytest ")[2].partition(" -m ")[0]
-    return given.split()
+def get_pytest_paths(*arguments: str) -> list[str]:
+    """Return the paths that a target passes to pytest."""
+    (line,) = (line for line in dry_run_make(*arguments) if " -m pytest " in line)
+    paths = line.partition(" -m pytest ")[2].partition(" -m ")[0]
+    return paths.split()
 
 
-def files_with(mark: str) -> list[str]:
-    """The test files that use a mark, on a function, a module or a parameter."""
+def find_marked_files(mark: str) -> list[str]:
+    """Return the test files that use a marker."""
     texts = {path: path.read_text(encoding="utf-8") for path in sorted((ROOT / "tests").rglob("test_*.py"))}
     return [
         str(path.relative_to(ROOT))
@@ -53,28 +53,28 @@ def _is_mark(node: ast.AST, mark: str) -> bool:
     )
 
 
-def below(paths: list[str], file: str) -> bool:
+def is_collected(paths: list[str], file: str) -> bool:
     return any(file.startswith(f"{path.rstrip('/')}/") for path in paths)
 
 
 @pytest.mark.parametrize(("target", "mark"), [("live", "live"), ("live-crash", "live_crash")])
-def test_each_live_test_is_below_what_the_command_collects(target: str, mark: str) -> None:
-    files, paths = files_with(mark), paths_of(target)
+def test_target_collects_all_live_tests(target: str, mark: str) -> None:
+    files, paths = find_marked_files(mark), get_pytest_paths(target)
     assert files != []
-    assert [file for file in files if not below(paths, file)] == []
+    assert [file for file in files if not is_collected(paths, file)] == []
 
 
-def test_on_a_server_that_is_named_what_writes_to_its_default_branch_is_asked_for() -> None:
-    writing = [file for file in files_with("live") if below(["tests/contract"], file)]
-    assert writing != []
-    assert [file for file in writing if below(paths_of("live", NAMED), file)] == []
-    asked = paths_of("live", NAMED, "APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes")
-    assert [file for file in writing if not below(asked, file)] == []
+def test_contract_tests_are_opt_in_on_external_server() -> None:
+    contract_files = [file for file in find_marked_files("live") if is_collected(["tests/contract"], file)]
+    assert contract_files != []
+    assert [file for file in contract_files if is_collected(get_pytest_paths("live", EXTERNAL_SERVER), file)] == []
+    opted_in = get_pytest_paths("live", EXTERNAL_SERVER, "APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes")
+    assert [file for file in contract_files if not is_collected(opted_in, file)] == []
 
 
 @pytest.mark.parametrize("target", ["live", "live-start", "live-crash", "bench-live"])
-def test_what_is_fetched_comes_through_the_users_proxy_and_what_runs_knows_none(target: str) -> None:
-    steps = [line for line in commands(target) if " -m scripts.servers.infrahub " in line]
+def test_only_installation_uses_proxy_settings(target: str) -> None:
+    steps = [line for line in dry_run_make(target) if " -m scripts.servers.infrahub " in line]
     installing, *running = steps
     assert " -m scripts.servers.infrahub install " in installing
     assert "env -u" not in installing

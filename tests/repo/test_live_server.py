@@ -1,4 +1,4 @@
-"""What the live tier promises without a server: no strangers are killed, and no test is skipped for lack of one."""
+"""Process management and server selection of the live tests."""
 
 from __future__ import annotations
 
@@ -13,32 +13,32 @@ import pytest
 from scripts.servers.infrahub.managed import ManagedProcesses
 from tests.e2e.live.infrahub import ADDRESS, HOME, TOKEN, given_infrahub
 
-_LASTING = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
+_IDLE_COMMAND = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
 
 
-def test_a_process_is_found_again_by_whoever_opens_the_folder_and_is_ended(tmp_path: Path) -> None:
-    ManagedProcesses(tmp_path).spawn("api", _LASTING, os.environ)
-    later = ManagedProcesses(tmp_path)
-    pid = later.pid("api")
+def test_process_can_be_stopped_from_saved_state(tmp_path: Path) -> None:
+    ManagedProcesses(tmp_path).spawn("api", _IDLE_COMMAND, os.environ)
+    reloaded = ManagedProcesses(tmp_path)
+    pid = reloaded.pid("api")
     assert pid is not None
-    assert later.peak_memory()["api"] >= 0
-    later.end("api", signal.SIGKILL)
-    assert later.pid("api") is None
+    assert reloaded.peak_memory()["api"] >= 0
+    reloaded.stop("api", signal.SIGKILL)
+    assert reloaded.pid("api") is None
     assert ManagedProcesses(tmp_path).pid("api") is None
 
 
-def test_a_stranger_who_was_given_the_pid_since_is_left_alone(tmp_path: Path) -> None:
+def test_reused_pid_is_not_signalled(tmp_path: Path) -> None:
     processes = ManagedProcesses(tmp_path)
-    with subprocess.Popen(_LASTING, stdout=subprocess.PIPE, start_new_session=True) as stranger:
-        processes.known["processes"] = {"api": [stranger.pid, 1]}  # started in another moment than that
+    with subprocess.Popen(_IDLE_COMMAND, stdout=subprocess.PIPE, start_new_session=True) as unrelated:
+        processes.state["processes"] = {"api": [unrelated.pid, 1]}  # Same pid, different start time.
         assert processes.pid("api") is None
-        processes.end("api", signal.SIGKILL)
-        assert stranger.poll() is None
-        stranger.kill()
+        processes.stop("api", signal.SIGKILL)
+        assert unrelated.poll() is None
+        unrelated.kill()
 
 
 @pytest.mark.parametrize("missing", [ADDRESS, TOKEN])
-def test_without_a_server_a_live_test_fails_and_says_what_to_do(missing: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_server_fails_with_instructions(missing: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (ADDRESS, TOKEN):
         monkeypatch.setenv(name, "http://127.0.0.1:9")
     monkeypatch.delenv(missing)
@@ -46,7 +46,7 @@ def test_without_a_server_a_live_test_fails_and_says_what_to_do(missing: str, mo
         given_infrahub()
 
 
-def test_only_the_tests_own_variables_name_a_server(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_production_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (ADDRESS, TOKEN, HOME):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("INFRAHUB_ADDRESS", "https://production.example")

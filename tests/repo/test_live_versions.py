@@ -1,4 +1,4 @@
-"""The versions of the live server are the same wherever a person meets them."""
+"""The compose file and the documentation use the pinned server versions."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ COMPOSE: dict[str, Any] = yaml.safe_load((ROOT / "docker-compose.yml").read_text
 PROFILE = {name: service for name, service in COMPOSE["services"].items() if service.get("profiles") == ["infrahub"]}
 
 
-def pinned() -> tuple[str, str]:
-    """Of Infrahub and of Neo4j."""
+def read_versions() -> tuple[str, str]:
+    """Return the pinned Infrahub and Neo4j versions."""
     (infrahub,) = [pin.partition("==")[2] for pin in read_pins()["packages"] if pin.startswith("infrahub-server==")]
     neo4j = re.search(r"<neo4j.version>(.+)</neo4j.version>", POM.read_text(encoding="utf-8"))
     assert neo4j is not None
     return infrahub, neo4j[1]
 
 
-def test_the_compose_profile_starts_the_pinned_versions() -> None:
-    infrahub, neo4j = pinned()
+def test_compose_profile_uses_pinned_versions() -> None:
+    infrahub, neo4j = read_versions()
     images = {name: str(service["image"]) for name, service in PROFILE.items()}
     assert {name for name, image in images.items() if image.endswith(f"/infrahub:{infrahub}")} == {
         "infrahub",
@@ -33,7 +33,7 @@ def test_the_compose_profile_starts_the_pinned_versions() -> None:
     assert images["infrahub-database"] == f"neo4j:{neo4j}-community"
 
 
-def test_g12_the_compose_file_holds_no_password_and_publishes_on_loopback_alone() -> None:
+def test_g12_compose_has_no_passwords_and_binds_to_loopback() -> None:
     for service in COMPOSE["services"].values():
         assert all(str(port).startswith("127.0.0.1:") for port in service.get("ports", ()))
         for name, value in service.get("environment", {}).items():
@@ -42,7 +42,7 @@ def test_g12_the_compose_file_holds_no_password_and_publishes_on_loopback_alone(
                 assert not re.search(r":-.+\}", str(value)), f"{name} has a default"
 
 
-def test_the_page_names_the_pinned_versions() -> None:
+def test_documentation_states_pinned_versions() -> None:
     page = (ROOT / "docs/development/live-infrahub.md").read_text(encoding="utf-8")
-    infrahub, neo4j = pinned()
+    infrahub, neo4j = read_versions()
     assert f"Infrahub {infrahub} on Neo4j {neo4j}" in page

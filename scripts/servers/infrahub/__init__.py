@@ -1,1 +1,1 @@
-"""A real Infrahub server on loopback, from package registries: Neo4j, Prefect and the API, without containers."""
+"""A local Infrahub server without containers: Neo4j, Prefect and the API."""

@@ -1,12 +1,12 @@
-"""python -m scripts.servers.infrahub COMMAND HOME: install, start, kill and stop a real Infrahub server on loopback.
+"""Manage a local Infrahub server for the live tests.
 
-install HOME            bring jars and packages into HOME, or find them there
-start HOME              start on an empty database; prints the address as JSON
-stop HOME               end it, and say how much memory it took
-kill-api, start-api     SIGKILL to the API alone; start it again on the same database
-kill-db, start-db       the same for the database
-run HOME -- COMMAND     install, start (or take the server that runs there), run COMMAND, stop; COMMAND finds the server
-                        in APPLY_LEDGER_TEST_INFRAHUB_ADDRESS, _TOKEN and _HOME
+install HOME          install the jars and Python packages into HOME
+start HOME            start with an empty database and print the address as JSON
+stop HOME             stop the server and report its peak memory
+kill-api, start-api   kill or restart only the API
+kill-db, start-db     kill or restart only the database
+run HOME -- COMMAND   start or reuse the server, run COMMAND and stop the server; COMMAND receives
+                      APPLY_LEDGER_TEST_INFRAHUB_ADDRESS, _TOKEN and _HOME
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from scripts.servers.infrahub.errors import LiveServerError
 from scripts.servers.infrahub.installation import install
 from scripts.servers.infrahub.server import START_LIMIT, InfrahubServer
 
-INSTALL_LIMIT = 600.0
-"""Seconds that somebody else's installation and start in the same folder are waited for."""
+LOCK_TIMEOUT = 600.0
+"""Seconds to wait for another command that uses the same folder."""
 
 
 def main() -> int:
-    """Carry out one command; 1 where the server is not there afterwards, and why on stderr."""
-    options = _options()
-    home: Path = options.home.resolve()  # Maven would take a relative one from its own place
+    """Run one action and return its exit code."""
+    options = _parse_arguments()
+    home: Path = options.home.resolve()  # Maven resolves relative paths against the POM.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     try:
         if options.action == "run":
             return _run(home, tuple(options.schema), options.limit, options.command)
-        with _alone(home):
+        with _lock(home):
             _ACTIONS[options.action](home, tuple(options.schema), options.limit)
     except LiveServerError as exc:
         sys.stderr.write(f"live server: {exc}\n")
@@ -47,57 +47,53 @@ def main() -> int:
     return 0
 
 
-def _options() -> argparse.Namespace:
+def _parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m scripts.servers.infrahub",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("action", choices=[*_ACTIONS, "run"])
-    parser.add_argument("home", type=Path, help="a folder for everything that is installed and stored")
+    parser.add_argument("home", type=Path, help="directory for the installation and its data")
     parser.add_argument(
         "--schema", action="append", default=[], type=Path, help="a schema file to load after the start"
     )
-    parser.add_argument("--limit", type=float, default=START_LIMIT, help="seconds that a start may take")
+    parser.add_argument("--limit", type=float, default=START_LIMIT, help="startup timeout in seconds")
     arguments = sys.argv[1:]
     end = arguments.index("--") if "--" in arguments else len(arguments)
     return parser.parse_args(arguments[:end], argparse.Namespace(command=arguments[end + 1 :]))
 
 
-def _alone(home: Path) -> FileLock:
-    """One command at a time works on a folder; a start in the background is waited for.
-
-    Raises:
-        LiveServerError: (on entering) the other one did not end in time.
-    """
+def _lock(home: Path) -> FileLock:
+    """Return the lock that serializes commands on ``home``."""
     home.mkdir(parents=True, exist_ok=True)
-    return _NamedLock(f"{home}.lock", timeout=INSTALL_LIMIT)
+    return _HomeLock(f"{home}.lock", timeout=LOCK_TIMEOUT)
 
 
-class _NamedLock(FileLock):
-    """Says in our words that it is taken."""
+class _HomeLock(FileLock):
+    """A file lock that raises ``LiveServerError`` on timeout."""
 
-    def __enter__(self) -> _NamedLock:
+    def __enter__(self) -> _HomeLock:
         try:
             super().__enter__()
         except Timeout as exc:
-            raise LiveServerError(f"another command has held {self.lock_file} for {INSTALL_LIMIT:g} s") from exc
+            raise LiveServerError(f"another command has held {self.lock_file} for {LOCK_TIMEOUT:g} s") from exc
         return self
 
 
 def _install(home: Path, _schemas: tuple[Path, ...], _limit: float) -> None:
-    began = time.monotonic()
+    started = time.monotonic()
     install(home)
-    sys.stderr.write(f"live server: installed after {time.monotonic() - began:.0f} s\n")
+    sys.stderr.write(f"live server: installed after {time.monotonic() - started:.0f} s\n")
 
 
 def _start(home: Path, schemas: tuple[Path, ...], limit: float) -> None:
     _install(home, schemas, limit)
     server = InfrahubServer(home)
     if server.is_complete:
-        sys.stderr.write(f"live server: taking the one that runs at {server.url}\n")
+        sys.stderr.write(f"live server: reusing {server.url}\n")
     else:
-        server.stop()  # what is left of a start or a test that was cut off
+        server.stop()  # Clean up after an interrupted start or test.
         server.start(schemas, limit=limit)
     sys.stdout.write(json.dumps({"url": server.url, "token": server.token, "seconds": server.seconds}) + "\n")
 
@@ -114,14 +110,14 @@ def _stop(home: Path, _schemas: tuple[Path, ...], _limit: float) -> None:
 
 def _run(home: Path, schemas: tuple[Path, ...], limit: float, command: list[str]) -> int:
     try:
-        with _alone(home):
+        with _lock(home):
             _start(home, schemas, limit)
         server = InfrahubServer(home)
-        found = {"ADDRESS": server.url, "TOKEN": server.token, "HOME": str(home)}
-        variables = {f"APPLY_LEDGER_TEST_INFRAHUB_{name}": value for name, value in found.items()}
+        values = {"ADDRESS": server.url, "TOKEN": server.token, "HOME": str(home)}
+        variables = {f"APPLY_LEDGER_TEST_INFRAHUB_{name}": value for name, value in values.items()}
         return subprocess.run(command, env={**os.environ, **variables}, check=False).returncode
     finally:
-        with _alone(home):
+        with _lock(home):
             _stop(home, schemas, limit)
 
 

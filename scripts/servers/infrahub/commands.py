@@ -1,4 +1,4 @@
-"""The command lines, settings and variables of the three processes: loopback only, nothing of the user's passed on."""
+"""Command lines, settings and environment of the Neo4j, Prefect and API processes."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from scripts.paths import ROOT
-from scripts.servers.infrahub.installation import java
+from scripts.servers.infrahub.installation import find_java
 
 TOKEN = "06438eb2-8019-4776-878c-0941b1f1d1ec"
-"""The administrator's token of a server that is thrown away and listens on loopback alone."""
-_AGENT = "44af444d-3b26-410d-9546-b758657e026c"
+"""Admin token of the disposable server, which listens only on loopback."""
+_AGENT_TOKEN = "44af444d-3b26-410d-9546-b758657e026c"
 _HEAP = ("-Xms512m", "-Xmx2g", "-XX:+UseParallelGC")
-_OPENED = ("java.nio", "java.io", "sun.nio.ch", "java.util.concurrent")
-_FOREIGN = ("INFRAHUB", "PREFECT_", "APPLY_LEDGER_", "PYTHON", "PIP_")
+_OPEN_PACKAGES = ("java.nio", "java.io", "sun.nio.ch", "java.util.concurrent")
+_EXCLUDED_PREFIXES = ("INFRAHUB", "PREFECT_", "APPLY_LEDGER_", "PYTHON", "PIP_")
 
 _NEO4J = """\
 server.default_listen_address=127.0.0.1
@@ -33,7 +33,7 @@ server.logs.gc.enabled=false
 
 @dataclass(frozen=True)
 class Ports:
-    """Where the processes listen; kept across kills, so that whoever was connected finds them again."""
+    """Listening ports. They survive restarts, so that clients can reconnect."""
 
     bolt: int
     prefect: int
@@ -47,7 +47,7 @@ class Ports:
 
 @dataclass(frozen=True)
 class Commands:
-    """What is run, for one installation and one folder of data."""
+    """Command lines for the installation in ``home`` and the data in ``run``."""
 
     home: Path
     run: Path
@@ -58,7 +58,7 @@ class Commands:
         return str(self.home / "venv/bin/python")
 
     def write_settings(self) -> None:
-        """The folders and Neo4j's settings file."""
+        """Create the data directories and Neo4j's configuration file."""
         for name in ("conf", "data", "logs", "plugins", "run", "import", "licenses"):
             (self.run / "neo4j" / name).mkdir(parents=True, exist_ok=True)
         for name in ("prefect", "storage", "repositories"):
@@ -66,33 +66,33 @@ class Commands:
         (self.run / "neo4j/conf/neo4j.conf").write_text(_NEO4J.format(port=self.ports.bolt), encoding="ascii")
 
     def neo4j(self) -> list[str]:
-        """The database."""
+        """Return the command line of the database."""
         folder = self.run / "neo4j"
         flags = [*_HEAP, "-Dio.netty.tryReflectionSetAccessible=true", "-Dlog4j2.disable.jmx=true"]
-        opened = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in _OPENED]
+        opened = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in _OPEN_PACKAGES]
         main = ["-cp", f"{self.home / 'jars'}/*", "org.neo4j.server.CommunityEntryPoint"]
         folders = [f"--home-dir={folder}", f"--config-dir={folder / 'conf'}", "--console-mode"]
-        return [java(), *flags, *opened, *main, *folders]
+        return [find_java(), *flags, *opened, *main, *folders]
 
     def prefect(self) -> list[str]:
-        """The workflow server. The API would start one that outlives it, so it is started here and ended here."""
+        """Return the command line of Prefect. If the API started Prefect itself, it would leave it running."""
         app = "infrahub.prefect_server.app:create_infrahub_prefect()"
         worker = ["-k", "uvicorn.workers.UvicornWorker", "-b", f"127.0.0.1:{self.ports.prefect}"]
         return [self._python, "-m", "gunicorn", *worker, app]
 
     def api(self) -> list[str]:
-        """The API."""
+        """Return the command line of the API."""
         return [self._python, "-m", "scripts.servers.infrahub.api_process", str(self.ports.api), str(self.ports.bolt)]
 
     def environment(self) -> dict[str, str]:
-        """Variables of the Python processes."""
-        kept = {
+        """Return the environment of the processes, without the user's settings and proxies."""
+        inherited = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith(_FOREIGN) and not name.lower().endswith("_proxy")
+            if not name.startswith(_EXCLUDED_PREFIXES) and not name.lower().endswith("_proxy")
         }
         return (
-            kept
+            inherited
             | self._prefect_variables()
             | self._infrahub_variables()
             | {
@@ -116,10 +116,10 @@ class Commands:
         return {
             "INFRAHUB_ADDRESS": self.ports.url,
             "INFRAHUB_INTERNAL_ADDRESS": self.ports.url,
-            "INFRAHUB_API_TOKEN": _AGENT,
+            "INFRAHUB_API_TOKEN": _AGENT_TOKEN,
             "INFRAHUB_INITIAL_ADMIN_TOKEN": TOKEN,
             "INFRAHUB_INITIAL_ADMIN_PASSWORD": TOKEN,
-            "INFRAHUB_INITIAL_AGENT_TOKEN": _AGENT,
+            "INFRAHUB_INITIAL_AGENT_TOKEN": _AGENT_TOKEN,
             "INFRAHUB_SECURITY_SECRET_KEY": "327f747f-efac-42be-9e73-999f08f86b92",
             "INFRAHUB_TELEMETRY_OPTOUT": "true",
             "INFRAHUB_WORKFLOW_DRIVER": "local",

@@ -1,7 +1,7 @@
-"""What keeps a live server from being there."""
+"""Errors of the Infrahub launcher."""
 
 from __future__ import annotations
 
 
 class LiveServerError(RuntimeError):
-    """The live server could not be installed, started or reached; the message says why and what to do."""
+    """The server could not be installed, started or reached."""

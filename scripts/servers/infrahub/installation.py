@@ -1,7 +1,4 @@
-"""Installs the server into a folder: Neo4j's jars with Maven, the Python packages with uv, both at the same time.
-
-What is installed is kept and used again as long as the pins beside this file are the same.
-"""
+"""Installation of Neo4j with Maven and of Infrahub with uv. It is reused until the pinned versions change."""
 
 from __future__ import annotations
 
@@ -21,82 +18,70 @@ from scripts.servers.infrahub.errors import LiveServerError
 HERE = Path(__file__).parent
 POM, CONSTRAINTS, PINS = HERE / "pom.xml", HERE / "constraints.txt", HERE / "pins.toml"
 PYTHON_VARIABLE = "APPLY_LEDGER_TEST_INFRAHUB_PYTHON"
-_LINES_SHOWN = 30
+_TAIL_LINES = 30
 
 
 def read_pins() -> dict[str, Any]:
-    """The pinned versions."""
+    """Return the pinned versions."""
     return tomllib.loads(PINS.read_text(encoding="utf-8"))
 
 
 def install(home: Path) -> None:
-    """Bring jars and Python packages into ``home``; does nothing for what is there already.
-
-    Raises:
-        LiveServerError: no fitting Python or Java, or Maven or the installer failed; its last lines are in the message.
-    """
+    """Install missing or outdated jars and packages into ``home``, or raise ``LiveServerError``."""
     home.mkdir(parents=True, exist_ok=True)
-    java()
+    find_java()
     with ThreadPoolExecutor(2) as pool:
-        for part in [pool.submit(_install_jars, home), pool.submit(_install_packages, home)]:
-            part.result()
+        for future in [pool.submit(_install_jars, home), pool.submit(_install_packages, home)]:
+            future.result()
 
 
-def java() -> str:
-    """The Java program.
-
-    Raises:
-        LiveServerError: there is none.
-    """
+def find_java() -> str:
+    """Return the path of Java, or raise ``LiveServerError``."""
     home = os.environ.get("JAVA_HOME")
-    found = f"{home}/bin/java" if home else shutil.which("java")
-    if found is None or not Path(found).is_file():
-        wanted = " or ".join(map(str, read_pins()["java"]))
-        raise LiveServerError(f"Neo4j needs Java {wanted}. On Debian: apt-get install openjdk-17-jre-headless maven")
-    return found
+    path = f"{home}/bin/java" if home else shutil.which("java")
+    if path is None or not Path(path).is_file():
+        expected = " or ".join(map(str, read_pins()["java"]))
+        raise LiveServerError(f"Neo4j needs Java {expected}. On Debian: apt-get install openjdk-17-jre-headless maven")
+    return path
 
 
-def python() -> str:
-    """An interpreter that the server's packages run on.
-
-    Raises:
-        LiveServerError: there is none.
-    """
+def find_python() -> str:
+    """Return the path of a Python that Infrahub supports, or raise ``LiveServerError``."""
     versions: list[str] = read_pins()["python"]
-    for candidate in _interpreters(versions):
-        version = _version_of(candidate)
+    for candidate in _iter_interpreters(versions):
+        version = _get_version(candidate)
         if version in versions:
             return candidate
     raise LiveServerError(
         f"Infrahub's server needs Python {' or '.join(versions)} with venv, and none was found. Install one"
         f" (Debian 13: apt-get install python3 python3-venv; elsewhere: uv python install {versions[0]}, or"
-        f" pyenv install {versions[0]}) and put it into PATH, or name it: {PYTHON_VARIABLE}=/path/to/python"
+        f" pyenv install {versions[0]}) and add it to PATH, or set {PYTHON_VARIABLE}=/path/to/python."
     )
 
 
-def _interpreters(versions: list[str]) -> Iterator[str]:
-    if named := os.environ.get(PYTHON_VARIABLE):
-        yield named
+def _iter_interpreters(versions: list[str]) -> Iterator[str]:
+    if configured := os.environ.get(PYTHON_VARIABLE):
+        yield configured
         return
     pyenv = Path(os.environ.get("PYENV_ROOT", "~/.pyenv")).expanduser()
     managed = Path(os.environ.get("UV_PYTHON_INSTALL_DIR", "~/.local/share/uv/python")).expanduser()
     for version in versions:
         yield from sorted(map(str, pyenv.glob(f"versions/{version}.*/bin/python")), reverse=True)
         yield from sorted(map(str, managed.glob(f"cpython-{version}*/bin/python3")), reverse=True)
-        if found := shutil.which(f"python{version}"):
-            yield found
-    if found := shutil.which("python3"):
-        yield found
+        if path := shutil.which(f"python{version}"):
+            yield path
+    if path := shutil.which("python3"):
+        yield path
 
 
-def _version_of(interpreter: str) -> str:
-    """Major and minor version of an interpreter that can make environments; empty for one that cannot."""
+def _get_version(interpreter: str) -> str:
+    """Return the version as ``major.minor``, or an empty string if the interpreter cannot create a venv."""
     code = "import sys, venv, ensurepip; print('%d.%d' % sys.version_info[:2])"
     try:
-        done = subprocess.run([interpreter, "-c", code], capture_output=True, text=True, check=False)
+        process = subprocess.run([interpreter, "-c", code], capture_output=True, text=True, check=False)
     except OSError:
         return ""
-    return done.stdout.strip() if done.returncode == 0 else ""
+    return process.stdout.strip() if process.returncode == 0 else ""
 
 
 def _install_jars(home: Path) -> None:
@@ -106,14 +91,14 @@ def _install_jars(home: Path) -> None:
     shutil.rmtree(jars, ignore_errors=True)
     goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={jars}"]
     _run(["mvn", "-B", "-q", "-f", str(POM), "-Dmaven.artifact.threads=16", *goal])
-    _mark(jars, _digest(POM.read_text(encoding="utf-8")))
+    _write_stamp(jars, _digest(POM.read_text(encoding="utf-8")))
 
 
 def _install_packages(home: Path) -> None:
     venv, pins = home / "venv", read_pins()
-    interpreter = python()
-    wanted = _digest(CONSTRAINTS.read_text(encoding="utf-8"), *pins["packages"], interpreter)
-    if _is_current(venv, wanted):
+    interpreter = find_python()
+    expected = _digest(CONSTRAINTS.read_text(encoding="utf-8"), *pins["packages"], interpreter)
+    if _is_current(venv, expected):
         return
     shutil.rmtree(venv, ignore_errors=True)
     _run([interpreter, "-m", "venv", str(venv)])
@@ -122,36 +107,36 @@ def _install_packages(home: Path) -> None:
     )
     options = ["--python", str(venv / "bin/python"), "--compile-bytecode", "--constraint", str(CONSTRAINTS)]
     _run([str(venv / "bin/uv"), "pip", "install", "--quiet", *options, *pins["packages"]])
-    _mark(venv, wanted)
+    _write_stamp(venv, expected)
 
 
 def _run(command: list[str]) -> None:
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
         )
     except OSError as exc:
         raise LiveServerError(f"{command[0]} cannot be run: {exc.strerror}. On Debian: apt-get install maven") from exc
-    if done.returncode != 0:
-        end = "\n".join(done.stdout.splitlines()[-_LINES_SHOWN:])
-        raise LiveServerError(f"{' '.join(command[:4])} … ended with {done.returncode}\n{end}")
+    if process.returncode != 0:
+        tail = "\n".join(process.stdout.splitlines()[-_TAIL_LINES:])
+        raise LiveServerError(f"{' '.join(command[:4])} … ended with {process.returncode}\n{tail}")
 
 
 def _digest(*texts: str) -> str:
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
 
 
-def _is_current(folder: Path, wanted: str) -> bool:
-    mark = folder / ".installed"
-    return mark.is_file() and mark.read_text(encoding="ascii") == wanted
+def _is_current(folder: Path, expected: str) -> bool:
+    stamp = folder / ".installed"
+    return stamp.is_file() and stamp.read_text(encoding="ascii") == expected
 
 
-def _mark(folder: Path, wanted: str) -> None:
-    (folder / ".installed").write_text(wanted, encoding="ascii")
+def _write_stamp(folder: Path, expected: str) -> None:
+    (folder / ".installed").write_text(expected, encoding="ascii")
 
 
 if __name__ == "__main__":
     try:
-        sys.stdout.write(f"{python()}\n")
+        sys.stdout.write(f"{find_python()}\n")
     except LiveServerError as error:
         sys.exit(str(error))

@@ -1,7 +1,4 @@
-"""One Infrahub server: database, workflow server and API, started, killed, started again and stopped.
-
-It lives in a folder and outlives the command that started it; whoever opens the folder later can go on with it.
-"""
+"""Lifecycle of a local Infrahub server. Its state is on disk, so a later command can control it."""
 
 from __future__ import annotations
 
@@ -25,30 +22,30 @@ from scripts.servers.infrahub.managed import ManagedProcesses
 from scripts.servers.kafka_broker import free_ports
 
 PROCESSES = ("api", "prefect", "neo4j")
-"""In the order in which they are stopped."""
+"""In shutdown order."""
 START_LIMIT = 360.0
-"""Seconds that a start may take, the schema included."""
-_STEP = 0.2
+"""Startup timeout in seconds, including the schema load."""
+_POLL_INTERVAL = 0.2
 
 
 class InfrahubServer:
-    """The server of one folder; ``home`` holds what is installed, ``home/run`` data, logs and what runs."""
+    """A server installed in ``home``, with its data and logs in ``home/run``."""
 
     def __init__(self, home: Path) -> None:
         self._home = home.resolve()
         self._run = self._home / "run"
         self._processes = ManagedProcesses(self._run)
-        self._limit = time.monotonic() + START_LIMIT
+        self._deadline = time.monotonic() + START_LIMIT
 
     @property
     def is_running(self) -> bool:
-        """Whether any of its processes lives."""
+        """Whether any process is running."""
         return any(self._processes.pid(name) for name in PROCESSES)
 
     @property
     def is_complete(self) -> bool:
-        """Whether all of them live and the start came to its end, the schema included."""
-        return bool(self._processes.known.get("complete")) and all(self._processes.pid(name) for name in PROCESSES)
+        """Whether startup finished and all processes are running."""
+        return bool(self._processes.state.get("complete")) and all(self._processes.pid(name) for name in PROCESSES)
 
     @property
     def url(self) -> str:
@@ -57,80 +54,79 @@ class InfrahubServer:
 
     @property
     def token(self) -> str:
-        """The administrator's."""
+        """The admin token."""
         return TOKEN
 
     @property
     def seconds(self) -> dict[str, float]:
-        """How long each step of the start took."""
-        found: dict[str, float] = self._processes.known.get("seconds", {})
-        return found
+        """The duration of each startup step."""
+        durations: dict[str, float] = self._processes.state.get("seconds", {})
+        return durations
 
     def start(self, schemas: tuple[Path, ...] = (), *, limit: float = START_LIMIT) -> None:
-        """Start on an empty database and load schema files; returns when all of it answers.
+        """Start with an empty database, wait until the server is ready and load ``schemas``.
 
-        Raises:
-            LiveServerError: it runs already, a process ended, or it took more than ``limit`` seconds.
+        Raises ``LiveServerError`` if it is already running, a process exits or ``limit`` seconds pass.
         """
         if self.is_running:
-            raise LiveServerError(f"a server of {self._home} runs already at {self.url}: stop it first")
-        self._limit = time.monotonic() + limit
+            raise LiveServerError(f"The server in {self._home} is already running at {self.url}. Stop it first.")
+        self._deadline = time.monotonic() + limit
         shutil.rmtree(self._run, ignore_errors=True)
         self._run.mkdir(parents=True)
         self._processes = ManagedProcesses(self._run)
         bolt, prefect, api = free_ports(3)
-        self._processes.known["ports"] = asdict(Ports(bolt, prefect, api))
+        self._processes.state["ports"] = asdict(Ports(bolt, prefect, api))
         self._commands.write_settings()
         try:
             with self._timed("neo4j"):
                 self._spawn_all()
                 self._wait("neo4j", lambda: is_ready(self._commands.ports.bolt))
             with self._timed("api"):
-                self._wait("prefect", lambda: _answers(f"http://127.0.0.1:{prefect}/api/health"))
+                self._wait("prefect", lambda: _is_healthy(f"http://127.0.0.1:{prefect}/api/health"))
                 self._wait_for_api()
             if schemas:
                 with self._timed("schema"):
-                    self._load(schemas)
+                    self._load_schemas(schemas)
         except BaseException:
             self.stop()
             raise
-        self._processes.known["complete"] = True
+        self._processes.state["complete"] = True
         self._processes.save()
 
     def stop(self) -> None:
-        """End what runs; data and logs stay until the next start."""
+        """Stop all processes. Data and logs remain until the next start."""
         for name in PROCESSES:
-            self._processes.end(name)
+            self._processes.stop(name)
         if self._run.is_dir():
             self._processes.save()
 
     def peak_memory(self) -> dict[str, int]:
-        """The highest resident memory of each process since the start, in MB."""
+        """Return the peak resident memory of each process in MB."""
         return self._processes.peak_memory()
 
     def kill_api(self) -> None:
-        """SIGKILL to the API alone."""
-        self._processes.end("api", signal.SIGKILL)
+        """Send SIGKILL to the API."""
+        self._processes.stop("api", signal.SIGKILL)
 
     def start_api(self, *, limit: float = START_LIMIT) -> None:
         """Start the API again on the same database and port."""
-        self._limit = time.monotonic() + limit
+        self._deadline = time.monotonic() + limit
         self._processes.spawn("api", self._commands.api(), self._commands.environment())
         self._wait_for_api()
 
     def kill_database(self) -> None:
-        """SIGKILL to the database alone."""
-        self._processes.end("neo4j", signal.SIGKILL)
+        """Send SIGKILL to the database."""
+        self._processes.stop("neo4j", signal.SIGKILL)
 
     def start_database(self, *, limit: float = START_LIMIT) -> None:
-        """Start the database again on the same data and port, and wait until the API has found it."""
-        self._limit = time.monotonic() + limit
+        """Restart the database with the same data and port, and wait for the API to reconnect."""
+        self._deadline = time.monotonic() + limit
         self._processes.spawn("neo4j", self._commands.neo4j(), self._commands.environment())
         self._wait("neo4j", lambda: is_ready(self._commands.ports.bolt))
-        self._wait("api", self._database_answers)
+        self._wait("api", self._is_database_reachable)
 
     def revive(self) -> None:
-        """Start again what was killed and not started since."""
+        """Restart the database and the API if they are not running."""
         self._processes = ManagedProcesses(self._run)
         if self._processes.pid("neo4j") is None:
             self.start_database()
@@ -139,55 +135,55 @@ class InfrahubServer:
 
     @property
     def _commands(self) -> Commands:
-        ports = self._processes.known.get("ports")
+        ports = self._processes.state.get("ports")
         if ports is None:
             raise LiveServerError(f"no server was started in {self._home}")
         return Commands(self._home, self._run, Ports(**ports))
 
     def _spawn_all(self) -> None:
-        """All three at once: the API imports for some seconds, then waits for the database by itself."""
+        """Start all processes concurrently. The API waits for the database itself."""
         commands, environment = self._commands, self._commands.environment()
         self._processes.spawn("neo4j", commands.neo4j(), environment)
         self._processes.spawn("prefect", commands.prefect(), environment)
         self._processes.spawn("api", commands.api(), environment)
 
     def _wait_for_api(self) -> None:
-        self._wait("api", lambda: _answers(f"{self.url}/api/config"))
+        self._wait("api", lambda: _is_healthy(f"{self.url}/api/config"))
 
-    def _database_answers(self) -> bool:
+    def _is_database_reachable(self) -> bool:
         query = {"query": "query { Branch { name } }"}
         try:
-            answer = httpx.post(f"{self.url}/graphql", json=query, headers=self._headers, trust_env=False, timeout=10)
+            response = httpx.post(f"{self.url}/graphql", json=query, headers=self._headers, trust_env=False, timeout=10)
         except httpx.TransportError:
             return False
-        return answer.status_code == 200 and "errors" not in answer.json()
+        return response.status_code == 200 and "errors" not in response.json()
 
     def _wait(self, name: str, ready: Callable[[], bool]) -> None:
-        began = time.monotonic()
+        started = time.monotonic()
         while not ready():
             if self._processes.pid(name) is None:
-                raise LiveServerError(f"{name} ended while it started\n{self._processes.log_tail(name)}")
-            if time.monotonic() > self._limit:
-                waited = time.monotonic() - began
+                raise LiveServerError(f"{name} exited during startup:\n{self._processes.log_tail(name)}")
+            if time.monotonic() > self._deadline:
+                waited = time.monotonic() - started
                 raise LiveServerError(f"{name} was not up after {waited:.0f} s\n{self._processes.log_tail(name)}")
-            time.sleep(_STEP)
+            time.sleep(_POLL_INTERVAL)
 
-    def _load(self, schemas: tuple[Path, ...]) -> None:
+    def _load_schemas(self, schemas: tuple[Path, ...]) -> None:
         documents = [yaml.safe_load(path.read_text(encoding="utf-8")) for path in schemas]
-        left = max(1.0, self._limit - time.monotonic())
+        remaining = max(1.0, self._deadline - time.monotonic())
         try:
-            answer = httpx.post(
+            response = httpx.post(
                 f"{self.url}/api/schema/load",
                 params={"branch": "main"},
                 json={"schemas": documents},
                 headers=self._headers,
                 trust_env=False,
-                timeout=left,
+                timeout=remaining,
             )
         except httpx.TransportError as exc:
-            raise LiveServerError(f"the schema was not loaded: {type(exc).__name__} after {left:.0f} s") from exc
-        if answer.status_code != 200:
-            raise LiveServerError(f"the schema was not loaded: HTTP {answer.status_code} {answer.text[:2000]}")
+            raise LiveServerError(f"the schema was not loaded: {type(exc).__name__} after {remaining:.0f} s") from exc
+        if response.status_code != 200:
+            raise LiveServerError(f"the schema was not loaded: HTTP {response.status_code} {response.text[:2000]}")
 
     @property
     def _headers(self) -> dict[str, Any]:
@@ -195,14 +191,14 @@ class InfrahubServer:
 
     @contextlib.contextmanager
     def _timed(self, step: str) -> Iterator[None]:
-        began = time.monotonic()
+        started = time.monotonic()
         yield
-        seconds = round(time.monotonic() - began, 1)
-        self._processes.known.setdefault("seconds", {})[step] = seconds
+        seconds = round(time.monotonic() - started, 1)
+        self._processes.state.setdefault("seconds", {})[step] = seconds
         sys.stderr.write(f"live server: {step} up after {seconds:g} s\n")
 
 
-def _answers(url: str) -> bool:
+def _is_healthy(url: str) -> bool:
     try:
         return httpx.get(url, trust_env=False, timeout=5).status_code == 200
     except httpx.TransportError:

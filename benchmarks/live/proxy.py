@@ -1,7 +1,4 @@
-"""A relay that counts what passes: connections, requests and bytes. It alters nothing and keeps no answer.
-
-It stands before the server in a round whose time is not taken, so it slows nothing that is measured.
-"""
+"""A TCP proxy that counts connections, HTTP requests and bytes. It is used only in untimed rounds."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ _HEAD_END = b"\r\n\r\n"
 
 @dataclass
 class Traffic:
-    """What passed: ``sent`` and ``received`` are bytes on the wire, as the client sees them, heads included."""
+    """Traffic counters. ``sent`` and ``received`` are the client's bytes, including headers."""
 
     url: str = ""
     connections: int = 0
@@ -25,39 +22,39 @@ class Traffic:
     mutations: int = 0
     sent: int = 0
     received: int = 0
-    faults: list[ValueError] = field(default_factory=list)
-    """Why something could not be counted; nobody is to believe the rest then."""
+    errors: list[ValueError] = field(default_factory=list)
+    """Parse errors, which invalidate the counters."""
 
 
-class _Requests:
-    """Finds requests in what a client sends; each has a body of a given length, as JSON over HTTP/1.1 has."""
+class _RequestCounter:
+    """Counts the HTTP/1.1 requests in a byte stream. Chunked bodies are not supported."""
 
     def __init__(self, traffic: Traffic) -> None:
         self._traffic = traffic
         self._buffer = b""
 
     def feed(self, data: bytes) -> None:
-        """Count what is complete now."""
+        """Buffer ``data`` and count the requests that it completes."""
         self._buffer += data
         while (end := self._buffer.find(_HEAD_END)) >= 0:
-            whole = end + len(_HEAD_END) + _body_length(self._buffer[:end])
-            if len(self._buffer) < whole:
+            request_end = end + len(_HEAD_END) + _parse_content_length(self._buffer[:end])
+            if len(self._buffer) < request_end:
                 return
             self._traffic.requests += 1
-            self._traffic.mutations += b"mutation" in self._buffer[end:whole]
-            self._buffer = self._buffer[whole:]
+            self._traffic.mutations += b"mutation" in self._buffer[end:request_end]
+            self._buffer = self._buffer[request_end:]
 
 
-def _body_length(head: bytes) -> int:
+def _parse_content_length(head: bytes) -> int:
     fields = dict(line.lower().split(b":", 1) for line in head.split(b"\r\n")[1:])
     if b"transfer-encoding" in fields:
-        raise ValueError("a request without a length: it cannot be counted")
+        raise ValueError("Chunked requests are not supported.")
     return int(fields.get(b"content-length", b"0"))
 
 
 @asynccontextmanager
-async def counted(server_url: str) -> AsyncIterator[Traffic]:
-    """Serve on a free port of loopback until the block ends; ``url`` of what is yielded leads through."""
+async def count_traffic(server_url: str) -> AsyncIterator[Traffic]:
+    """Run the proxy on a free local port. Clients connect to the ``url`` of the yielded counters."""
     parts = urlsplit(server_url)
     server = (parts.hostname or "127.0.0.1", parts.port or 80)
     traffic = Traffic()
@@ -69,7 +66,7 @@ async def counted(server_url: str) -> AsyncIterator[Traffic]:
             handlers.add(task)
             task.add_done_callback(handlers.discard)
         with suppress(asyncio.CancelledError, ConnectionError):
-            await _carry(server, reader, writer, traffic)
+            await _forward(server, reader, writer, traffic)
 
     listener = await asyncio.start_server(serve, "127.0.0.1", 0)
     traffic.url = f"http://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
@@ -80,44 +77,44 @@ async def counted(server_url: str) -> AsyncIterator[Traffic]:
         for task in list(handlers):
             task.cancel()
         await asyncio.gather(*handlers, return_exceptions=True)
-    if traffic.faults:
-        raise RuntimeError("what passed could not be counted") from traffic.faults[0]
+    if traffic.errors:
+        raise RuntimeError("The traffic could not be counted.") from traffic.errors[0]
 
 
-async def _carry(
+async def _forward(
     server: tuple[str, int], client_in: asyncio.StreamReader, client_out: asyncio.StreamWriter, traffic: Traffic
 ) -> None:
-    """One connection of a client and the one to the server that belongs to it, until either side ends."""
+    """Forward one connection until either side closes it."""
     traffic.connections += 1
     server_in, server_out = await asyncio.open_connection(*server)
-    requests = _Requests(traffic)
+    requests = _RequestCounter(traffic)
 
-    async def up() -> None:
+    async def forward_requests() -> None:
         while data := await client_in.read(_CHUNK):
             traffic.sent += len(data)
             try:
                 requests.feed(data)
             except ValueError as exc:
-                traffic.faults.append(exc)
+                traffic.errors.append(exc)
             server_out.write(data)
             await server_out.drain()
         if server_out.can_write_eof():
             server_out.write_eof()
 
-    async def down() -> None:
+    async def forward_responses() -> None:
         while data := await server_in.read(_CHUNK):
             traffic.received += len(data)
             client_out.write(data)
             await client_out.drain()
 
-    upward = asyncio.create_task(up())
+    request_task = asyncio.create_task(forward_requests())
     try:
-        await down()
+        await forward_responses()
     finally:
-        upward.cancel()
-        for side in (client_out, server_out):  # both before anything is waited for: the wait may be cancelled
+        request_task.cancel()
+        for side in (client_out, server_out):  # Close both first, because the waits may be cancelled.
             side.close()
-        await asyncio.gather(upward, return_exceptions=True)
+        await asyncio.gather(request_task, return_exceptions=True)
         for side in (client_out, server_out):
             with suppress(ConnectionError):
                 await side.wait_closed()

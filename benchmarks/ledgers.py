@@ -1,7 +1,6 @@
-"""Ledgers that hold many finished runs already. A commit for each operation would take half an hour, so the outcomes
-are written past the append function, chained by the audit's own hash; everything else goes the ordinary way.
+"""Fast creation of large ledgers that pass verification.
 
-An audit finds nothing wrong with what stands there afterwards.
+Appending a million outcomes one by one would take half an hour, so they are hashed here and loaded with COPY.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from benchmarks.server import connection_to
+from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OperationApplied, RunEnded, RunStarted, StoredEvent, new_event
 from ledger.events.chain import event_hash
@@ -36,22 +35,19 @@ _COLUMNS = (
 
 
 async def record_runs(dsns: Dsns, *, runs: int, operations: int, binding: DestinationBinding = BINDING) -> int:
-    """Fill a new binding with ``runs`` applied runs of ``operations`` operations each; returns its id.
-
-    All runs are of one source and write the same objects, as a nightly sync does; each has a plan of its own.
-    """
-    lines = _lines(operations)
+    """Fill a new binding with applied runs and return its id. All runs write the same objects."""
+    lines = _build_lines(operations)
     async with (
         await Ledger.open(dsns.writer) as ledger,
         await WriterStore.open(dsns.writer) as writer,
-        connection_to(dsns.admin) as admin,
+        open_connection(dsns.admin) as admin,
     ):
         binding_id = await ledger.register_binding(binding)
         lease = await writer.claim(
             binding_id, owner="bench", ttl=3600, settle=0, body_host="host", body_process_id="process"
         )
         for number in range(runs):
-            await _record_run(ledger, writer, admin, lease, _Plan.of(number, binding, lines))
+            await _record_run(ledger, writer, admin, lease, _Plan.build(number, binding, lines))
         await writer.release(lease)
         await admin.execute("vacuum (analyze) ledger.event, ledger.plan_operation, ledger.inbox")
         await admin.execute("checkpoint")
@@ -68,8 +64,8 @@ class _Plan:
     lines: Sequence[tuple[str, bytes, bytes]]
 
     @classmethod
-    def of(cls, number: int, binding: DestinationBinding, lines: Sequence[tuple[str, bytes, bytes]]) -> _Plan:
-        """The plan of the ``number``-th run; the config version makes its checksum another one."""
+    def build(cls, number: int, binding: DestinationBinding, lines: Sequence[tuple[str, bytes, bytes]]) -> _Plan:
+        """Build the plan of run ``number``. The configuration version makes its checksum unique."""
         run_id, config = f"20261129T120000-{number:08x}", f"v{number}"
         operations = b"".join(line for _, line, _ in lines)
         document = {
@@ -102,9 +98,9 @@ class _Plan:
         return cls(commit, manifest, encode_checksum_body(document), lines)
 
 
-def _lines(count: int) -> list[tuple[str, bytes, bytes]]:
-    """Operation id, line and object key of creates of that many tags, in the plan's order."""
-    found = []
+def _build_lines(count: int) -> list[tuple[str, bytes, bytes]]:
+    """Return the operation id, line and object key of ``count`` tag creates, in plan order."""
+    entries = []
     for number in range(count):
         identity = {"name": f"tag-{number}"}
         operation = PlannedOperation(
@@ -115,13 +111,13 @@ def _lines(count: int) -> list[tuple[str, bytes, bytes]]:
             payload=identity,
             tier=0,
         )
-        found.append((operation.operation_id, operation.line(), object_key("BuiltinTag", identity)))
-    return sorted(found)
+        entries.append((operation.operation_id, operation.line(), object_key("BuiltinTag", identity)))
+    return sorted(entries)
 
 
 async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Lease, plan: _Plan) -> None:
     commit = plan.commit
-    order = await ledger.submit_commit(lease.binding_id, commit)
+    command = await ledger.submit_commit(lease.binding_id, commit)
     await ledger.store_plan(
         checksum=commit.plan_checksum,
         body=plan.body,
@@ -153,7 +149,7 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
         last_ordinal=count - 1,
     )
     await writer.append(
-        lease, [run_event("run.applied", ended)], in_flight=None, close_commands=[(order.inbox_id, "done")]
+        lease, [run_event("run.applied", ended)], in_flight=None, close_commands=[(command.inbox_id, "done")]
     )
 
 
@@ -161,7 +157,7 @@ async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: AppendResu
     last = [head.last_position, head.head_hash]
 
     def rows() -> Iterator[tuple[Any, ...]]:
-        for event in _outcomes(lease, plan, head):
+        for event in _build_outcomes(lease, plan, head):
             last[:] = event.position, event.hash
             yield (
                 lease.binding_id, event.position, event.event_id, event.kind, event.schema_version, event.run_id,
@@ -176,7 +172,7 @@ async def _copy_outcomes(admin: Any, lease: Lease, plan: _Plan, head: AppendResu
         )
 
 
-def _outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredEvent]:
+def _build_outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredEvent]:
     previous = head.head_hash
     for ordinal, (operation, _, _) in enumerate(plan.lines):
         node = hashlib.sha256(operation.encode()).hexdigest()[:32]
@@ -191,7 +187,7 @@ def _outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredE
             attempt=1,
             n=1,
         )
-        unsealed = StoredEvent(
+        unhashed = StoredEvent(
             url=lease.url,
             branch=lease.branch,
             position=head.last_position + 1 + ordinal,
@@ -208,5 +204,5 @@ def _outcomes(lease: Lease, plan: _Plan, head: AppendResult) -> Iterator[StoredE
             prev_hash=previous,
             hash=b"",
         )
-        previous = event_hash(unsealed)
-        yield unsealed._replace(hash=previous)
+        previous = event_hash(unhashed)
+        yield unhashed._replace(hash=previous)

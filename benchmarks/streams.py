@@ -1,4 +1,4 @@
-"""``python -m benchmarks.streams --readers 50 --operations 20000``: every reader sees every position once, in order."""
+"""Load test of the event stream: every reader must receive each event once and in order, across server restarts."""
 
 from __future__ import annotations
 
@@ -13,29 +13,29 @@ from tests.support.web.stream_readers import Followed, follow_with_restarts
 
 
 def main() -> int:
-    """Print what was seen; 1 where a reader missed, repeated or mixed up anything."""
+    """Print a summary, and return 1 if any reader missed, repeated or reordered an event."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--readers", type=int, default=50)
     parser.add_argument("--operations", type=int, default=20_000)
     parser.add_argument("--restarts", type=int, default=2)
-    wanted = parser.parse_args()
+    options = parser.parse_args()
     server = PostgresServer.start("18")
     try:
         name = server.create_database(server.template("newest", migrate_fully))
         dsns = {key: server.dsn(name, user=role) for key, role in ROLES.items()}
-        began = time.monotonic()
-        followed = asyncio.run(_follow(dsns, wanted.readers, wanted.operations, wanted.restarts))
-        seconds = time.monotonic() - began
+        started = time.monotonic()
+        result = asyncio.run(_follow(dsns, options.readers, options.operations, options.restarts))
+        seconds = time.monotonic() - started
     finally:
         server.stop()
-    wrong = [reader for reader in followed.readers if reader.seen != list(range(1, followed.head + 1))]
-    events = sum(len(reader.seen) for reader in followed.readers)
+    failed = [reader for reader in result.readers if reader.seen != list(range(1, result.head + 1))]
+    events = sum(len(reader.seen) for reader in result.readers)
     print(
-        f"{wanted.readers} readers, {followed.head:,} positions, {wanted.restarts} restarts, "
-        f"{sum(reader.connections for reader in followed.readers)} connections: {events:,} events in {seconds:.0f} s "
-        f"({events / seconds:,.0f}/s); {len(wrong)} readers saw anything else than every position once and in order"
+        f"{options.readers} readers, {result.head:,} positions, {options.restarts} restarts, "
+        f"{sum(reader.connections for reader in result.readers)} connections: {events:,} events in {seconds:.0f} s "
+        f"({events / seconds:,.0f}/s); {len(failed)} readers missed, repeated or reordered events"
     )
-    return 1 if wrong else 0
+    return 1 if failed else 0
 
 
 async def _follow(dsns: dict[str, str], readers: int, operations: int, restarts: int) -> Followed:

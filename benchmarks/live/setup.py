@@ -1,4 +1,4 @@
-"""Where the bench measures: a server, a size, and the program that we are compared with."""
+"""The server, input sizes and executables of a comparison."""
 
 from __future__ import annotations
 
@@ -13,21 +13,13 @@ from scripts.paths import ROOT
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
 
 SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
-"""Where make installs the program that we are compared with."""
+"""Installed by ``make bench-live``."""
 OURS = Path(sys.executable).with_name("apply-ledger")
-"""The program of the environment that the tests run in, which has more in it than a user's."""
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """A real Infrahub, or the sandbox where only the bench itself is tried.
-
-    Attributes:
-        infrahub: the server.
-        sizes: how large each case is.
-        sync: the program ``infrahub-sync``, in an environment of its own.
-        ours: the program ``apply-ledger``.
-    """
+class Setup:
+    """An Infrahub server and the paths of ``infrahub-sync`` (``sync``) and ``apply-ledger`` (``ours``)."""
 
     infrahub: LiveInfrahub
     sizes: Sizes
@@ -36,7 +28,7 @@ class Place:
 
     @contextmanager
     def branch(self) -> Iterator[LiveBranch]:
-        """A branch for one measurement, forked from main."""
+        """Create a temporary branch for one measurement."""
         branch = self.infrahub.new_branch("bench")
         try:
             yield branch

@@ -1,0 +1,43 @@
+"""Peak memory measurement in a fresh process."""
+
+from __future__ import annotations
+
+import multiprocessing
+import resource
+import sys
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from typing import Any, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+_MIB = 1024 * 1024
+_STATUS = Path("/proc/self/status")
+
+
+def run_in_subprocess(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> tuple[T, float]:
+    """Call ``function`` in a new interpreter. Return its result and the peak memory in MiB, including imports."""
+    with ProcessPoolExecutor(max_workers=1, mp_context=multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(_call_and_measure, function, args, kwargs).result()
+
+
+def do_nothing() -> None:
+    """Do nothing, to measure the memory of the interpreter itself."""
+
+
+def read_peak_mib() -> float:
+    """Return the peak memory of this process in MiB.
+
+    Linux uses ``/proc``, because ``getrusage`` there includes the parent's memory from before ``exec``.
+    """
+    if _STATUS.exists():
+        line = next(line for line in _STATUS.read_text(encoding="ascii").splitlines() if line.startswith("VmHWM:"))
+        return int(line.split()[1]) * 1024 / _MIB
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return peak / _MIB if sys.platform == "darwin" else peak / 1024
+
+
+def _call_and_measure(function: Callable[..., T], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[T, float]:
+    result = function(*args, **kwargs)
+    return result, read_peak_mib()

@@ -1,1 +1,0 @@
-"""Many readers of the event stream during a long apply, with the server restarted; by ``make streams``."""
