@@ -206,7 +206,7 @@ async def test_g10_stop_reaches_run_waiting_for_destination(real: RealWriter) ->
             return (await real.kinds("run-1"))[-1] == "plan.refused"
 
         await until_true(refused)
-        assert "grace ended it: not any more" in str(await real.body("run-1", "plan.refused"))
+        assert "stopped by grace: not any more" in str(await real.body("run-1", "plan.refused"))
         await real.commit("run-2", [manufacturer("second")])
         opener.url = real.sandbox.url
 

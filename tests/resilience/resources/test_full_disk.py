@@ -77,7 +77,7 @@ async def test_run_is_recorded_when_run_json_cannot_be_updated(cli: CommandLine)
             stderr=None if disk.mounted else "/dev/null",
         )
         assert done.code == 0, done.stderr
-        assert "were not completed" in done.stderr or not disk.mounted
+        assert "could not be updated" in done.stderr or not disk.mounted
         record = json.loads((disk.folder / planned["run"] / "run.json").read_text(encoding="utf-8"))
         assert record["status"] == "planned"
         shown = await call(cli, "runs", "show", planned["run_id"], "--output", "json")
