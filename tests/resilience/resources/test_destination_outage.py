@@ -170,7 +170,7 @@ async def test_g05_outage_during_run_leaves_one_unknown(real: RealWriter) -> Non
 
 
 @pytest.mark.rules("G3", "G4")
-@pytest.mark.parametrize("ends", ["leave", "interrupted"])
+@pytest.mark.parametrize("ends", ["shutdown", "interrupted"])
 async def test_g03_shutdown_does_not_wait_for_hanging_destination(real: RealWriter, ends: str) -> None:
     """SIGTERM or a timeout leaves the run open; Ctrl-C stops it before it starts."""
     real.changes |= {"request_timeout": 300.0, "lease_ttl": 600.0}
@@ -185,7 +185,7 @@ async def test_g03_shutdown_does_not_wait_for_hanging_destination(real: RealWrit
         async with asyncio.timeout(TIMEOUT):
             outcome: RunOutcome = await draining
     assert outcome.exit_code is ExitCode.INTERRUPTED
-    assert outcome.ending == ("left_open" if ends == "leave" else "plan.refused")
+    assert outcome.ending == ("left_open" if ends == "shutdown" else "plan.refused")
     if ends == "interrupted":
         assert [finding.name for finding in outcome.findings] == ["StoppedBeforeItsStartError"]
         await real.resume("run-1")

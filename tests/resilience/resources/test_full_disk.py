@@ -86,6 +86,7 @@ async def test_run_is_recorded_when_run_json_cannot_be_updated(cli: CommandLine)
 
 
 @pytest.mark.rules("G3", "G11")
+@pytest.mark.slow
 async def test_run_completes_when_output_cannot_be_written(cli: CommandLine) -> None:
     cli.source(*ROWS)
     planned = await plan(cli)
@@ -128,11 +129,12 @@ async def test_command_waits_for_space_for_private_copy(
         stop.set()
         await serving
     (logged,) = [entry for entry in logs if entry["event"] == "command postponed"]
-    assert "private copy" in logged["error"]
+    assert "to the temporary directory" in logged["error"]
     assert len(real.sent()) == 2
 
 
 @pytest.mark.rules("G11")
+@pytest.mark.slow
 async def test_embedded_database_on_full_disk_leaves_no_data_folder(cli: CommandLine) -> None:
     cli.source({"name": "a"})
     planned = await plan(cli)

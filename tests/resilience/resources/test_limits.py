@@ -170,6 +170,7 @@ def _read_with_little_memory(paths: list[str], connection: Connection) -> None:
 
 
 @pytest.mark.rules("G11")
+@pytest.mark.slow
 async def test_snapshot_failure_under_memory_limit_does_not_refuse_plan(tmp_path: Path) -> None:
     run_dir, _ = write_plan(tmp_path, tags("a"))
     good = run_dir / "A" / "BuiltinTag.parquet"
@@ -182,7 +183,7 @@ async def test_snapshot_failure_under_memory_limit_does_not_refuse_plan(tmp_path
         process.clean_up()
         results.append(output)
     assert results[0] == "['']"
-    assert results[1].startswith("ResourceExhaustedError: a limit of 600 MiB")
+    assert results[1].startswith("ResourceExhaustedError: a memory limit of 600 MiB")
 
 
 @pytest.mark.parametrize(
@@ -233,7 +234,7 @@ def test_g11_connection_error_distinguishes_local_limits(
     def broken(**_: object) -> object:
         raise translate_error(lost, action="the list of runs") from _with_cause(lost, cause)
 
-    monkeypatch.setattr("ledger.cli.main.application", lambda _: broken)
+    monkeypatch.setattr("ledger.cli.main.build_cli", lambda: broken)
     assert main(["runs"]) == code
     assert expected in capfd.readouterr().err
 
