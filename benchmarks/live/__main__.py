@@ -12,7 +12,7 @@ from benchmarks.live import comparison, inventory
 from benchmarks.live.setup import OURS, SYNC, Setup
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
-from tests.e2e.live.infrahub import given_infrahub
+from tests.e2e.live.infrahub import get_live_infrahub
 
 RUNNER = "make bench-live BENCH_ARGS=--only="
 NAMES = ("sync-device-types", "sync-netbox")
@@ -32,7 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the selected cases. A missed target does not change the exit code."""
     options = _build_parser().parse_args(arguments)
     sizes = SIZES[options.sizes]
-    setup = Setup(given_infrahub(), sizes, options.sync.absolute(), options.ours.absolute())
+    setup = Setup(get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute())
     state: Path = options.state.absolute()  # The commands run in other directories.
     state.mkdir(parents=True, exist_ok=True)
     results = []

@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from benchmarks.live.sizes import Sizes
-from tests.e2e.live.inventories import cut_library, rows_of, write_rows
+from tests.e2e.live.inventories import read_rows, sample_library, write_rows
 from tests.support.fakes.reader import DATA
 from tests.support.plans.planning import LIBRARY, NETBOX
 
@@ -43,7 +43,7 @@ class Inventory:
         source_dir, renamed = self.extract(folder), folder / prefix
         renamed.mkdir()
         for endpoint in {entry["mapping"] for entry in self.mapping}:
-            rows = rows_of(source_dir / f"{endpoint}.jsonl")
+            rows = read_rows(source_dir / f"{endpoint}.jsonl")
             names = () if endpoint in _NOT_RENAMED else _NAME_FIELDS
             write_rows(renamed / f"{endpoint}.jsonl", [_add_prefix(row, names, prefix) for row in rows])
         return renamed
@@ -70,7 +70,7 @@ def load_device_types(sizes: Sizes) -> Inventory:
     """Return a sample of the device-type library."""
     source_dir = DATA / "devicetype-library/day1"
     return Inventory(
-        "device types", _load_yaml(LIBRARY), lambda folder: cut_library(source_dir, folder / "cut", sizes.device_types)
+        "device types", _load_yaml(LIBRARY), lambda folder: sample_library(source_dir, folder / "cut", sizes.device_types)
     )
 
 

@@ -22,7 +22,7 @@ from benchmarks.live.sizes import SIZES
 from benchmarks.model import RunOptions
 from consumers.sandbox import RunningSandbox
 from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub
-from tests.e2e.live.inventories import rows_of
+from tests.e2e.live.inventories import read_rows
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
 
 pytestmark = pytest.mark.slow
@@ -82,7 +82,7 @@ def test_programs_share_rows_and_rounds_use_new_names(tmp_path: Path) -> None:
     library = inventory.load_device_types(SIZES["tiny"])
     first, second = (library.prepare_rows(tmp_path / prefix, prefix) for prefix in ("r1-", "r2-"))
 
-    names = [[row["model"] for row in rows_of(rows / "dcim.device-types.jsonl")] for rows in (first, second)]
+    names = [[row["model"] for row in read_rows(rows / "dcim.device-types.jsonl")] for rows in (first, second)]
     assert [name.removeprefix("r1-") for name in names[0]] == [name.removeprefix("r2-") for name in names[1]]
     assert set(names[0]).isdisjoint(names[1])
     ours = yaml.safe_load(library.write_ledger_config(tmp_path / "ours.yml", first).read_text())
@@ -132,7 +132,7 @@ class _FakeContender:
         pass
 
     async def sync(self, inventory: Inventory, rows: Path, branch: LiveBranch, *, url: str) -> Usage:
-        names = [row["name"] for row in rows_of(rows / "dcim.manufacturers.jsonl")]
+        names = [row["name"] for row in read_rows(rows / "dcim.manufacturers.jsonl")]
         self.urls.append(url)
         self.last = self.last or names[-1].removeprefix("r0-")
         sent = 0

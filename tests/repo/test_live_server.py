@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.servers.infrahub.managed import ManagedProcesses
-from tests.e2e.live.infrahub import ADDRESS, HOME, TOKEN, given_infrahub
+from tests.e2e.live.infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
 
 _IDLE_COMMAND = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
 
@@ -43,7 +43,7 @@ def test_missing_server_fails_with_instructions(missing: str, monkeypatch: pytes
         monkeypatch.setenv(name, "http://127.0.0.1:9")
     monkeypatch.delenv(missing)
     with pytest.raises(RuntimeError, match="make live"):
-        given_infrahub()
+        get_live_infrahub()
 
 
 def test_production_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -52,4 +52,4 @@ def test_production_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setenv("INFRAHUB_ADDRESS", "https://production.example")
     monkeypatch.setenv("INFRAHUB_API_TOKEN", "a-token")
     with pytest.raises(RuntimeError, match=ADDRESS):
-        given_infrahub()
+        get_live_infrahub()

@@ -9,7 +9,7 @@ import pytest
 import structlog
 
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
-from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, given_infrahub
+from tests.e2e.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import ROLES, VERSION_PARAMS, PostgresServer, Version, migrate_fully
 
 
@@ -101,7 +101,7 @@ def postgres18_ledger_dsns(postgres18_server: PostgresServer, postgres18_admin_d
 @pytest.fixture(scope="session")
 def live_infrahub() -> LiveInfrahub:
     """Return the configured live Infrahub, or fail if there is none."""
-    return given_infrahub()
+    return get_live_infrahub()
 
 
 @pytest.fixture

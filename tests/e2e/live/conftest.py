@@ -1,4 +1,4 @@
-"""A ledger of the tests' own before a real Infrahub."""
+"""Fixtures that connect a test ledger to a real Infrahub server."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from ledger.store.ledger import Ledger
 from tests.e2e.live.infrahub import LiveBranch
 from tests.e2e.live.program import LiveProgram
 from tests.e2e.live.surface import LiveSurface, live_surface
-from tests.e2e.live.writing import PATIENT, LiveWriter
+from tests.e2e.live.writing import LONG_TIMEOUTS, LiveWriter
 from tests.support.proxies.http import HttpProxy, http_proxy
 
 
 @pytest.fixture(scope="package")
 def live_database() -> Iterator[Path]:
-    """The folder of an embedded database, which the first command starts."""
-    # the database's own account must be able to pass through every parent, so not below root's private folders
+    """Yield the data directory of an embedded database, which the first command starts."""
+    # The database account must be able to traverse every parent directory, which rules out tmp_path.
     folder = Path(tempfile.mkdtemp(prefix="apply-ledger-live-"))
     os.chmod(folder, 0o755)
     yield folder / "ledger"
@@ -33,13 +33,13 @@ def live_database() -> Iterator[Path]:
 
 @pytest.fixture
 def live_program(tmp_path: Path, live_database: Path, live_branch: LiveBranch) -> LiveProgram:
-    """The command line, with a branch of the real Infrahub as its destination."""
+    """Return a CLI runner whose destination is the test branch."""
     return LiveProgram(tmp_path, live_database, live_branch)
 
 
 @pytest.fixture
 async def relay(live_branch: LiveBranch) -> AsyncIterator[HttpProxy]:
-    """A relay in front of the real Infrahub."""
+    """Yield an HTTP relay in front of the server."""
     async with http_proxy(live_branch.url) as running:
         yield running
 
@@ -48,7 +48,7 @@ async def relay(live_branch: LiveBranch) -> AsyncIterator[HttpProxy]:
 async def live_writer(
     postgres18_ledger_dsns: dict[str, str], live_branch: LiveBranch, relay: HttpProxy, tmp_path: Path
 ) -> AsyncIterator[LiveWriter]:
-    """A writer in this process on a ledger of its own; it reaches its branch through the relay."""
+    """Yield an in-process writer that has its own ledger and connects through the relay."""
     dsn = postgres18_ledger_dsns["writer"]
     async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield LiveWriter(
@@ -58,13 +58,13 @@ async def live_writer(
             token=live_branch.token,
             branch=live_branch.name,
             root=tmp_path,
-            changes=dict(PATIENT),
+            changes=dict(LONG_TIMEOUTS),
             live=live_branch,
         )
 
 
 @pytest.fixture
 async def live(live_branch: LiveBranch, relay: HttpProxy) -> AsyncIterator[LiveSurface]:
-    """The write surface of one run on a branch of the real Infrahub, behind the relay."""
+    """Yield the write surface of one run, connected through the relay."""
     async with live_surface(live_branch, relay) as surface:
         yield surface

@@ -27,22 +27,22 @@ def compare_with_dry_run(
     differences = []
     for effect in effects:
         event = recorded.pop(effect["operation_id"], None)
-        where = f"{effect['kind']} {effect['identity']}"
+        label = f"{effect['kind']} {effect['identity']}"
         if event is None or event["kind"] != effect["recorded_as"]:
-            differences.append(f"{where}: predicted {effect['recorded_as']}, recorded {event and event['kind']}")
+            differences.append(f"{label}: predicted {effect['recorded_as']}, recorded {event and event['kind']}")
             continue
         node_id = event["body"].get("node_id")
         if effect["outcome"] == "created" and before is not None and node_id in before.nodes:
-            differences.append(f"{where}: predicted as new, and it was there")
+            differences.append(f"{label}: predicted as new, but already existed")
         if effect["outcome"] in ("updated", "unchanged") and node_id != effect["destination_id"]:
-            differences.append(f"{where}: predicted on {effect['destination_id']}, written on {node_id}")
+            differences.append(f"{label}: predicted on {effect['destination_id']}, written on {node_id}")
         for field in effect["fields"]:
-            differences += _field_differences(f"{where}.{field['field']}", field, node_id, content, before)
+            differences += _field_differences(f"{label}.{field['field']}", field, node_id, content, before)
     return differences + [f"{operation}: recorded and not predicted" for operation in recorded]
 
 
 def _field_differences(
-    where: str, field: Mapping[str, Any], node_id: str, content: BranchContent, before: BranchContent | None
+    label: str, field: Mapping[str, Any], node_id: str, content: BranchContent, before: BranchContent | None
 ) -> list[str]:
     sides = [("after", content)]
     if "before" in field and before is not None:
@@ -51,7 +51,7 @@ def _field_differences(
     for side, state in sides:
         if not _has_value(field[side], node_id, field["field"], state):
             differences.append(
-                f"{where}: predicted {field[side]!r} {side}, and it is {_format_field(node_id, field['field'], state)}"
+                f"{label}: predicted {field[side]!r} {side}, and it is {_format_field(node_id, field['field'], state)}"
             )
     return differences
 
@@ -64,13 +64,13 @@ def _has_value(predicted: Any, node_id: str, name: str, content: BranchContent) 
         return canonical_json_bytes(predicted) == canonical_json_bytes(stored_value(getattr(node, name)))
     peers = content.peer_ids(node, name)
     expected = [predicted] if isinstance(predicted, dict) else predicted or []
-    left = list(peers)
+    unmatched = list(peers)
     for peer in expected:
-        match = next((peer_id for peer_id in left if _is_peer(peer, peer_id, content)), None)
+        match = next((peer_id for peer_id in unmatched if _is_peer(peer, peer_id, content)), None)
         if match is None:
             return False
-        left.remove(match)
-    return not left
+        unmatched.remove(match)
+    return not unmatched
 
 
 def _is_peer(predicted: Mapping[str, Any], peer_id: str, content: BranchContent) -> bool:

@@ -1,4 +1,4 @@
-"""What a live test is given: a real Infrahub, and a branch of its own on it."""
+"""Access to the Infrahub server and branches that live tests use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 
 ADDRESS, TOKEN, HOME = (f"APPLY_LEDGER_TEST_INFRAHUB_{name}" for name in ("ADDRESS", "TOKEN", "HOME"))
-"""Never ``INFRAHUB_ADDRESS``: that may be somebody's production."""
+"""Deliberately not ``INFRAHUB_ADDRESS``, which may point to a production server."""
 
 _CREATE = """mutation($name: String!) {
   BranchCreate(wait_until_completion: true, data: {name: $name, sync_with_git: false}) { ok }
@@ -21,37 +21,37 @@ _DELETE = "mutation($name: String!) { BranchDelete(data: {name: $name}) { ok } }
 
 @dataclass(frozen=True)
 class LiveInfrahub:
-    """A server that holds the tests' schema; anything may be written to branches that a test makes on it."""
+    """A server with the test schema loaded. Tests may write to any branch they create."""
 
     url: str
     token: str
-    is_thrown_away: bool = False
+    is_disposable: bool = False
     """Whether the server was started for these tests and ends with them."""
 
     def post(self, query: str, variables: dict[str, Any] | None = None, *, branch: str = "main") -> httpx.Response:
-        """One GraphQL request, answered by whatever the server says; one that it shed never ran, and is sent again."""
+        """Send a GraphQL request, retrying while the server sheds load."""
         while True:
-            answer = httpx.post(
+            response = httpx.post(
                 f"{self.url}/graphql/{branch}",
                 json={"query": query, "variables": variables or {}},
                 headers={"X-INFRAHUB-KEY": self.token},
                 trust_env=False,
                 timeout=120,
             )
-            if answer.headers.get("x-infrahub-admission") != "shed":
-                return answer
-            time.sleep(float(answer.headers.get("retry-after", "1")))  # as it asks; the test's own limit ends it
+            if response.headers.get("x-infrahub-admission") != "shed":
+                return response
+            time.sleep(float(response.headers.get("retry-after", "1")))  # Bounded by the test timeout.
 
     def query(self, query: str, variables: dict[str, Any] | None = None, *, branch: str = "main") -> Any:
-        """The ``data`` of a request that must succeed."""
-        answer = self.post(query, variables, branch=branch)
-        document = answer.json()
-        if answer.status_code != 200 or document.get("errors"):
-            raise AssertionError(f"HTTP {answer.status_code}: {document}")
+        """Return the ``data`` of a request that must succeed."""
+        response = self.post(query, variables, branch=branch)
+        document = response.json()
+        if response.status_code != 200 or document.get("errors"):
+            raise AssertionError(f"HTTP {response.status_code}: {document}")
         return document["data"]
 
     def new_branch(self, prefix: str = "test") -> LiveBranch:
-        """A branch that nobody else has, forked from main as it is now."""
+        """Create a uniquely named branch from main."""
         name = f"{prefix}-{uuid.uuid4().hex[:10]}"
         self.query(_CREATE, {"name": name})
         return LiveBranch(self, name)
@@ -75,24 +75,24 @@ class LiveBranch:
         return self.infrahub.token
 
     def post(self, query: str, variables: dict[str, Any] | None = None) -> httpx.Response:
-        """One GraphQL request to this branch."""
+        """Send a GraphQL request to this branch."""
         return self.infrahub.post(query, variables, branch=self.name)
 
     def query(self, query: str, variables: dict[str, Any] | None = None) -> Any:
-        """The ``data`` of a request to this branch that must succeed."""
+        """Return the ``data`` of a request to this branch that must succeed."""
         return self.infrahub.query(query, variables, branch=self.name)
 
     def discard(self) -> None:
-        """Remove it, unless the whole server goes away: a removal takes seconds."""
-        if not self.infrahub.is_thrown_away:
+        """Delete the branch. This takes seconds, so it is skipped on a disposable server."""
+        if not self.infrahub.is_disposable:
             self.infrahub.query(_DELETE, {"name": self.name})
 
 
-def given_infrahub() -> LiveInfrahub:
-    """The server that the variables name.
+def get_live_infrahub() -> LiveInfrahub:
+    """Return the server configured in the environment.
 
     Raises:
-        RuntimeError: they name none. A live test that was asked for is never skipped.
+        RuntimeError: No server is configured. Live tests fail rather than skip.
     """
     url, token = os.environ.get(ADDRESS), os.environ.get(TOKEN)
     if not url or not token:
@@ -100,4 +100,4 @@ def given_infrahub() -> LiveInfrahub:
             f"a live test needs a server: run `make live`, which starts one, or set {ADDRESS} and {TOKEN}"
             " to a test server that holds examples/data/schema.yml"
         )
-    return LiveInfrahub(url.rstrip("/"), token, is_thrown_away=HOME in os.environ)
+    return LiveInfrahub(url.rstrip("/"), token, is_disposable=HOME in os.environ)

@@ -1,8 +1,8 @@
-"""The two real inventories in a size that a test can afford, or whole.
+"""Sync configurations for the two sample inventories, reduced to keep live tests short.
 
-A server writes some fifteen objects a second. So the NetBox demo is cut to what stands between sites and devices, and
-the library to some device types with what they need and what hangs on them; both are real rows of the real files.
-``APPLY_LEDGER_TEST_LIVE_ROWS`` sets the number of device types; ``all`` takes both inventories whole.
+Infrahub writes about fifteen objects a second, so the NetBox demo is limited to the kinds from sites to devices, and
+the library to a sample of device types. ``APPLY_LEDGER_TEST_LIVE_ROWS`` sets the number of device types; ``all`` uses
+both inventories in full.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.support.plans.planning import LIBRARY, NETBOX
 
 ROWS = "APPLY_LEDGER_TEST_LIVE_ROWS"
 _DEVICE_TYPES = 60
-_TEMPLATES_OF_A_TYPE = 2
+_TEMPLATES_PER_TYPE = 2
 SITES_TO_DEVICES = {
     "BuiltinTag",
     "OrganizationTenantGroup",
@@ -41,8 +41,8 @@ SITES_TO_DEVICES = {
 }
 
 
-def netbox(folder: Path, day: str) -> Path:
-    """The configuration of one day of the NetBox demo, sites to devices."""
+def write_netbox_config(folder: Path, day: str) -> Path:
+    """Write the configuration for one day of the NetBox demo and return its path."""
     document = yaml.safe_load(NETBOX.read_text(encoding="utf-8"))
     document["source"]["settings"]["directory"] = str(DATA / "netbox-demo-data" / day)
     if os.environ.get(ROWS) != "all":
@@ -51,18 +51,18 @@ def netbox(folder: Path, day: str) -> Path:
             for entry in document["schema_mapping"]
             if entry["name"] in SITES_TO_DEVICES
         ]
-    return _saved(folder / f"netbox-{day}.yml", document)
+    return _write_yaml(folder / f"netbox-{day}.yml", document)
 
 
-def library(folder: Path, *, count: int | None = None) -> Path:
-    """The configuration of the device-type library, some types of it; ``count`` of them, whatever the variable says."""
+def write_library_config(folder: Path, *, count: int | None = None) -> Path:
+    """Write the configuration for the device type library. ``count`` overrides the environment."""
     document = yaml.safe_load(LIBRARY.read_text(encoding="utf-8"))
-    wanted = str(count) if count is not None else os.environ.get(ROWS, str(_DEVICE_TYPES))
+    size = str(count) if count is not None else os.environ.get(ROWS, str(_DEVICE_TYPES))
     directory = DATA / "devicetype-library/day1"
     document["source"]["settings"]["directory"] = str(directory)
-    if wanted != "all":
-        document["source"]["settings"]["directory"] = str(cut_library(directory, folder / "library", int(wanted)))
-    return _saved(folder / "library.yml", document)
+    if size != "all":
+        document["source"]["settings"]["directory"] = str(sample_library(directory, folder / "library", int(size)))
+    return _write_yaml(folder / "library.yml", document)
 
 
 def _is_kept(field: dict[str, Any]) -> bool:
@@ -70,32 +70,32 @@ def _is_kept(field: dict[str, Any]) -> bool:
     return reference is None or reference in SITES_TO_DEVICES
 
 
-def cut_library(whole: Path, part: Path, count: int) -> Path:
-    """Device types from all over the library, the manufacturers of these, and the first templates of each."""
-    part.mkdir()
-    types = rows_of(whole / "dcim.device-types.jsonl")
+def sample_library(source: Path, target: Path, count: int) -> Path:
+    """Copy evenly spaced device types with their manufacturers and first templates."""
+    target.mkdir()
+    types = read_rows(source / "dcim.device-types.jsonl")
     types = types[:: max(1, len(types) // count)][:count]
-    chosen = {row["id"] for row in types}
-    makers = {row["manufacturer"]["id"] for row in types}
-    write_rows(part / "dcim.device-types.jsonl", types)
+    type_ids = {row["id"] for row in types}
+    manufacturer_ids = {row["manufacturer"]["id"] for row in types}
+    write_rows(target / "dcim.device-types.jsonl", types)
     write_rows(
-        part / "dcim.manufacturers.jsonl",
-        [row for row in rows_of(whole / "dcim.manufacturers.jsonl") if row["id"] in makers],
+        target / "dcim.manufacturers.jsonl",
+        [row for row in read_rows(source / "dcim.manufacturers.jsonl") if row["id"] in manufacturer_ids],
     )
-    for path in sorted(whole.glob("dcim.*-templates.jsonl")):
-        taken: dict[str, int] = dict.fromkeys(chosen, 0)
+    for path in sorted(source.glob("dcim.*-templates.jsonl")):
+        template_counts: dict[str, int] = dict.fromkeys(type_ids, 0)
         kept = []
-        for row in rows_of(path):
+        for row in read_rows(path):
             owner = row["device_type"]["id"]
-            if taken.get(owner, _TEMPLATES_OF_A_TYPE) < _TEMPLATES_OF_A_TYPE:
-                taken[owner] += 1
+            if template_counts.get(owner, _TEMPLATES_PER_TYPE) < _TEMPLATES_PER_TYPE:
+                template_counts[owner] += 1
                 kept.append(row)
-        write_rows(part / path.name, kept)
-    return part
+        write_rows(target / path.name, kept)
+    return target
 
 
-def rows_of(path: Path) -> list[dict[str, Any]]:
-    """The rows of a file of JSON Lines."""
+def read_rows(path: Path) -> list[dict[str, Any]]:
+    """Read a JSON Lines file."""
     return [json.loads(line) for line in path.read_text(encoding="utf-8").splitlines()]
 
 
@@ -104,6 +104,6 @@ def write_rows(path: Path, rows: list[dict[str, Any]]) -> None:
     path.write_text("".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows), encoding="utf-8")
 
 
-def _saved(path: Path, document: dict[str, Any]) -> Path:
+def _write_yaml(path: Path, document: dict[str, Any]) -> Path:
     path.write_text(yaml.safe_dump(document, sort_keys=False, allow_unicode=True), encoding="utf-8")
     return path

@@ -1,4 +1,4 @@
-"""Objects of a branch: as a plan writes them, and as somebody else has put them there."""
+"""Builders for planned operations, and helpers that change a branch directly."""
 
 from __future__ import annotations
 
@@ -11,40 +11,40 @@ from tests.support.plans.operations import create, many, update
 
 
 def site(name: str, *references: RelationshipReference, **payload: Any) -> PlannedOperation:
-    """The create of a site."""
+    """Build an operation that creates a site."""
     return create("LocationSite", {"name": name}, {"name": name, **payload}, *references)
 
 
-def changed_site(name: str, node_id: str, *references: RelationshipReference, **payload: Any) -> PlannedOperation:
-    """The update of one that is there; it is called ``name`` afterwards."""
+def site_update(name: str, node_id: str, *references: RelationshipReference, **payload: Any) -> PlannedOperation:
+    """Build an operation that updates a site and sets its name."""
     return update("LocationSite", {"name": name}, {"name": name, **payload}, *references, destination_id=node_id)
 
 
 def tags(*names: str) -> RelationshipReference:
-    """A set of tags."""
+    """Build a reference to a set of tags."""
     return many("tags", "BuiltinTag", *({"name": name} for name in names))
 
 
 def put_tags(branch: LiveBranch, *names: str) -> list[str]:
-    """Tags that are there; their ids."""
+    """Create tags and return their ids."""
     return [put(branch, "BuiltinTag", name={"value": name}) for name in names]
 
 
 def put_device(branch: LiveBranch, name: str) -> str:
-    """A device that is there, with all that it needs; its id."""
-    maker = put(branch, "OrganizationManufacturer", name={"value": f"maker of {name}"})
-    model = put(branch, "DcimDeviceType", name={"value": "m"}, manufacturer={"id": maker})
-    place = put(branch, "LocationSite", name={"value": f"place of {name}"})
-    return put(branch, "DcimDevice", name={"value": name}, device_type={"id": model}, location={"id": place})
+    """Create a device with its required peers and return its id."""
+    manufacturer_id = put(branch, "OrganizationManufacturer", name={"value": f"maker of {name}"})
+    model = put(branch, "DcimDeviceType", name={"value": "m"}, manufacturer={"id": manufacturer_id})
+    site_id = put(branch, "LocationSite", name={"value": f"place of {name}"})
+    return put(branch, "DcimDevice", name={"value": name}, device_type={"id": model}, location={"id": site_id})
 
 
 def put_cable_ends(branch: LiveBranch) -> list[dict[str, str]]:
-    """Two ports of one device, which a cable needs."""
+    """Create two ports and return them as cable terminations."""
     device = put_device(branch, "d")
     ports = [put(branch, "DcimConsolePort", name={"value": name}, device={"id": device}) for name in ("a", "b")]
     return [{"id": port} for port in ports]
 
 
-def deleted(branch: LiveBranch, kind: str, node_id: str) -> None:
-    """Take an object away again."""
+def delete_node(branch: LiveBranch, kind: str, node_id: str) -> None:
+    """Delete an object from the branch."""
     branch.query(f"mutation($id: String!) {{ {kind}Delete(data: {{id: $id}}) {{ ok }} }}", {"id": node_id})

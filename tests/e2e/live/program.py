@@ -1,4 +1,4 @@
-"""The program as a person meets it, in front of a real Infrahub: processes, a folder and an embedded database."""
+"""Run the CLI in subprocesses against a real Infrahub server and an embedded database."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.harness.fork_server import get_fork_server
 
-_LONGEST_COMMAND = 3600.0  # seconds: a whole inventory
+_COMMAND_TIMEOUT = 3600.0  # Seconds; enough for a full inventory.
 
 
 @dataclass(frozen=True)
 class LiveProgram:
-    """Commands of apply-ledger on one branch; artifacts below ``folder``, the ledger in ``database``."""
+    """A CLI runner for one branch, with artifacts in ``folder`` and the ledger in ``database``."""
 
     folder: Path
     database: Path
     branch: LiveBranch
     variables: Mapping[str, str] = field(default_factory=dict)
-    """Of the environment, beside those that name the destination."""
+    """Additional environment variables."""
 
     @property
     def _artifacts(self) -> Path:
@@ -33,14 +33,14 @@ class LiveProgram:
 
     @property
     def environment(self) -> dict[str, str]:
-        """Nothing of the user's; the branch under test as the destination."""
-        foreign = ("INFRAHUB", "APPLY_LEDGER")
-        kept = {
+        """The environment without the user's settings, and with the test branch as destination."""
+        excluded_prefixes = ("INFRAHUB", "APPLY_LEDGER")
+        inherited = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith(foreign) and not name.lower().endswith("_proxy")
+            if not name.startswith(excluded_prefixes) and not name.lower().endswith("_proxy")
         }
-        return kept | {
+        return inherited | {
             "INFRAHUB_ADDRESS": self.branch.url,
             "INFRAHUB_DEFAULT_BRANCH": self.branch.name,
             "INFRAHUB_API_TOKEN": self.branch.token,
@@ -52,16 +52,16 @@ class LiveProgram:
         }
 
     def plan(self, configuration: Path, *options: str) -> dict[str, Any]:
-        """Make a plan; what the command says of it."""
+        """Create a plan and return the command's JSON output."""
         planned: dict[str, Any] = json.loads(self._run("plan", "--config-file", str(configuration), *options))
         return planned
 
     def operations(self, planned: dict[str, Any]) -> tuple[PlannedOperation, ...]:
-        """The operations of a plan as stored."""
+        """Return the operations of a stored plan."""
         return tuple(self.artifact(planned).operations)
 
     def artifact(self, planned: dict[str, Any]) -> PlanArtifact:
-        """A plan as stored."""
+        """Load a stored plan."""
         return load_plan_artifact(self._artifacts / planned["run"])
 
     def dry_run(self, planned: dict[str, Any]) -> dict[str, Any]:
@@ -70,29 +70,29 @@ class LiveProgram:
         return predicted
 
     def apply(self, planned: dict[str, Any]) -> dict[str, Any]:
-        """Commit exactly this plan and apply it; the run's summary."""
+        """Commit and apply a plan, and return the run summary."""
         options = ("--expected-checksum", planned["plan_checksum"])
         summary: dict[str, Any] = json.loads(self._run("apply", planned["run"], *options))
         return summary
 
     def events(self, planned: dict[str, Any]) -> Iterator[dict[str, Any]]:
-        """What is recorded of a run."""
+        """Yield the recorded events of a run."""
         yield from json.loads(self._run("replay", "--run", planned["run_id"]))
 
     def restore_test(self, onto: LiveBranch) -> dict[str, Any]:
-        """Rebuild on another branch what is recorded of this one; what came of it."""
+        """Restore this branch's recorded state onto another branch and return the report."""
         record = ("--url", self.branch.url, "--record-branch", self.branch.name)
-        printed = self._run("replay", "--onto", onto.url, "--branch", onto.name, *record)
-        said: dict[str, Any] = json.loads(printed)
-        return said
+        output = self._run("replay", "--onto", onto.url, "--branch", onto.name, *record)
+        report: dict[str, Any] = json.loads(output)
+        return report
 
-    def holds(self) -> bool:
-        """Whether the ledger proves itself."""
+    def verify(self) -> bool:
+        """Return whether the ledger passes verification."""
         return all(report["holds"] for report in json.loads(self._run("verify")))
 
     def _run(self, *arguments: str) -> str:
         command = (*arguments, "--output", "json")
-        done = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_LONGEST_COMMAND)
-        if done.returncode != 0:
-            raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {done.returncode}\n{done.stderr}")
-        return done.stdout
+        result = get_fork_server().run(command, cwd=self.folder, env=self.environment, timeout=_COMMAND_TIMEOUT)
+        if result.returncode != 0:
+            raise AssertionError(f"apply-ledger {' '.join(arguments)} ended with {result.returncode}\n{result.stderr}")
+        return result.stdout

@@ -1,4 +1,4 @@
-"""The write surface alone, on a branch of a real Infrahub: no ledger, no gate, one operation after the other."""
+"""The write surface on a real branch, without a ledger or admission checks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.proxies.http import HttpProxy
 
 @dataclass(frozen=True)
 class LiveSurface:
-    """A surface of one run and one resolver; the relay before the server shows what was sent."""
+    """The write surface and peer resolver of one run, with a relay that records requests."""
 
     branch: LiveBranch
     relay: HttpProxy
@@ -31,36 +31,36 @@ class LiveSurface:
     schema: DestinationSchema
 
     async def apply(self, *operations: PlannedOperation) -> list[str]:
-        """Write operations in this run; their node ids."""
+        """Apply operations and return their node ids."""
         return [
             await self.surface.apply_planned_operation(operation=operation, peers=self.peers)
             for operation in operations
         ]
 
     def mutations(self) -> list[dict[str, Any]]:
-        """The variables of every mutation that was sent, in order."""
+        """Return the variables of each mutation sent, in order."""
         sent = [json.loads(request.partition(b"\r\n\r\n")[2]) for request in self.queries(b"mutation")]
         return [document["variables"] for document in sent]
 
-    def queries(self, word: bytes = b"") -> list[bytes]:
-        """The GraphQL requests that hold a word."""
-        return [request for request in self.relay.requests if request.startswith(b"POST") and word in request]
+    def queries(self, substring: bytes = b"") -> list[bytes]:
+        """Return the GraphQL requests that contain ``substring``."""
+        return [request for request in self.relay.requests if request.startswith(b"POST") and substring in request]
 
-    def read(self, kind: str, node_id: str, below: str) -> Any:
-        """Fields of one object, straight from the server; None where there is none."""
-        text = f"query($ids: [ID]) {{ {kind}(ids: $ids) {{ edges {{ node {{ {below} }} }} }} }}"
-        edges = self.branch.query(text, {"ids": [node_id]})[kind]["edges"]
+    def read(self, kind: str, node_id: str, selection: str) -> Any:
+        """Read fields of an object directly from the server, or return None if it does not exist."""
+        query = f"query($ids: [ID]) {{ {kind}(ids: $ids) {{ edges {{ node {{ {selection} }} }} }} }}"
+        edges = self.branch.query(query, {"ids": [node_id]})[kind]["edges"]
         return edges[0]["node"] if edges else None
 
     def count(self, kind: str) -> int:
-        """How many objects of a kind there are."""
-        found: int = self.branch.query(f"query {{ {kind} {{ count }} }}")[kind]["count"]
-        return found
+        """Return the number of objects of a kind."""
+        total: int = self.branch.query(f"query {{ {kind} {{ count }} }}")[kind]["count"]
+        return total
 
 
 @asynccontextmanager
 async def live_surface(branch: LiveBranch, relay: HttpProxy, *, run_id: str = RUN_ID) -> AsyncIterator[LiveSurface]:
-    """The surface as the writer opens it, with a resolver that knows nothing yet."""
+    """Open a write surface as the writer does, with an empty peer cache."""
     settings = InfrahubSettings(url=relay.url, branch=branch.name, token=SecretStr(branch.token))
     opener = InfrahubOpener(build_settings_lookup(settings))
     async with opener(settings.binding, run_id=run_id, guard=Guard()) as destination:

@@ -1,4 +1,4 @@
-"""A writer of ours in a process of its own that serves one branch of a real server until it is told to end."""
+"""A writer subprocess that serves one branch until it receives SIGTERM."""
 
 from __future__ import annotations
 
@@ -21,39 +21,39 @@ from tests.support.harness.real_writer import opener_for, short_times
 
 
 @dataclass(frozen=True)
-class Service:
-    """What a worker serves, and its times."""
+class WorkerConfig:
+    """The ledger, destination and timeouts of a worker."""
 
     dsn: str
     url: str
     branch: str
     token: str
     root: str
-    times: Mapping[str, float]
+    timeouts: Mapping[str, float]
 
 
-def run(service: Service, connection: Connection) -> None:
-    """The process: serves, and sends the name of each run that it begins, or goes on with."""
+def run(config: WorkerConfig, connection: Connection) -> None:
+    """Serve the branch, sending the id of each started or resumed run to the parent."""
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
-    asyncio.run(_serve(service, connection))
+    asyncio.run(_serve(config, connection))
 
 
-async def _serve(service: Service, connection: Connection) -> None:
-    settings = short_times(Path(service.root), **service.times)
+async def _serve(config: WorkerConfig, connection: Connection) -> None:
+    settings = short_times(Path(config.root), **config.timeouts)
     writer = BindingWriter(
-        service.dsn,
-        DestinationBinding(url=service.url, branch=service.branch),
-        opener_for(service.url, service.branch, service.token, settings.request_timeout),
+        config.dsn,
+        DestinationBinding(url=config.url, branch=config.branch),
+        opener_for(config.url, config.branch, config.token, settings.request_timeout),
         settings,
         connect=postgres_connector(settings, allow_unsafe_fsync=True),
-        observe=partial(_tell, connection),
+        observe=partial(_report_run, connection),
     )
     stop = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     await writer.run_until(stop)
 
 
-def _tell(connection: Connection, progress: WriterProgress) -> None:
-    """Whoever verifies a plan holds the lease, and its requests are the next to leave."""
+def _report_run(connection: Connection, progress: WriterProgress) -> None:
+    """Report a run during verification, when this worker holds the lease but has not written yet."""
     if progress.phase == "verifying":
         connection.send(progress.run_id)

@@ -1,4 +1,4 @@
-"""Our writer in this process, before a real Infrahub and mostly behind a relay; and the truth to judge it by."""
+"""An in-process writer for a real server, with direct reads to check its results."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from ledger.plan.format.model import PlannedOperation
 from tests.e2e.live.infrahub import LiveBranch
 from tests.support.harness.real_writer import WriterOnLedger
 
-PATIENT = {"request_timeout": 20.0, "lease_ttl": 30.0, "settle_seconds": 0.5}
-"""Times of a writer that no slow server makes give up; nothing of its own is ever late."""
+LONG_TIMEOUTS = {"request_timeout": 20.0, "lease_ttl": 30.0, "settle_seconds": 0.5}
+"""Timeouts that a slow server does not exceed."""
 _ENDINGS = ("run.applied", "run.failed", "run.interrupted", "run.stopped", "plan.refused")
-_STEP = 0.02
+_POLL_INTERVAL = 0.02
 
 
 @dataclass(kw_only=True)
@@ -23,49 +23,49 @@ class LiveWriter(WriterOnLedger):
     live: LiveBranch
 
     def names(self, kind: str) -> list[str]:
-        """The names of all objects of a kind, straight from the server; what it counts without showing is unnamed.
+        """Return the names of all objects of a kind, read directly from the server.
 
-        Two objects of one id are one row, and two in the count.
+        Objects with the same id are listed once but counted twice. Each such duplicate is returned as "unnamed".
         """
-        found = self.live.query(f"query {{ {kind} {{ count edges {{ node {{ name {{ value }} }} }} }} }}")[kind]
-        named = sorted(edge["node"]["name"]["value"] for edge in found["edges"])
-        return named + ["unnamed"] * (found["count"] - len(named))
+        result = self.live.query(f"query {{ {kind} {{ count edges {{ node {{ name {{ value }} }} }} }} }}")[kind]
+        named = sorted(edge["node"]["name"]["value"] for edge in result["edges"])
+        return named + ["unnamed"] * (result["count"] - len(named))
 
     def site(self, node_id: str) -> dict[str, Any]:
-        """Description and tags of a site, straight from the server; its count of tags beside the tags themselves."""
-        text = """query($ids: [ID]) { LocationSite(ids: $ids) { edges { node {
+        """Return a site's description, tag ids and tag count, read directly from the server."""
+        query = """query($ids: [ID]) { LocationSite(ids: $ids) { edges { node {
             description { value } tags { count edges { node { id } } } } } } }"""
-        (edge,) = self.live.query(text, {"ids": [node_id]})["LocationSite"]["edges"]
+        (edge,) = self.live.query(query, {"ids": [node_id]})["LocationSite"]["edges"]
         node = edge["node"]
         tags = sorted(peer["node"]["id"] for peer in node["tags"]["edges"])
         return {"description": node["description"]["value"], "tags": tags, "count": node["tags"]["count"]}
 
-    def holds(self, operation: PlannedOperation) -> bool:
-        """Whether the server holds the object of a create, or the description that an update gives to a site."""
+    def is_written(self, operation: PlannedOperation) -> bool:
+        """Return whether the server has the created object or the updated site description."""
         payload = operation.payload or {}
         if operation.action == "update":
             return bool(self.site(str(operation.destination_id))["description"] == payload["description"])
         return payload["name"] in self.names(operation.kind)
 
-    async def ended(self, run_id: str, *, resume: bool = True) -> list[str]:
-        """Wait until writers elsewhere have applied a run; its endings.
+    async def wait_for_run(self, run_id: str, *, resume: bool = True) -> list[str]:
+        """Wait until other processes finish a run, and return the kinds of its end events.
 
-        It is resumed whenever it is interrupted, unless whoever takes over from a dead writer goes on by itself.
+        Pass ``resume=False`` if a takeover will resume the interrupted run.
         """
         seen: list[str] = []
         while not seen or seen[-1] == "run.interrupted":
-            found = [kind for kind in await self.kinds(run_id) if kind in _ENDINGS]
-            if len(found) == len(seen):
-                await asyncio.sleep(_STEP)
+            endings = [kind for kind in await self.kinds(run_id) if kind in _ENDINGS]
+            if len(endings) == len(seen):
+                await asyncio.sleep(_POLL_INTERVAL)
                 continue
-            seen = found
+            seen = endings
             if resume and seen[-1] == "run.interrupted":
                 await self.resume(run_id)
         return seen
 
 
 def create(branch: LiveBranch, kind: str, **data: Any) -> str:
-    """Put an object into a branch; returns its id."""
-    text = f"mutation($data: {kind}CreateInput!) {{ {kind}Create(data: $data) {{ ok object {{ id }} }} }}"
-    node_id: str = branch.query(text, {"data": data})[f"{kind}Create"]["object"]["id"]
+    """Create an object on a branch and return its id."""
+    query = f"mutation($data: {kind}CreateInput!) {{ {kind}Create(data: $data) {{ ok object {{ id }} }} }}"
+    node_id: str = branch.query(query, {"data": data})[f"{kind}Create"]["object"]["id"]
     return node_id

@@ -24,8 +24,8 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 _ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 
-async def predicted(writer: LiveWriter, operations: Sequence[PlannedOperation]) -> list[Effect]:
-    """What would become of each operation on what stands on the branch now."""
+async def predict_effects(writer: LiveWriter, operations: Sequence[PlannedOperation]) -> list[Effect]:
+    """Dry-run operations against the current state of the branch."""
     async with open_reader(writer.destination) as reader:
         document = await reader.schema_document()
         schema = parse_schema(document)
@@ -44,57 +44,58 @@ def renamed_site(node_id: str, name: str) -> PlannedOperation:
     return update("LocationSite", {"name": name}, {"name": name}, destination_id=node_id)
 
 
-def refused(writer: LiveWriter, case: str) -> PlannedOperation:
-    """An operation that the server as it stands does not carry out; what it needs for that is put there."""
-    if case == "a name that another object has":
+def prepare_rejected_operation(writer: LiveWriter, case: str) -> PlannedOperation:
+    """Set up the branch for a case and return the operation that will be rejected."""
+    if case == "duplicate name":
         create(writer.live, "LocationSite", name={"value": "taken"})
         return renamed_site(create(writer.live, "LocationSite", name={"value": "s"}), "taken")
-    if case == "an object that was deleted":
+    if case == "deleted object":
         site = create(writer.live, "LocationSite", name={"value": "s"})
         writer.live.query("mutation($id: String!) { LocationSiteDelete(data: {id: $id}) { ok } }", {"id": site})
         return renamed_site(site, "s")
-    if case == "a peer that is nowhere":
+    if case == "missing peer":
         return device_type("Nobody", "7050")
-    maker = create(writer.live, "OrganizationManufacturer", name={"value": "Arista"})
-    model = create(writer.live, "DcimDeviceType", name={"value": "7050"}, manufacturer={"id": maker})
+    manufacturer_id = create(writer.live, "OrganizationManufacturer", name={"value": "Arista"})
+    model = create(writer.live, "DcimDeviceType", name={"value": "7050"}, manufacturer={"id": manufacturer_id})
     create(writer.live, "DcimInterfaceTemplate", name={"value": "eth0"}, device_type={"id": model})
     return interface_template("Arista", "7050", "eth0")
 
 
-REFUSALS = {
-    "a name that another object has": ("operation.unknown", "UniquenessConflictError"),
-    "an object that was deleted": ("operation.failed", "StaleDestinationIdError"),
-    "a peer that is nowhere": ("operation.failed", "PeerNotFoundError"),
-    "a constraint that somebody else's object holds": ("operation.unknown", "UniquenessConflictError"),
+EXPECTED_ERRORS = {
+    "duplicate name": ("operation.unknown", "UniquenessConflictError"),
+    "deleted object": ("operation.failed", "StaleDestinationIdError"),
+    "missing peer": ("operation.failed", "PeerNotFoundError"),
+    "constraint conflict": ("operation.unknown", "UniquenessConflictError"),
 }
 
 
 @pytest.mark.rules("P36", "G1", "G5", "G11")
-@pytest.mark.parametrize("case", REFUSALS)
-async def test_what_would_be_refused_is_then_refused_for_the_same_reason(case: str, live_writer: LiveWriter) -> None:
+@pytest.mark.parametrize("case", EXPECTED_ERRORS)
+async def test_dry_run_predicts_error_of_real_run(case: str, live_writer: LiveWriter) -> None:
     known = create(live_writer.live, "OrganizationManufacturer", name={"value": "Known"})
     stored = await live_writer.commit(
-        "run-1", [manufacturer("Known", description="ours"), refused(live_writer, case), tag("behind")]
+        "run-1",
+        [manufacturer("Known", description="ours"), prepare_rejected_operation(live_writer, case), tag("behind")],
     )
-    met, stopped, behind = await predicted(live_writer, stored)
+    converged, stopped, later = await predict_effects(live_writer, stored)
     outcome = await live_writer.writer().drain("run-1", by="ada")
 
-    kind, error = REFUSALS[case]
+    kind, error = EXPECTED_ERRORS[case]
     assert outcome.ending == {"operation.failed": "run.failed", "operation.unknown": "run.interrupted"}[kind]
     assert [name for _, name, _ in await live_writer.outcomes("run-1")] == ["applied", kind.removeprefix("operation.")]
-    # the create that meets an object: the same object in both, and only what the plan names is another thing
-    assert (met.outcome, met.node_id) == ("updated", known)
-    assert [(field.field, field.before, field.after) for field in met.fields] == [("description", None, "ours")]
+    # The create matches the same existing object in both runs and changes only the planned field.
+    assert (converged.outcome, converged.node_id) == ("updated", known)
+    assert [(field.field, field.before, field.after) for field in converged.fields] == [("description", None, "ours")]
     assert (await live_writer.body("run-1", "operation.applied"))["node_id"] == known
-    # the one that is refused: the same event, error and words
+    # The rejected operation has the same event, error and message.
     assert stopped.refusal is not None
     recorded = await live_writer.body("run-1", kind)
     assert (stopped.outcome, stopped.recorded_as) == ("refused", kind)
     assert stopped.refusal.name == recorded["error"] == error
     assert _without_ids(stopped.refusal.found) in _without_ids(recorded["message"])
     assert stopped.refusal.next_action == recorded["next_action"]
-    # and what stands behind it is told, and not attempted
-    assert (behind.outcome, behind.after_stop) == ("created", True)
+    # Later operations are predicted but not attempted.
+    assert (later.outcome, later.after_stop) == ("created", True)
     assert live_writer.names("BuiltinTag") == []
 
 

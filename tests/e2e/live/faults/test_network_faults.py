@@ -1,4 +1,4 @@
-"""Requests and answers that are lost, cut or late on the way to a real server: what is recorded is true or unknown."""
+"""Recorded outcomes stay accurate when requests or responses are lost, truncated or delayed."""
 
 from __future__ import annotations
 
@@ -7,30 +7,30 @@ from collections import deque
 import pytest
 
 from ledger.plan.format.model import PlannedOperation
-from tests.e2e.live.writing import PATIENT, LiveWriter, create
+from tests.e2e.live.writing import LONG_TIMEOUTS, LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
 from tests.support.proxies.http import HttpFault, HttpProxy, Kind
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
-HASTY = {"request_timeout": 1.0, "lease_ttl": 6.0, "settle_seconds": 3.0}
-"""Gives up before the relay does; nothing that the relay holds is still held when the quiet time is over."""
-HELD = 2.0
+SHORT_TIMEOUTS = {"request_timeout": 1.0, "lease_ttl": 6.0, "settle_seconds": 3.0}
+"""The request times out while the relay holds it, and is released before the settle period ends."""
+HOLD_SECONDS = 2.0
 READS = (b"GET /api/schema", b"query Peer", b"query OwnId")
-"""What an apply asks beside its writes: the schema, a peer, and whether a create under an id of ours is there."""
-FATES: dict[Kind, dict[str, float]] = {
-    "lose request": PATIENT,
-    "cut request": PATIENT,
-    "hold request": HASTY,
-    "lose response": PATIENT,
-    "cut response": PATIENT,
-    "hold response": HASTY,
+"""The reads of an apply: the schema, peer lookups, and the check for a create with a derived id."""
+TIMEOUTS_BY_FAULT: dict[Kind, dict[str, float]] = {
+    "lose request": LONG_TIMEOUTS,
+    "cut request": LONG_TIMEOUTS,
+    "hold request": SHORT_TIMEOUTS,
+    "lose response": LONG_TIMEOUTS,
+    "cut response": LONG_TIMEOUTS,
+    "hold response": SHORT_TIMEOUTS,
 }
 
 
-def site_with_tags(writer: LiveWriter) -> tuple[PlannedOperation, list[str]]:
-    """An update that gives a site another set of tags, and the ids of these."""
+def prepare_tag_update(writer: LiveWriter) -> tuple[PlannedOperation, list[str]]:
+    """Return an update that replaces a site's tags, and the ids of the new tags."""
     ids = {name: create(writer.live, "BuiltinTag", name={"value": name}) for name in ("old", "red", "blue")}
     site = create(writer.live, "LocationSite", name={"value": "s1"}, tags=[{"id": ids["old"]}])
     tags = many("tags", "BuiltinTag", {"name": "red"}, {"name": "blue"})
@@ -39,29 +39,29 @@ def site_with_tags(writer: LiveWriter) -> tuple[PlannedOperation, list[str]]:
     return operation, sorted([ids["red"], ids["blue"]])
 
 
-async def endings_of(writer: LiveWriter, stored: list[PlannedOperation]) -> list[str]:
-    """Apply a run, resuming it until it is applied; whatever is recorded on the way is true or unknown."""
+async def apply_with_resumes(writer: LiveWriter, stored: list[PlannedOperation]) -> list[str]:
+    """Resume a run until it finishes, checking its outcomes each time, and return its end events."""
     endings: list[str] = []
     while True:
         endings.append((await writer.writer().drain("run-1", by="ada")).ending)
         for ordinal, recorded, _ in await writer.outcomes("run-1"):
-            assert recorded in ("applied", "unknown"), "a lost answer proves nothing"
+            assert recorded in ("applied", "unknown"), "a lost response proves nothing"
             if recorded == "applied":
                 assert ordinal is not None
-                assert writer.holds(stored[ordinal])
+                assert writer.is_written(stored[ordinal])
         if endings[-1] != "run.interrupted":
             return endings
         await writer.resume("run-1")
 
 
 @pytest.mark.rules("P127", "P128", "P129", "G3", "G4", "G5", "G6")
-@pytest.mark.parametrize("fate", FATES)
-async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_ends_right(
-    fate: Kind, live_writer: LiveWriter, relay: HttpProxy
+@pytest.mark.parametrize("fault", TIMEOUTS_BY_FAULT)
+async def test_ff22_run_recovers_from_network_fault_with_accurate_outcomes(
+    fault: Kind, live_writer: LiveWriter, relay: HttpProxy
 ) -> None:
-    live_writer.changes = dict(FATES[fate])
-    changed, tags = site_with_tags(live_writer)
-    # one create matched by its key, one update by id with a set of peers, one create that only our own id can match
+    live_writer.changes = dict(TIMEOUTS_BY_FAULT[fault])
+    changed, tags = prepare_tag_update(live_writer)
+    # Covers creates matched by key, an update with a set of peers, and a create matched by derived id.
     planned = [
         manufacturer("Arista"),
         changed,
@@ -69,13 +69,13 @@ async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_end
         interface_template("Arista", "7050", "eth0"),
     ]
     stored = await live_writer.commit("run-1", planned)
-    for _ in stored:  # each operation meets the fate once, and then passes
-        relay.faults += [HttpFault(fate, HELD), HttpFault("pass")]
+    for _ in stored:  # Each operation fails once, then succeeds.
+        relay.faults += [HttpFault(fault, HOLD_SECONDS), HttpFault("pass")]
 
-    endings = await endings_of(live_writer, stored)
+    endings = await apply_with_resumes(live_writer, stored)
     assert endings[-1] == "run.applied"
     assert len(endings) > len(stored)
-    assert relay.max_in_flight == 1, "two attempts at one object were under way at once"
+    assert relay.max_in_flight == 1, "two attempts at one object overlapped"
     assert live_writer.names("OrganizationManufacturer") == ["Arista"]
     assert live_writer.names("DcimDeviceType") == ["7050"]
     assert live_writer.names("DcimInterfaceTemplate") == ["eth0"]
@@ -83,21 +83,19 @@ async def test_ff22_what_is_recorded_after_a_lost_answer_is_true_and_the_run_end
 
 
 @pytest.mark.rules("P128", "P129", "G3", "G4", "G5", "G6")
-@pytest.mark.parametrize("fate", ["lose response", "unavailable"])
-async def test_ff22_a_lost_schema_look_up_or_read_back_writes_nothing_twice(
-    fate: Kind, live_writer: LiveWriter, relay: HttpProxy
-) -> None:
+@pytest.mark.parametrize("fault", ["lose response", "unavailable"])
+async def test_ff22_lost_read_causes_no_duplicate_write(fault: Kind, live_writer: LiveWriter, relay: HttpProxy) -> None:
     create(live_writer.live, "OrganizationManufacturer", name={"value": "Arista"})
     stored = await live_writer.commit(
         "run-1", [device_type("Arista", "7050"), interface_template("Arista", "7050", "eth0")]
     )
-    relay.read_faults = {word: deque([HttpFault(fate)]) for word in READS}
+    relay.read_faults = {marker: deque([HttpFault(fault)]) for marker in READS}
     relay.faults += [
         HttpFault("pass"),
         HttpFault("lose response"),
-    ]  # so the template is there, and its create is repeated
-    endings = await endings_of(live_writer, stored)
+    ]  # The template is written, then retried.
+    endings = await apply_with_resumes(live_writer, stored)
     assert endings[-1] == "run.applied"
-    assert not any(relay.read_faults.values()), "each of them was lost once"
+    assert not any(relay.read_faults.values()), "each read failed once"
     assert live_writer.names("DcimDeviceType") == ["7050"]
     assert live_writer.names("DcimInterfaceTemplate") == ["eth0"]

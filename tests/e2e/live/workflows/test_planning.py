@@ -1,4 +1,4 @@
-"""What planning refuses because of the keys of a real server's schema and the objects that are there."""
+"""Key checks during planning, against a real server's schema and objects."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ADDRESSES = entry(
     mapped("description"),
     {"name": "ip_namespace", "static": "default", "reference": "IpamNamespace"},
 )
-"""Told apart by more than the destination's key, which is address and namespace."""
+"""A mapping with more identifiers than the destination's key of address and namespace."""
 
 
 async def plan(
@@ -41,13 +41,11 @@ async def plan(
 
 
 @pytest.mark.rules("P40", "P61", "P62", "G11")
-async def test_ff07_creates_that_are_one_object_at_the_destination_are_refused_and_updates_are_not(
-    live_branch: LiveBranch, tmp_path: Path
-) -> None:
+async def test_ff07_colliding_creates_are_rejected_but_updates_allowed(live_branch: LiveBranch, tmp_path: Path) -> None:
     namespaces = live_branch.query('query { IpamNamespace(name__value: "default") { edges { node { id } } } }')
     namespace = namespaces["IpamNamespace"]["edges"][0]["node"]["id"]
-    there = {"address": {"value": "10.0.0.9/32"}, "fqdn": {"value": "theirs"}}
-    create(live_branch, "IpamIPAddress", **there, ip_namespace={"id": namespace})
+    existing = {"address": {"value": "10.0.0.9/32"}, "fqdn": {"value": "theirs"}}
+    create(live_branch, "IpamIPAddress", **existing, ip_namespace={"id": namespace})
     rows = [
         {"id": 1, "address": "10.0.0.1", "fqdn": "a", "description": ""},
         {"id": 2, "address": "10.0.0.1/32", "fqdn": "b", "description": ""},
@@ -64,24 +62,22 @@ async def test_ff07_creates_that_are_one_object_at_the_destination_are_refused_a
 
 
 @pytest.mark.rules("P56", "P60", "G11")
-async def test_ff06_a_create_that_the_server_could_not_match_again_is_refused_while_planning(
-    live_branch: LiveBranch, tmp_path: Path
-) -> None:
-    """Without the part the server would take it, and take it again: another object each time, and each time ok."""
-    text = "mutation($data: DcimCableUpsertInput!) { DcimCableUpsert(data: $data) { ok object { id } } }"
+async def test_ff06_planning_rejects_unkeyed_create(live_branch: LiveBranch, tmp_path: Path) -> None:
+    """Without a full key, the server accepts every upsert and creates a duplicate each time."""
+    mutation = "mutation($data: DcimCableUpsertInput!) { DcimCableUpsert(data: $data) { ok object { id } } }"
     data = {"color": {"value": "red"}, "terminations": put_cable_ends(live_branch)}
-    answers = [live_branch.query(text, {"data": data})["DcimCableUpsert"] for _ in range(2)]
-    assert [answer["ok"] for answer in answers] == [True, True]
-    assert answers[0]["object"]["id"] != answers[1]["object"]["id"]
+    responses = [live_branch.query(mutation, {"data": data})["DcimCableUpsert"] for _ in range(2)]
+    assert [response["ok"] for response in responses] == [True, True]
+    assert responses[0]["object"]["id"] != responses[1]["object"]["id"]
 
     rows = [{"id": 1, "address": "10.0.0.1", "fqdn": "a", "description": "not there yet"}]
-    for kind, identifier, unproven in (
+    for kind, identifier, expected_detail in (
         ("DcimCable", "color", "neither"),
         ("DcimDeviceType", "name", "manufacturer__name__value"),
     ):
         mapping = entry(kind, "addresses", [identifier], mapped(identifier, "description"))
         with pytest.raises(PlanRefusedError) as caught:
             await plan(live_branch, tmp_path / kind, *rows, mapping=mapping)
-        told = [finding.found for finding in caught.value.findings if finding.name == "UnkeyedCreateRefusedError"]
-        assert len(told) == 1
-        assert unproven in told[0]
+        details = [finding.found for finding in caught.value.findings if finding.name == "UnkeyedCreateRefusedError"]
+        assert len(details) == 1
+        assert expected_detail in details[0]

@@ -1,4 +1,4 @@
-"""Both real inventories onto branches of a real server by the program itself, read back object by object."""
+"""Apply both sample inventories with the CLI and read back every object."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from tests.e2e.live import inventories
 from tests.e2e.live.dry_run_comparison import compare_with_dry_run
 from tests.e2e.live.infrahub import LiveInfrahub
 from tests.e2e.live.program import LiveProgram
-from tests.e2e.live.reading import BranchContent, ObjectKey, key_of, totals_of
+from tests.e2e.live.reading import BranchContent, ObjectKey, count_by_kind, make_object_key
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
-"""A whole inventory takes half an hour; what hangs is ended by the server's and the program's own limits."""
+"""A full inventory takes half an hour. Server and client timeouts catch hangs sooner."""
 
-NOTHING = {"create": 0, "update": 0}
+NO_CHANGES = {"create": 0, "update": 0}
 
 
 def apply(program: LiveProgram, planned: dict[str, Any], ids: dict[ObjectKey, str]) -> None:
-    """Apply a plan completely; the ids of its objects are added to ``ids``, from what is recorded."""
+    """Apply a plan and add the recorded node ids to ``ids``."""
     summary = program.apply(planned)
     assert summary["state"] == "applied"
     assert summary["applied"] + summary["skipped"] == summary["planned"]
@@ -31,88 +31,92 @@ def apply(program: LiveProgram, planned: dict[str, Any], ids: dict[ObjectKey, st
     for event in program.events(planned):
         if event["kind"] == "operation.applied":
             operation = operations[event["operation_id"]]
-            ids[key_of(operation.kind, operation.identity)] = event["body"]["node_id"]
+            ids[make_object_key(operation.kind, operation.identity)] = event["body"]["node_id"]
 
 
-def kinds_of(operations: Iterable[PlannedOperation]) -> set[str]:
+def collect_kinds(operations: Iterable[PlannedOperation]) -> set[str]:
     return {operation.kind for operation in operations}
 
 
 def differences(content: BranchContent, operations: Iterable[PlannedOperation], ids: dict[ObjectKey, str]) -> list[str]:
-    """What the branch holds otherwise than these operations say."""
+    """Describe where the branch differs from the operations."""
     return [
         line for operation in operations if operation.action != "delete" for line in content.differences(operation, ids)
     ]
 
 
-def unexpected(program: LiveProgram, there: Mapping[str, int], ids: dict[ObjectKey, str]) -> dict[str, int]:
-    """How many objects of each kind the branch holds beyond those that were there and those that were written."""
+def count_unexpected(
+    program: LiveProgram, initial_counts: Mapping[str, int], ids: dict[ObjectKey, str]
+) -> dict[str, int]:
+    """Count, by kind, the objects that neither existed before nor were written."""
     written = Counter(kind for kind, _ in ids)
     return {
-        kind: total - there[kind] - written[kind]
-        for kind, total in totals_of(program.branch, there).items()
-        if total != there[kind] + written[kind]
+        kind: total - initial_counts[kind] - written[kind]
+        for kind, total in count_by_kind(program.branch, initial_counts).items()
+        if total != initial_counts[kind] + written[kind]
     }
 
 
-def changes(planned: dict[str, Any]) -> dict[str, int]:
-    return {action: planned["counts"][action] for action in NOTHING}
+def count_changes(planned: dict[str, Any]) -> dict[str, int]:
+    return {action: planned["counts"][action] for action in NO_CHANGES}
 
 
 @pytest.mark.rules("P17", "P19", "P20", "P59", "H30", "G3", "G6")
-async def test_the_device_type_library_is_stored_as_planned_and_the_second_plan_is_empty(
+async def test_device_type_library_is_stored_as_planned_and_converges(
     live_program: LiveProgram, tmp_path: Path
 ) -> None:
-    configuration = inventories.library(tmp_path)
+    configuration = inventories.write_library_config(tmp_path)
     planned = live_program.plan(configuration)
     operations = live_program.operations(planned)
     ids: dict[ObjectKey, str] = {}
-    assert {"OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"} <= kinds_of(operations)
-    there = totals_of(live_program.branch, kinds_of(operations))
+    assert {"OrganizationManufacturer", "DcimDeviceType", "DcimInterfaceTemplate"} <= collect_kinds(operations)
+    initial_counts = count_by_kind(live_program.branch, collect_kinds(operations))
     apply(live_program, planned, ids)
     assert len(ids) == len(operations)
-    content = await BranchContent.read(live_program.branch, kinds_of(operations))
+    content = await BranchContent.read(live_program.branch, collect_kinds(operations))
     assert differences(content, operations, ids) == []
-    assert unexpected(live_program, there, ids) == {}
-    assert changes(live_program.plan(configuration)) == NOTHING
-    assert live_program.holds()
+    assert count_unexpected(live_program, initial_counts, ids) == {}
+    assert count_changes(live_program.plan(configuration)) == NO_CHANGES
+    assert live_program.verify()
 
 
 def assert_peers_come_first(operations: Sequence[PlannedOperation]) -> None:
-    """Each peer that the plan makes stands before whoever refers to it."""
-    places = {key_of(operation.kind, operation.identity): place for place, operation in enumerate(operations)}
-    for place, operation in enumerate(operations):
+    """Assert that each planned peer precedes the operations that refer to it."""
+    ordinals = {
+        make_object_key(operation.kind, operation.identity): ordinal for ordinal, operation in enumerate(operations)
+    }
+    for ordinal, operation in enumerate(operations):
         for reference in operation.relationships or ():
-            peers = [key_of(reference.peer_kind, identity) for identity in reference.peers]
-            assert all(places.get(peer, -1) < place for peer in peers), operation
+            peers = [make_object_key(reference.peer_kind, identity) for identity in reference.peers]
+            assert all(ordinals.get(peer, -1) < ordinal for peer in peers), operation
 
 
 @pytest.mark.rules("P17", "P20", "P34", "P52", "P86", "P93", "H30", "G1", "G3", "G6")
-async def test_the_demo_inventory_day_after_day_is_as_predicted_and_ends_in_exactly_the_second_day(
+async def test_netbox_demo_matches_dry_run_and_source_on_both_days(
     live_program: LiveProgram, live_infrahub: LiveInfrahub, tmp_path: Path
 ) -> None:
-    day0, day1 = (inventories.netbox(tmp_path, day) for day in ("day0", "day1"))
+    day0, day1 = (inventories.write_netbox_config(tmp_path, day) for day in ("day0", "day1"))
     untouched = LiveProgram(tmp_path, live_program.database, live_infrahub.new_branch("untouched"))
-    # a plan of the second day for a branch where nothing is yet names every field of every object of that day
-    whole = live_program.operations(untouched.plan(day1))
-    assert {operation.action for operation in whole} == {"create"}
-    assert_peers_come_first(whole)
+    # Planning against an empty branch lists every field of every object of the second day.
+    all_creates = live_program.operations(untouched.plan(day1))
+    assert {operation.action for operation in all_creates} == {"create"}
+    assert_peers_come_first(all_creates)
     untouched.branch.discard()
     ids: dict[ObjectKey, str] = {}
 
     first = live_program.plan(day0)
-    kinds = kinds_of(whole) | kinds_of(live_program.operations(first))
-    there = totals_of(live_program.branch, kinds)
+    kinds = collect_kinds(all_creates) | collect_kinds(live_program.operations(first))
+    initial_counts = count_by_kind(live_program.branch, kinds)
     predicted = live_program.dry_run(first)
-    assert totals_of(live_program.branch, kinds) == there, "a dry run writes nothing"
+    assert count_by_kind(live_program.branch, kinds) == initial_counts, "a dry run writes nothing"
     apply(live_program, first, ids)
     after_day0 = await BranchContent.read(live_program.branch, kinds)
     assert differences(after_day0, live_program.operations(first), ids) == []
     assert compare_with_dry_run(predicted["effects"], live_program.events(first), after_day0) == []
 
     second = live_program.plan(day1, "--allow-rowcount-drop")
-    assert changes(second)["create"] > 0
-    assert changes(second)["update"] > 0
+    assert count_changes(second)["create"] > 0
+    assert count_changes(second)["update"] > 0
     updates = [operation for operation in live_program.operations(second) if operation.action == "update"]
     assert {operation.destination_id for operation in updates} <= set(ids.values())
     assert live_program.artifact(second).manifest.format_version == 3
@@ -120,7 +124,7 @@ async def test_the_demo_inventory_day_after_day_is_as_predicted_and_ends_in_exac
     apply(live_program, second, ids)
 
     content = await BranchContent.read(live_program.branch, kinds)
-    assert differences(content, whole, ids) == []
-    assert unexpected(live_program, there, ids) == {}
+    assert differences(content, all_creates, ids) == []
+    assert count_unexpected(live_program, initial_counts, ids) == {}
     assert compare_with_dry_run(predicted["effects"], live_program.events(second), content, after_day0) == []
-    assert changes(live_program.plan(day1)) == NOTHING
+    assert count_changes(live_program.plan(day1)) == NO_CHANGES

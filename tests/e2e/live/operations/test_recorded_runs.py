@@ -1,10 +1,10 @@
-"""What is recorded of runs that a real server, or a peer that is missing, ends: each operation by its own name."""
+"""Events recorded for runs that fail against a real server."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.e2e.live.objects import changed_site, deleted, site
+from tests.e2e.live.objects import delete_node, site, site_update
 from tests.e2e.live.writing import LiveWriter, create
 from tests.support.plans.committed import tag
 from tests.support.plans.inventory_operations import device_type, manufacturer
@@ -15,42 +15,44 @@ from tests.support.proxies.http import HttpProxy
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-def written(relay: HttpProxy) -> int:
+def count_mutations(relay: HttpProxy) -> int:
     return sum(b"mutation" in request for request in relay.requests)
 
 
-async def ends(writer: LiveWriter) -> str:
+async def apply_run(writer: LiveWriter) -> str:
     ending: str = (await writer.writer().drain("run-1", by="ada")).ending
     return ending
 
 
 @pytest.mark.rules("P37", "P65", "P66", "P86", "P87", "G3", "G5")
-async def test_g03_applied_refused_and_not_attempted_are_told_apart(live_writer: LiveWriter, relay: HttpProxy) -> None:
-    """By its explicit order the plan makes a device type before its maker, whom nobody else has made."""
-    known = create(live_writer.live, "OrganizationManufacturer", name={"value": "Known"})
+async def test_g03_ledger_distinguishes_applied_failed_and_unattempted(
+    live_writer: LiveWriter, relay: HttpProxy
+) -> None:
+    """The plan creates a device type before its manufacturer exists."""
+    existing_id = create(live_writer.live, "OrganizationManufacturer", name={"value": "Known"})
     stored = await live_writer.commit(
         "run-1", [manufacturer("Known", description="ours"), device_type("Late", "7050"), manufacturer("Late")]
     )
-    assert await ends(live_writer) == "run.failed"
+    assert await apply_run(live_writer) == "run.failed"
     assert await live_writer.outcomes("run-1") == [(0, "applied", 1), (1, "failed", 1)]
     events = [event for event in await live_writer.events("run-1") if event.operation_id is not None]
     assert [event.operation_id for event in events] == [operation.operation_id for operation in stored[:2]]
-    assert (await live_writer.body("run-1", "operation.applied"))["node_id"] == known
+    assert (await live_writer.body("run-1", "operation.applied"))["node_id"] == existing_id
     refused = await live_writer.body("run-1", "operation.failed")
     assert refused["error"] == "PeerNotFoundError"
     assert stored[1].operation_id in refused["message"]
     assert (await live_writer.body("run-1", "run.failed"))["failed_operation"] == stored[1].operation_id
-    assert written(relay) == 1, "nothing was sent for the refused one, and nothing after it"
+    assert count_mutations(relay) == 1, "only the first operation was sent"
     assert live_writer.names("OrganizationManufacturer") == ["Known"]
     assert live_writer.names("DcimDeviceType") == []
 
 
 @pytest.mark.rules("P55", "P66", "G3", "G5")
-async def test_g05_a_stale_id_is_recorded_as_not_written_and_ends_the_run(live_writer: LiveWriter) -> None:
-    gone = create(live_writer.live, "LocationSite", name={"value": "gone"})
-    deleted(live_writer.live, "LocationSite", gone)
-    stored = await live_writer.commit("run-1", [site("first"), changed_site("gone", gone), tag("behind")])
-    assert await ends(live_writer) == "run.failed"
+async def test_g05_stale_id_is_recorded_as_failed_and_ends_run(live_writer: LiveWriter) -> None:
+    deleted_id = create(live_writer.live, "LocationSite", name={"value": "gone"})
+    delete_node(live_writer.live, "LocationSite", deleted_id)
+    stored = await live_writer.commit("run-1", [site("first"), site_update("gone", deleted_id), tag("behind")])
+    assert await apply_run(live_writer) == "run.failed"
     assert await live_writer.outcomes("run-1") == [(0, "applied", 1), (1, "failed", 1)]
     failed = await live_writer.body("run-1", "operation.failed")
     assert failed["error"] == "StaleDestinationIdError"
@@ -61,16 +63,14 @@ async def test_g05_a_stale_id_is_recorded_as_not_written_and_ends_the_run(live_w
 
 
 @pytest.mark.rules("P65", "P66", "G3", "G5", "G11")
-async def test_g05_a_create_without_a_key_is_refused_with_the_whole_plan_before_the_first_write(
-    live_writer: LiveWriter, relay: HttpProxy
-) -> None:
-    """The gate asks what the write surface would ask, so no operation of such a plan is written."""
-    maker = one("manufacturer", "OrganizationManufacturer", name="Arista")
-    unkeyed = planned("DcimDeviceType", {"name": "7050"}, {"name": "7050"}, maker)
+async def test_g05_unkeyed_create_refuses_plan_before_first_write(live_writer: LiveWriter, relay: HttpProxy) -> None:
+    """Admission runs the same checks as the write surface, so nothing is written."""
+    reference = one("manufacturer", "OrganizationManufacturer", name="Arista")
+    unkeyed = planned("DcimDeviceType", {"name": "7050"}, {"name": "7050"}, reference)
     await live_writer.commit("run-1", [manufacturer("Arista"), unkeyed, tag("behind")])
-    assert await ends(live_writer) == "plan.refused"
+    assert await apply_run(live_writer) == "plan.refused"
     refused = await live_writer.body("run-1", "plan.refused")
     assert [finding["name"] for finding in refused["findings"]] == ["UnkeyedCreateRefusedError"]
     assert await live_writer.outcomes("run-1") == []
-    assert written(relay) == 0
+    assert count_mutations(relay) == 0
     assert live_writer.names("OrganizationManufacturer") == []

@@ -1,4 +1,4 @@
-"""The rules of planned creates, one operation at a time, on a real server."""
+"""Create operations against a real server."""
 
 from __future__ import annotations
 
@@ -26,17 +26,15 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
 @pytest.mark.rules("P17", "P18", "P19", "P20", "P23", "P26", "P34", "P42", "P64", "P99")
-async def test_one_operation_is_one_mutation_that_carries_the_plan_and_nothing_of_the_libraries(
-    live: LiveSurface, relay: HttpProxy
-) -> None:
+async def test_create_sends_one_mutation_with_only_planned_fields(live: LiveSurface, relay: HttpProxy) -> None:
     (red,) = put_tags(live.branch, "red")
     tenant = put(live.branch, "OrganizationTenant", name={"value": "acme"})
     payload = {"status": "planned", "facility": None, "physical_address": "line 1\nline 2 \U0001f600"}
     (node_id,) = await live.apply(site("s", one("tenant", "OrganizationTenant", name="acme"), tags("red"), **payload))
-    assert relay.requests[0].startswith(b"GET /api/schema"), "first the schema"
+    assert relay.requests[0].startswith(b"GET /api/schema"), "the schema is fetched first"
     (sent,) = live.mutations()
     assert set(sent) == {"data"}
-    assert sent["data"].keys() == {"name", *payload, "tenant", "tags"}, "no id and no key beside the plan's fields"
+    assert sent["data"].keys() == {"name", *payload, "tenant", "tags"}, "only planned fields are sent"
     assert (sent["data"]["tenant"], sent["data"]["tags"]) == ({"id": tenant}, [{"id": red}])
     fields = "name { value } status { value } facility { value } physical_address { value } tenant { node { id } }"
     assert live.read("LocationSite", node_id, f"{fields} tags {{ count edges {{ node {{ id }} }} }}") == {
@@ -50,51 +48,53 @@ async def test_one_operation_is_one_mutation_that_carries_the_plan_and_nothing_o
 
 
 @pytest.mark.rules("P28", "P68", "P71")
-async def test_what_was_written_is_known_to_later_references(live: LiveSurface) -> None:
-    maker, model = await live.apply(manufacturer("Arista"), device_type("Arista", "7050"))
-    assert live.mutations()[-1]["data"]["manufacturer"] == {"id": maker}
-    assert live.queries(b"query Peer") == [], "the maker was written by this apply, so nobody was asked for it"
+async def test_created_peer_is_resolved_without_lookup(live: LiveSurface) -> None:
+    manufacturer_id, model = await live.apply(manufacturer("Arista"), device_type("Arista", "7050"))
+    assert live.mutations()[-1]["data"]["manufacturer"] == {"id": manufacturer_id}
+    assert live.queries(b"query Peer") == [], "a peer written in this run needs no lookup"
     assert live.read("DcimDeviceType", model, "manufacturer { node { id } }") == {
-        "manufacturer": {"node": {"id": maker}}
+        "manufacturer": {"node": {"id": manufacturer_id}}
     }
 
 
 @pytest.mark.rules("P36", "P37", "P40")
-async def test_a_create_converges_on_the_destinations_key_whatever_else_differs(live: LiveSurface) -> None:
-    theirs = put(live.branch, "OrganizationManufacturer", name={"value": "Arista"}, description={"value": "theirs"})
-    # the plan tells makers apart by name and description; the destination by the name alone
+async def test_create_converges_on_destination_key(live: LiveSurface) -> None:
+    existing_id = put(
+        live.branch, "OrganizationManufacturer", name={"value": "Arista"}, description={"value": "theirs"}
+    )
+    # The plan identifies manufacturers by name and description, the destination by name only.
     identity = {"name": "Arista", "description": "ours"}
-    assert await live.apply(create("OrganizationManufacturer", identity, identity)) == [theirs]
-    assert live.queries(b"query ") == [], "nobody looked at the object that is there"
-    found = live.read("OrganizationManufacturer", theirs, "description { value }")
-    assert found == {"description": {"value": "ours"}}
+    assert await live.apply(create("OrganizationManufacturer", identity, identity)) == [existing_id]
+    assert live.queries(b"query ") == [], "the existing object is not read"
+    node = live.read("OrganizationManufacturer", existing_id, "description { value }")
+    assert node == {"description": {"value": "ours"}}
     assert live.count("OrganizationManufacturer") == 1
-    # a key that crosses to a peer, from another apply's point of view
-    model = put(live.branch, "DcimDeviceType", name={"value": "7050"}, manufacturer={"id": theirs})
+    # The same holds for a key that includes a peer.
+    model = put(live.branch, "DcimDeviceType", name={"value": "7050"}, manufacturer={"id": existing_id})
     assert await live.apply(device_type("Arista", "7050", slug="arista-7050")) == [model]
     assert live.count("DcimDeviceType") == 1
 
 
 @pytest.mark.rules("P40", "P43")
-async def test_the_five_kinds_whose_key_only_the_schema_tells_converge_on_it(live: LiveSurface) -> None:
-    """Interfaces on device and name, addresses and prefixes on themselves and their namespace."""
+async def test_interfaces_and_addresses_converge_on_schema_key(live: LiveSurface) -> None:
+    """Interfaces are keyed by device and name; addresses and prefixes by value and namespace."""
     put_device(live.branch, "d")
     device, namespace = one("device", "DcimDevice", name="d"), one("ip_namespace", "IpamNamespace", name="default")
-    of_device = {"device": {"peer_kind": "DcimDevice", "identity": {"name": "d"}}}
-    of_namespace = {"ip_namespace": {"peer_kind": "IpamNamespace", "identity": {"name": "default"}}}
+    device_identity = {"device": {"peer_kind": "DcimDevice", "identity": {"name": "d"}}}
+    namespace_identity = {"ip_namespace": {"peer_kind": "IpamNamespace", "identity": {"name": "default"}}}
     for kind, name, value, reference, nested in (
-        ("InterfacePhysical", "name", "eth0", device, of_device),
-        ("InterfaceVirtual", "name", "vlan1", device, of_device),
-        ("InterfaceLag", "name", "ae0", device, of_device),
-        ("IpamPrefix", "prefix", "10.0.0.0/24", namespace, of_namespace),
-        ("IpamIPAddress", "address", "10.0.0.1/32", namespace, of_namespace),
+        ("InterfacePhysical", "name", "eth0", device, device_identity),
+        ("InterfaceVirtual", "name", "vlan1", device, device_identity),
+        ("InterfaceLag", "name", "ae0", device, device_identity),
+        ("IpamPrefix", "prefix", "10.0.0.0/24", namespace, namespace_identity),
+        ("IpamIPAddress", "address", "10.0.0.1/32", namespace, namespace_identity),
     ):
         declared = live.schema.node(kind)
         assert declared is not None
         assert {path.field for path in declared.human_friendly_id} == {name, *nested}
         operation = create(kind, {name: value, **nested}, {name: value, "description": "first"}, reference)
-        again = create(kind, {name: value, **nested}, {name: value, "description": "second"}, reference)
-        first, second = await live.apply(operation, again)
+        repeat = create(kind, {name: value, **nested}, {name: value, "description": "second"}, reference)
+        first, second = await live.apply(operation, repeat)
         assert first == second
         assert live.read(kind, first, "description { value }") == {"description": {"value": "second"}}
         assert live.count(kind) == 1
@@ -105,27 +105,27 @@ ARISTA = one("manufacturer", "OrganizationManufacturer", name="Arista")
 BLANK = one("manufacturer", "OrganizationManufacturer", name=" ")
 
 
-def made_by(name: str) -> dict[str, object]:
+def manufacturer_identity(name: str) -> dict[str, object]:
     return {"manufacturer": {"identity": {"name": name}, "peer_kind": "OrganizationManufacturer"}}
 
 
 KEY_FAULTS: list[tuple[PlannedOperation, type[OperationRefusedError], str]] = [
-    # coverage: the identity alone is asked, and before any value
+    # Key coverage depends only on the identity and is checked before values.
     (create("DcimDeviceType", {"name": "7050"}, {"name": "7050"}, ARISTA), UNKEYED, "manufacturer__name__value"),
     (create("DcimDeviceType", {"name": ""}, {"name": ""}, ARISTA), UNKEYED, "manufacturer__name__value"),
     (create("DcimInterfaceTemplate", {"name": "eth0"}, {"name": "eth0"}), UNKEYED, "device_type"),
     (create("DcimCable", {"color": "red"}, {"color": "red"}), UNKEYED, "every write would create a duplicate"),
-    # values: own ones from the payload, those across a relationship from the peer's identity
+    # Key values come from the payload or, across a relationship, from the peer's identity.
     (create("BuiltinTag", {"name": " "}, {"name": " "}), UNACCOUNTED, "name__value is blank"),
     (create("BuiltinTag", {"name": ""}, {"name": ""}), UNACCOUNTED, "name__value is empty"),
     (create("BuiltinTag", {"name": None}, {"name": None}), UNACCOUNTED, "name__value is null"),
     (
-        create("DcimDeviceType", {"name": "", **made_by("Arista")}, {"name": ""}, ARISTA),
+        create("DcimDeviceType", {"name": "", **manufacturer_identity("Arista")}, {"name": ""}, ARISTA),
         UNACCOUNTED,
         "name__value is empty",
     ),
     (
-        create("DcimDeviceType", {"name": "7050", **made_by(" ")}, {"name": "7050"}, BLANK),
+        create("DcimDeviceType", {"name": "7050", **manufacturer_identity(" ")}, {"name": "7050"}, BLANK),
         UNACCOUNTED,
         "manufacturer__name__value is blank",
     ),
@@ -135,13 +135,13 @@ KEY_FAULTS: list[tuple[PlannedOperation, type[OperationRefusedError], str]] = [
 @pytest.mark.rules(
     "P21", "P22", "P29", "P30", "P44", "P45", "P46", "P47", "P48", "P49", "P50", "P57", "P58", "P60", "P63", "G5", "G11"
 )
-async def test_g05_a_create_without_a_proven_key_is_refused_as_planning_refuses_it_and_nothing_is_sent(
+async def test_g05_unkeyed_create_fails_as_in_planning_and_sends_nothing(
     live: LiveSurface,
 ) -> None:
     await live.apply(manufacturer("Arista"))
     before = len(live.queries())
-    for operation, refusal, component in KEY_FAULTS:
-        with pytest.raises(refusal) as caught:
+    for operation, error_type, component in KEY_FAULTS:
+        with pytest.raises(error_type) as caught:
             await live.apply(operation)
         assert isinstance(caught.value, ProvenUnwrittenError)
         assert operation.kind in caught.value.checked
@@ -153,27 +153,27 @@ async def test_g05_a_create_without_a_proven_key_is_refused_as_planning_refuses_
             check_key_values(operation, kind)
         assert isinstance(caught.value, type(planned.value))
         assert planned.value.findings[0].found == caught.value.findings[0].found
-    assert len(live.queries()) == before, "not even a look-up"
+    assert len(live.queries()) == before, "no lookup is sent either"
 
 
 @pytest.mark.rules("P92", "G5", "G11")
-async def test_g05_what_the_live_schema_does_not_take_is_refused_and_nothing_is_sent(live: LiveSurface) -> None:
+async def test_g05_schema_mismatch_sends_nothing(live: LiveSurface) -> None:
     before = len(live.queries())
-    nobody = {"name": "x", "manufacturer": None}
-    for operation, refusal in (
+    null_peer_payload = {"name": "x", "manufacturer": None}
+    for operation, error_type in (
         (site("s", status="no such status"), SchemaMismatchError),
         (site("s", no_such_field="x"), SchemaMismatchError),
         (create("IpamASN", {"asn": 2**63}, {"asn": 2**63}), SchemaMismatchError),
-        (update("DcimDeviceType", {"name": "x"}, nobody, destination_id="x"), NullRelationshipValueError),
+        (update("DcimDeviceType", {"name": "x"}, null_peer_payload, destination_id="x"), NullRelationshipValueError),
     ):
-        with pytest.raises(refusal) as caught:
+        with pytest.raises(error_type) as caught:
             await live.apply(operation)
         assert isinstance(caught.value, ProvenUnwrittenError)
     assert len(live.queries()) == before
 
 
 @pytest.mark.rules("P47")
-async def test_zero_and_false_are_values(live: LiveSurface) -> None:
+async def test_zero_and_false_are_written(live: LiveSurface) -> None:
     put(live.branch, "OrganizationRIR", name={"value": "r"})
     asn = create("IpamASN", {"asn": 0}, {"asn": 0}, one("rir", "OrganizationRIR", name="r"))
     role = create("DcimDeviceRole", {"name": "r"}, {"name": "r", "vm_role": False})
@@ -183,16 +183,16 @@ async def test_zero_and_false_are_values(live: LiveSurface) -> None:
 
 
 @pytest.mark.rules("P45", "P59")
-async def test_a_kind_keyed_by_a_constraint_alone_is_created_once_under_an_id_of_ours(
-    live: LiveSurface, relay: HttpProxy
-) -> None:
-    alone = {kind.kind for kind in live.schema.kinds.values() if kind.is_node and kind.keyed_by_constraint_alone}
-    assert {"DcimInterfaceTemplate", "DcimCircuitEndpoint", "IpamVLAN", "IpamIPRange"} <= alone
+async def test_constraint_keyed_kind_is_created_once_with_derived_id(live: LiveSurface, relay: HttpProxy) -> None:
+    constraint_keyed = {
+        kind.kind for kind in live.schema.kinds.values() if kind.is_node and kind.keyed_by_constraint_alone
+    }
+    assert {"DcimInterfaceTemplate", "DcimCircuitEndpoint", "IpamVLAN", "IpamIPRange"} <= constraint_keyed
     operations = (manufacturer("Arista"), device_type("Arista", "7050"), interface_template("Arista", "7050", "eth0"))
     *_, port = await live.apply(*operations)
     assert live.mutations()[-1]["data"]["id"] == port
     async with live_surface(live.branch, relay) as resumed:
-        assert (await resumed.apply(operations[2])) == [port], "the same run: our own create, proven by its id"
+        assert (await resumed.apply(operations[2])) == [port], "the same run recognises its create by id"
     async with live_surface(live.branch, relay, run_id="20261129T1200-ffffffff") as other:
         with pytest.raises(OutcomeUnknownError, match="uniqueness") as caught:
             await other.apply(operations[2])

@@ -19,11 +19,11 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 async def test_two_runs_are_rebuilt_on_an_empty_branch_and_read_back_equal(
     live_program: LiveProgram, live_infrahub: LiveInfrahub, tmp_path: Path
 ) -> None:
-    configuration = inventories.library(tmp_path, count=2)
+    configuration = inventories.write_library_config(tmp_path, count=2)
     first = live_program.plan(configuration)
     live_program.apply(first)
     rows = tmp_path / "library" / "dcim.device-types.jsonl"
-    changed = [row | {"part_number": f"later {number}"} for number, row in enumerate(inventories.rows_of(rows))]
+    changed = [row | {"part_number": f"later {number}"} for number, row in enumerate(inventories.read_rows(rows))]
     inventories.write_rows(rows, changed)
     second = live_program.plan(configuration)
     assert second["counts"]["update"] == len(changed)
