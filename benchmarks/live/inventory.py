@@ -70,7 +70,9 @@ def load_device_types(sizes: Sizes) -> Inventory:
     """Return a sample of the device-type library."""
     source_dir = DATA / "devicetype-library/day1"
     return Inventory(
-        "device types", _load_yaml(LIBRARY), lambda folder: sample_library(source_dir, folder / "cut", sizes.device_types)
+        "device types",
+        _load_yaml(LIBRARY),
+        lambda folder: sample_library(source_dir, folder / "cut", sizes.device_types),
     )
 
 

@@ -1,4 +1,4 @@
-"""The device-type library: volume, half units, two makers of one model, and what it shares with NetBox."""
+"""Planning the full device type library."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ from tests.support.fakes.reader import FakeDestination, real_schema
 from tests.support.plans.planning import LIBRARY, edit_config, entries, library, netbox, operations, plan
 
 CPU_SECONDS = 20.0
-"""What planning the whole library may cost; it takes about a third of it."""
+"""The CPU budget for planning the library, about three times the usual cost."""
 
 
-pytestmark = pytest.mark.timeout(600)
-"""Every test plans a whole inventory; a loaded machine is no failure."""
+# Every test plans a full inventory.
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def _without_templates(document: dict[str, Any]) -> None:
-    """What the volume test has shown once needs no port templates to be shown again."""
+def _remove_templates(document: dict[str, Any]) -> None:
+    """Remove the port templates, which only the volume test needs."""
     document["schema_mapping"] = [item for item in document["schema_mapping"] if "Template" not in item["name"]]
 
 
-async def _refusal(folder: Path, edit: Callable[[dict[str, Any]], None]) -> PlanRefusedError:
-    def smaller(document: dict[str, Any]) -> None:
-        _without_templates(document)
+async def _plan_expecting_error(folder: Path, edit: Callable[[dict[str, Any]], None]) -> PlanRefusedError:
+    def edit_without_templates(document: dict[str, Any]) -> None:
+        _remove_templates(document)
         edit(document)
 
     with pytest.raises(PlanRefusedError) as caught:
-        await plan(edit_config(LIBRARY, folder, smaller), FakeDestination(), folder)
+        await plan(edit_config(LIBRARY, folder, edit_without_templates), FakeDestination(), folder)
     return caught.value
 
 
 @pytest.mark.rules("H11", "A41", "A42")
-async def test_every_row_of_the_library_is_created_in_bounded_time_and_then_nothing(tmp_path: Path) -> None:
+async def test_library_plans_within_cpu_budget_and_converges(tmp_path: Path) -> None:
     destination = FakeDestination()
     started = time.process_time()
     run = await plan(library(), destination, tmp_path)
@@ -58,40 +58,40 @@ async def test_every_row_of_the_library_is_created_in_bounded_time_and_then_noth
     absent = [op for op in stored if op.kind == "DcimInterfaceTemplate" and "mgmt_only" not in (op.payload or {})]
     assert len(absent) == 12709
     destination.apply(stored)
-    again = await plan(library(), destination, tmp_path)
-    assert again.counts == {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 17486}
+    second_run = await plan(library(), destination, tmp_path)
+    assert second_run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 17486}
 
 
 @pytest.mark.rules("P44", "A43")
 @pytest.mark.parametrize("identifiers", [["slug"], ["name"]])
-async def test_device_types_by_slug_or_name_alone_are_refused(tmp_path: Path, identifiers: list[str]) -> None:
+async def test_partial_device_type_key_is_rejected(tmp_path: Path, identifiers: list[str]) -> None:
     def edit(document: dict[str, Any]) -> None:
         entries(document, "DcimDeviceType")[0]["identifiers"] = identifiers
 
-    refusal = await _refusal(tmp_path, edit)
-    names = Counter(finding.name for finding in refusal.findings)
+    error = await _plan_expecting_error(tmp_path, edit)
+    names = Counter(finding.name for finding in error.findings)
     assert names["UnkeyedCreateRefusedError"] >= 2880
     if identifiers == ["name"]:
-        assert "MPUIQ-VMCHS" in " ".join(f.checked for f in refusal.findings if "Collision" in f.name)
+        assert "MPUIQ-VMCHS" in " ".join(f.checked for f in error.findings if "Collision" in f.name)
 
 
 @pytest.mark.rules("G11")
-async def test_without_int_every_height_and_weight_is_named(tmp_path: Path) -> None:
+async def test_float_heights_and_weights_are_all_reported(tmp_path: Path) -> None:
     def edit(document: dict[str, Any]) -> None:
         for transform in entries(document, "DcimDeviceType")[0]["transforms"]:
             transform["expression"] = transform["expression"].replace(" | int", "")
 
-    refusal = await _refusal(tmp_path, edit)
-    fields = Counter(finding.checked.split(" ")[1].strip('"') for finding in refusal.findings)
+    error = await _plan_expecting_error(tmp_path, edit)
+    fields = Counter(finding.checked.split(" ")[1].strip('"') for finding in error.findings)
     assert fields["height"] == 2881
     assert fields["weight"] > 606
-    assert {finding.name for finding in refusal.findings} == {"SchemaMismatchError"}
+    assert {finding.name for finding in error.findings} == {"SchemaMismatchError"}
 
 
 @pytest.mark.rules("P148", "C35")
-async def test_a_second_source_updates_what_both_have_and_records_the_rest_as_deletes(tmp_path: Path) -> None:
+async def test_second_source_updates_shared_objects_and_records_deletes(tmp_path: Path) -> None:
     destination = FakeDestination()
-    types = edit_config(LIBRARY, tmp_path, _without_templates)
+    types = edit_config(LIBRARY, tmp_path, _remove_templates)
     destination.apply(operations(await plan(types, destination, tmp_path)))
     run = await plan(netbox("day1"), destination, tmp_path)
     kinds = Counter((op.action, op.kind) for op in operations(run))

@@ -1,4 +1,4 @@
-"""A ledger, a sandbox of the real schema with a branch for each test, and the program as a person meets it."""
+"""Ledger, sandbox and CLI fixtures for the field failure tests."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture
 def branch(sandbox: RunningSandbox) -> Iterator[str]:
-    """A branch of its own, and no fault left behind."""
+    """Yield a new branch, and clear injected faults afterwards."""
     name = f"branch-{len(sandbox.store.branches)}"
     sandbox.store.create_branch(name)
     yield name
@@ -49,7 +49,7 @@ def lab_sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture
 def lab(lab_sandbox: RunningSandbox, tmp_path: Path) -> Iterator[Pipeline]:
-    """The path from source rows to events, over a branch of its own; the ledger is in memory."""
+    """Yield a plan-and-apply pipeline with its own branch and an in-memory ledger."""
     name = f"branch-{len(lab_sandbox.store.branches)}"
     lab_sandbox.store.create_branch(name)
     yield Pipeline(tmp_path, lab_sandbox, name)

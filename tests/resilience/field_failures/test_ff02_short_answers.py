@@ -1,4 +1,4 @@
-"""FF02: a short answer of a source is no mass removal."""
+"""FF02: a truncated source does not cause mass deletes."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def tags(count: int) -> Rows:
     return {"tags": [{"id": number, "name": f"t{number}", "tenant": number % 3} for number in range(count)]}
 
 
-async def planned_and_applied(lab: Pipeline) -> dict[str, int]:
-    """Ten tags at both sides; returns the row counts that the next plan starts from."""
+async def apply_baseline(lab: Pipeline) -> dict[str, int]:
+    """Apply ten tags and return the baseline row counts."""
     run = await lab.plan(tags(10), [TAGS])
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
     return count_snapshot_rows(run.manifest.source_snapshot)
@@ -36,10 +36,8 @@ async def planned_and_applied(lab: Pipeline) -> dict[str, int]:
 
 @pytest.mark.rules("C3", "C55", "A63")
 @pytest.mark.parametrize("rows", [0, 1, 4])
-async def test_ff02_less_than_half_of_the_last_rows_is_no_plan_until_somebody_names_it(
-    lab: Pipeline, rows: int
-) -> None:
-    baseline = await planned_and_applied(lab)
+async def test_ff02_row_count_drop_is_blocked_unless_allowed(lab: Pipeline, rows: int) -> None:
+    baseline = await apply_baseline(lab)
     before, written = lab.content(), len(lab.mutations())
     with pytest.raises(PlanRefusedError, match="--allow-rowcount-drop") as caught:
         await lab.plan(tags(rows), [TAGS], baseline=baseline)
@@ -52,7 +50,7 @@ async def test_ff02_less_than_half_of_the_last_rows_is_no_plan_until_somebody_na
         str(rows),
     )
     assert len(lab.saved_plans()) == 1
-    # somebody says so: what is gone is recorded, and never executed
+    # With the override, deletes are recorded but not executed.
     run = await lab.plan(tags(rows), [TAGS], baseline=baseline, allow_rowcount_drop=True)
     assert run.counts["remove"] == 10 - rows
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
@@ -60,21 +58,21 @@ async def test_ff02_less_than_half_of_the_last_rows_is_no_plan_until_somebody_na
     assert (lab.content(), len(lab.mutations())) == (before, written)
 
 
-async def test_ff02_a_token_that_sees_one_tenant_of_three_is_noticed(lab: Pipeline) -> None:
-    baseline = await planned_and_applied(lab)
+async def test_ff02_guard_detects_restricted_source_token(lab: Pipeline) -> None:
+    baseline = await apply_baseline(lab)
     visible = {"tags": [row for row in tags(10)["tags"] if row["tenant"] == 1]}
     with pytest.raises(PlanRefusedError, match="RowCountDropError"):
         await lab.plan(visible, [TAGS], baseline=baseline)
 
 
-async def test_ff02_a_filter_that_suddenly_leaves_all_out_is_noticed(lab: Pipeline) -> None:
-    baseline = await planned_and_applied(lab)
-    renamed = {**TAGS, "filters": [{"field": "tenant", "operation": ">", "value": 99}]}
+async def test_ff02_guard_detects_filter_that_excludes_all_rows(lab: Pipeline) -> None:
+    baseline = await apply_baseline(lab)
+    filtered = {**TAGS, "filters": [{"field": "tenant", "operation": ">", "value": 99}]}
     with pytest.raises(PlanRefusedError, match="RowCountDropError"):
-        await lab.plan(tags(10), [renamed], baseline=baseline)
+        await lab.plan(tags(10), [filtered], baseline=baseline)
 
 
-async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_is_not(lab: Pipeline) -> None:
+async def test_ff02_guard_lists_every_mapped_kind_that_shrank(lab: Pipeline) -> None:
     baseline = {"LabTag": 10, "LabSite": 10, "LabPart": 4, "LabRack": 9}
     rows: Rows = {"tags": [], "sites": [{"id": 1, "name": "s", "asset": "1"}], "parts": []}
     rows["parts"] = [{"id": n, "first": str(n), "second": "x"} for n in range(2)]
@@ -84,7 +82,7 @@ async def test_ff02_every_kind_that_shrank_is_named_at_once_and_an_unmapped_one_
 
 
 @pytest.mark.parametrize("broken", ['{"id": 7, "na', "", "[]", "null", "\ufeff{}"], ids=repr)
-async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: Pipeline, broken: str) -> None:
+async def test_ff02_corrupt_source_file_fails_planning(lab: Pipeline, broken: str) -> None:
     loaded = write_config(lab.folder, tags(6), [TAGS])
     file = lab.folder / "rows" / "tags.jsonl"
     file.write_text(file.read_text() + f"{broken}\n", encoding="utf-8")
@@ -95,7 +93,7 @@ async def test_ff02_a_source_that_breaks_off_is_no_short_one(lab: Pipeline, brok
 
 
 @pytest.mark.parametrize("after", [0, 3, 5])
-async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
+async def test_ff02_plugin_failure_mid_read_leaves_no_plan(
     lab: Pipeline, monkeypatch: pytest.MonkeyPatch, after: int
 ) -> None:
     failure = SourceUnreadableError(
@@ -103,7 +101,7 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
         checked="page 3",
         expected="200",
         found="502",
-        next_action="ask again when the source is well",
+        next_action="retry when the source is available",
     )
     MemorySource(tags(6), {"tags": (after, failure)}).install(monkeypatch)
     with pytest.raises(SourceUnreadableError, match="page 3"):
@@ -111,7 +109,7 @@ async def test_ff02_a_plug_in_that_fails_in_the_middle_leaves_no_plan(
     assert lab.saved_plans() == []
 
 
-async def test_ff02_an_endpoint_that_is_not_there_is_no_empty_one(lab: Pipeline) -> None:
+async def test_ff02_missing_endpoint_fails_planning(lab: Pipeline) -> None:
     loaded = write_config(lab.folder, tags(6), [TAGS])
     (lab.folder / "rows" / "tags.jsonl").unlink()
     with pytest.raises(SourceUnreadableError, match="a missing endpoint is not an empty one"):
@@ -119,35 +117,41 @@ async def test_ff02_an_endpoint_that_is_not_there_is_no_empty_one(lab: Pipeline)
     assert lab.saved_plans() == []
 
 
-def review_of(run: PlannedRun) -> str:
+def render_to_text(run: PlannedRun) -> str:
     out = io.StringIO()
     render_review(read_saved_plan(run.run_dir), Console(file=out, width=200))
     return out.getvalue()
 
 
 @pytest.mark.rules("C35", "C36", "C38", "C39", "A63")
-async def test_ff02_not_computed_and_none_read_differently(lab: Pipeline) -> None:
-    await planned_and_applied(lab)
-    none = await lab.plan(tags(10), [TAGS])
-    some = await lab.plan(tags(9), [TAGS])
-    blind = await lab.plan_loaded(write_config(lab.folder, tags(9), [TAGS], diffsync_flags=["SKIP_UNMATCHED_DST"]))
-    assert [run.manifest.delete_operations_computed for run in (none, some, blind)] == [True, True, False]
-    assert [run.counts["remove"] for run in (none, some, blind)] == [0, 1, 0]
-    assert [operation.action for operation in operations(some)] == ["delete"]
-    assert "not computed" in review_of(blind)
-    assert "not computed" not in review_of(none) + review_of(some)
-    assert len({none.manifest.plan_checksum, blind.manifest.plan_checksum}) == 2
+async def test_ff02_review_distinguishes_no_deletes_from_not_computed(lab: Pipeline) -> None:
+    await apply_baseline(lab)
+    no_deletes = await lab.plan(tags(10), [TAGS])
+    one_delete = await lab.plan(tags(9), [TAGS])
+    not_computed = await lab.plan_loaded(
+        write_config(lab.folder, tags(9), [TAGS], diffsync_flags=["SKIP_UNMATCHED_DST"])
+    )
+    assert [run.manifest.delete_operations_computed for run in (no_deletes, one_delete, not_computed)] == [
+        True,
+        True,
+        False,
+    ]
+    assert [run.counts["remove"] for run in (no_deletes, one_delete, not_computed)] == [0, 1, 0]
+    assert [operation.action for operation in operations(one_delete)] == ["delete"]
+    assert "not computed" in render_to_text(not_computed)
+    assert "not computed" not in render_to_text(no_deletes) + render_to_text(one_delete)
+    assert len({no_deletes.manifest.plan_checksum, not_computed.manifest.plan_checksum}) == 2
 
 
 @pytest.mark.integration
-def test_ff02_a_person_is_told_and_decides(cli: CommandLine) -> None:
+def test_ff02_cli_reports_drop_and_accepts_override(cli: CommandLine) -> None:
     cli.source(*({"name": f"t{number}"} for number in range(10)))
     assert cli.apply(cli.plan()).returncode == 0
     written = cli.mutations()
     cli.source({"name": "t0"})
-    refused = cli.run("plan", "--config-file", "config.yml")
-    assert refused.returncode == 3, refused.stderr
-    assert "RowCountDropError" in refused.stderr
-    assert "--allow-rowcount-drop" in refused.stderr
+    result = cli.run("plan", "--config-file", "config.yml")
+    assert result.returncode == 3, result.stderr
+    assert "RowCountDropError" in result.stderr
+    assert "--allow-rowcount-drop" in result.stderr
     assert cli.plan("--allow-rowcount-drop")["counts"]["remove"] == 9
     assert cli.mutations() == written

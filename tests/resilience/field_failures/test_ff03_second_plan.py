@@ -1,4 +1,4 @@
-"""FF03: what was applied is not planned again, however it is spelled, and what is left out has a reason."""
+"""FF03: a second plan after an apply is empty, regardless of value formatting."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ SITES = entry("LabSite", "sites", ["name"], mapped("name"), mapped("status"), ma
 
 
 Case = tuple[dict[str, Any], dict[str, Any]]
-"""What a device has, and what it is to have."""
+"""A device's fields before and after a source change."""
 
-THE_SAME: list[Case] = [
+EQUIVALENT: list[Case] = [
     ({"tags": ["a", "b"]}, {"tags": ["b", "a"]}),
     ({"tags": ["a", "b"]}, {"tags": [{"id": "b"}, {"id": "a"}, "a"]}),
     ({"tags": []}, {"tags": []}),
@@ -63,15 +63,15 @@ DIFFERENT: list[Case] = [
 ]
 
 
-def devices(cases: list[Case], moment: int) -> Rows:
-    rows = [{"id": n, "name": f"{n} {case}", **case[moment]} for n, case in enumerate(cases)]
+def devices(cases: list[Case], step: int) -> Rows:
+    rows = [{"id": n, "name": f"{n} {case}", **case[step]} for n, case in enumerate(cases)]
     return {"tags": [{"id": n, "name": n} for n in "ab"], "devices": rows}
 
 
 @pytest.mark.rules("A21", "A22", "A77", "H30", "H31", "H32")
-async def test_ff03_another_spelling_is_no_change_and_a_difference_is_one_update(lab: Pipeline) -> None:
+async def test_ff03_only_real_differences_produce_updates(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
-    cases = [*THE_SAME, *DIFFERENT]
+    cases = [*EQUIVALENT, *DIFFERENT]
     await lab.converge(devices(cases, 0), [TAGS, DEVICES])
     changed = await lab.converge(devices(cases, 1), [TAGS, DEVICES])
     assert {operation.action for operation in changed} == {"update"}
@@ -80,14 +80,14 @@ async def test_ff03_another_spelling_is_no_change_and_a_difference_is_one_update
 
 
 @pytest.mark.rules("H32")
-async def test_ff03_a_key_is_found_again_as_it_was_written(lab: Pipeline) -> None:
+async def test_ff03_unusual_keys_round_trip(lab: Pipeline) -> None:
     keys = ["\u00e9", "e\u0301", " padded ", "\u200b", "a\u2028b", "NULL ", "\U0001f600", "x" * 1000, "X", "x"]
     rows: Rows = {"tags": [{"id": number, "name": name} for number, name in enumerate(keys)]}
     assert len(await lab.converge(rows, [TAGS])) == lab.count("LabTag") == len(keys)
 
 
 @pytest.mark.rules("H32")
-async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: Pipeline) -> None:
+async def test_ff03_lookalike_keys_stay_separate_with_warning(lab: Pipeline) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "caf\u00e9"}, {"id": 2, "name": "cafe\u0301"}]}
     run = await lab.plan(rows, [TAGS])
     assert any("objects look alike but will stay separate" in warning for warning in run.warnings)
@@ -95,7 +95,7 @@ async def test_ff03_two_keys_that_read_alike_are_two_objects_and_said_so(lab: Pi
 
 
 @pytest.mark.rules("H30", "H31", "H32")
-async def test_ff03_defaults_and_what_the_source_does_not_say_are_no_difference(lab: Pipeline) -> None:
+async def test_ff03_defaults_and_absent_fields_produce_no_change(lab: Pipeline) -> None:
     rows: Rows = {"sites": [{"id": 1, "name": "dc1", "status": None, "asset": None}, {"id": 2, "name": "dc2"}]}
     rows["sites"][1]["asset"] = "2"
     assert len(await lab.converge(rows, [SITES])) == 2
@@ -104,22 +104,22 @@ async def test_ff03_defaults_and_what_the_source_does_not_say_are_no_difference(
 
 
 @pytest.mark.rules("H10", "H19", "H30", "C56")
-async def test_ff03_what_is_left_out_is_left_out_the_same_way_each_night_and_has_its_reason(lab: Pipeline) -> None:
+async def test_ff03_skipped_rows_are_stable_across_plans(lab: Pipeline) -> None:
     rows: Rows = {
         "tags": [{"id": 1, "name": "good"}, {"id": 2, "name": None}, {"id": 3, "name": "hidden", "off": True}]
     }
     filtered = {**TAGS, "filters": [{"field": "off", "operation": "is_empty"}]}
     first = await lab.plan(rows, [filtered], continue_on_error=True)
     assert (await lab.apply(first)).exit_code is ExitCode.DONE
-    again = await lab.plan(rows, [filtered], continue_on_error=True)
-    assert (again.counts["none"], again.counts["skip"], operations(again)) == (1, 1, [])
-    assert again.filtered_rows == {"0:tags": 1}
-    (skipped,) = (line for line in read_saved_plan(again.run_dir).coverage or () if line.action == "skip")
+    second = await lab.plan(rows, [filtered], continue_on_error=True)
+    assert (second.counts["none"], second.counts["skip"], operations(second)) == (1, 1, [])
+    assert second.filtered_rows == {"0:tags": 1}
+    (skipped,) = (line for line in read_saved_plan(second.run_dir).coverage or () if line.action == "skip")
     assert "name is null" in (skipped.reason or "")
-    assert [finding.name for finding in again.findings] == ["UnkeyedCreateRefusedError"]
+    assert [finding.name for finding in second.findings] == ["UnkeyedCreateRefusedError"]
 
 
-async def test_ff03_an_object_that_nobody_maps_anew_is_recorded_each_night_and_never_removed(lab: Pipeline) -> None:
+async def test_ff03_destination_only_object_is_recorded_but_never_deleted(lab: Pipeline) -> None:
     lab.add("LabTag", name="theirs")
     rows: Rows = {"tags": [{"id": 1, "name": "ours"}]}
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""FF04 and FF05: what was read is kept as it was read: every column, every value, or no plan."""
+"""FF04 and FF05: snapshots preserve every column and value, or planning fails."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ DEVICES = entry(
     *map(mapped, ("name", "settings", "labels", "height", "enabled", "since", "notes")),
     {"name": "site", "static": "dc1", "reference": "LabSite"},
 )
-OWN_COLUMNS = {"_source_id", "_tombstone", "_extract_ts"}
+METADATA_COLUMNS = {"_source_id", "_tombstone", "_extract_ts"}
 
 
-def snapshot(run: PlannedRun, kind: str, side: str = "A") -> list[dict[str, Any]]:
-    """The rows of a snapshot, without our own columns."""
+def read_snapshot_rows(run: PlannedRun, kind: str, side: str = "A") -> list[dict[str, Any]]:
+    """Return a snapshot's rows without the metadata columns."""
     rows = pq.read_table(run.run_dir / side / f"{kind}.parquet").to_pylist()
-    return [{name: value for name, value in row.items() if name not in OWN_COLUMNS} for row in rows]
+    return [{name: value for name, value in row.items() if name not in METADATA_COLUMNS} for row in rows]
 
 
 def devices(*rows: dict[str, Any]) -> Rows:
@@ -43,54 +43,54 @@ def devices(*rows: dict[str, Any]) -> Rows:
 
 @pytest.mark.rules("A61", "A74", "C4")
 @pytest.mark.parametrize("order", [1, -1])
-async def test_ff04_a_column_that_first_appears_later_is_there_for_every_row(lab: Pipeline, order: int) -> None:
+async def test_ff04_snapshot_has_columns_from_all_rows(lab: Pipeline, order: int) -> None:
     lab.add("LabSite", name="dc1")
     rows = devices({}, {"height": 10}, {"notes": "n"}, {"settings": {"a": 1}}, {"labels": []}, {"enabled": False})
     run = await lab.plan({"devices": rows["devices"][::order]}, [DEVICES])
-    found = {row["name"]: row for row in snapshot(run, "LabDevice")}
-    assert {frozenset(row) for row in found.values()} == {frozenset(field["name"] for field in DEVICES["fields"])}
-    assert [found["d1"]["height"], found["d2"]["notes"], found["d3"]["settings"]] == [10, "n", '{"a":1}']
-    assert [found["d4"]["labels"], found["d5"]["enabled"], found["d0"]["height"]] == ["[]", False, None]
+    by_name = {row["name"]: row for row in read_snapshot_rows(run, "LabDevice")}
+    assert {frozenset(row) for row in by_name.values()} == {frozenset(field["name"] for field in DEVICES["fields"])}
+    assert [by_name["d1"]["height"], by_name["d2"]["notes"], by_name["d3"]["settings"]] == [10, "n", '{"a":1}']
+    assert [by_name["d4"]["labels"], by_name["d5"]["enabled"], by_name["d0"]["height"]] == ["[]", False, None]
 
 
 @pytest.mark.rules("A61", "A74", "C4")
-async def test_ff04_a_first_row_without_anything_and_a_kind_without_rows_have_all_columns(lab: Pipeline) -> None:
+async def test_ff04_empty_row_and_empty_kind_keep_all_columns(lab: Pipeline) -> None:
     loaded = write_config(lab.folder, {"parts": [], "tags": [{}, {"id": 1, "name": "t"}]}, [TAGS, PARTS])
     run = await lab.plan_loaded(loaded, continue_on_error=True)
-    assert snapshot(run, "LabTag") == [{"name": None}, {"name": "t"}]
+    assert read_snapshot_rows(run, "LabTag") == [{"name": None}, {"name": "t"}]
     empty = pq.read_table(run.run_dir / "A" / "LabPart.parquet")
     assert empty.num_rows == 0
-    assert set(empty.column_names) == {"first", "second", "notes"} | OWN_COLUMNS
+    assert set(empty.column_names) == {"first", "second", "notes"} | METADATA_COLUMNS
     assert [record.row_count for record in run.manifest.source_snapshot] == [0, 2]
 
 
 @pytest.mark.rules("A74", "C4", "G11")
-@pytest.mark.parametrize("loses", ["a column", "a value", "a row"])
-async def test_ff04_a_library_that_loses_something_fails_the_plan_by_kind_and_field(
-    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, loses: str
+@pytest.mark.parametrize("loss", ["a column", "a value", "a row"])
+async def test_ff04_lossy_parquet_writer_fails_planning(
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, loss: str
 ) -> None:
-    class Lossy(pq.ParquetWriter):  # type: ignore[misc]  # pyarrow has no types
-        """A writer that does what people have seen writers do."""
+    class LossyWriter(pq.ParquetWriter):  # type: ignore[misc]  # pyarrow has no types
+        """A Parquet writer that silently drops data."""
 
         def __init__(self, where: Any, schema: Any) -> None:
-            self.kept = schema.remove(schema.get_field_index("notes")) if loses == "a column" else schema
+            self.kept = schema.remove(schema.get_field_index("notes")) if loss == "a column" else schema
             super().__init__(where, self.kept)
 
         def write_batch(self, batch: Any) -> None:
             table = pa.Table.from_batches([batch])
-            if loses == "a row":
+            if loss == "a row":
                 table = table.slice(1)
-            if loses == "a value":
+            if loss == "a value":
                 index = table.schema.get_field_index("notes")
                 table = table.set_column(index, "notes", pa.nulls(table.num_rows, pa.string()))
             super().write_table(table.select(self.kept.names))
 
-    monkeypatch.setattr("ledger.plan.storage.snapshot.pq.ParquetWriter", Lossy)
+    monkeypatch.setattr("ledger.plan.storage.snapshot.pq.ParquetWriter", LossyWriter)
     rows = {"parts": [{"id": n, "first": str(n), "second": "x", "notes": "kept"} for n in range(3)]}
     with pytest.raises(SnapshotCorruptError) as caught:
         await lab.plan(rows, [PARTS])
     assert caught.value.exit_code is ExitCode.REFUSED
-    assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loses == 'a column' else 'any field'}"
+    assert caught.value.checked == f"the snapshot of LabPart, {'notes' if loss == 'a column' else 'any field'}"
     assert lab.saved_plans() == []
     assert list(lab.root.glob("small/*/A/*.parquet")) == []
 
@@ -112,33 +112,31 @@ VALUES: dict[str, tuple[str, list[Any], list[Any]]] = {
 
 
 @pytest.mark.rules("A20", "A74", "A76")
-async def test_ff05_a_value_is_kept_beside_values_of_other_shapes(
-    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_ff05_mixed_values_round_trip(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
     lab.add("LabSite", name="dc1")
-    cases = [(field, value, kept[n]) for field, given, kept in VALUES.values() for n, value in enumerate(given)]
+    cases = [(field, value, kept[n]) for field, inputs, kept in VALUES.values() for n, value in enumerate(inputs)]
     MemorySource(devices(*({field: value} for field, value, _ in cases))).install(monkeypatch)
     run = await lab.plan({}, [DEVICES])
     expected = [kept for _, _, kept in cases]
-    assert _cells(snapshot(run, "LabDevice"), cases) == expected
-    # the plan and the destination hold the same, and the next snapshot of the destination as well
+    assert _get_cells(read_snapshot_rows(run, "LabDevice"), cases) == expected
+    # The plan, the destination and its next snapshot all have the same values.
     planned = {op.identity["name"]: op.payload or {} for op in operations(run)}
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
     for number, (field, _, _) in enumerate(cases):
         stored = lab.values("LabDevice", name=f"d{number}")[field]
         assert json.dumps(stored) == json.dumps(planned[f"d{number}"][field])
-    again = await lab.plan({}, [DEVICES])
-    assert operations(again) == []
-    assert _cells(snapshot(again, "LabDevice", "B"), cases) == expected
+    second_run = await lab.plan({}, [DEVICES])
+    assert operations(second_run) == []
+    assert _get_cells(read_snapshot_rows(second_run, "LabDevice", "B"), cases) == expected
 
 
-def _cells(rows: list[dict[str, Any]], cases: list[tuple[str, Any, Any]]) -> list[Any]:
-    """The cell of each case, in the order of the cases."""
+def _get_cells(rows: list[dict[str, Any]], cases: list[tuple[str, Any, Any]]) -> list[Any]:
+    """Return the snapshot value of each case, in order."""
     by_name = {row["name"]: row for row in rows}
     return [by_name[f"d{number}"][field] for number, (field, _, _) in enumerate(cases)]
 
 
-MISFITS = [
+INVALID_VALUES = [
     ("height", 2.5, "2.5"),
     ("height", "10", "text"),
     ("height", True, "boolean"),
@@ -159,20 +157,20 @@ MISFITS = [
 
 
 @pytest.mark.rules("A20", "A74", "G11")
-async def test_ff05_what_the_model_cannot_hold_fails_the_plan_by_kind_and_field(
+async def test_ff05_unsupported_value_error_names_kind_and_field(
     lab: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lab.add("LabSite", name="dc1")
-    MemorySource(devices({}, *({field: value} for field, value, _ in MISFITS), {})).install(monkeypatch)
+    MemorySource(devices({}, *({field: value} for field, value, _ in INVALID_VALUES), {})).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
-    told = {number: str(f) for f in caught.value.findings for number in range(18) if f"id {number})" in str(f)}
-    told |= {number: str(f) for f in caught.value.findings for number in range(18) if f'"d{number}"' in str(f)}
-    assert len(caught.value.findings) == len(MISFITS)
-    for number, (field, _, words) in enumerate(MISFITS, start=1):
-        assert all(word in told[number] for word in ("LabDevice", field, words)), told[number]
+    messages = {number: str(f) for f in caught.value.findings for number in range(18) if f"id {number})" in str(f)}
+    messages |= {number: str(f) for f in caught.value.findings for number in range(18) if f'"d{number}"' in str(f)}
+    assert len(caught.value.findings) == len(INVALID_VALUES)
+    for number, (field, _, detail) in enumerate(INVALID_VALUES, start=1):
+        assert all(fragment in messages[number] for fragment in ("LabDevice", field, detail)), messages[number]
     assert lab.saved_plans() == []
-    # left out on demand, their neighbours are kept
+    # With continue_on_error, the valid rows are still planned.
     run = await lab.plan({}, [DEVICES], continue_on_error=True)
-    assert (run.counts["create"], run.counts["skip"]) == (2, len(MISFITS))
+    assert (run.counts["create"], run.counts["skip"]) == (2, len(INVALID_VALUES))

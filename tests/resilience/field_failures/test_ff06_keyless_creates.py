@@ -1,4 +1,4 @@
-"""FF06: a create without its whole key reaches no wire: planner, gate and write surface each refuse it alone."""
+"""FF06: the planner, admission and the write surface each reject a create with an incomplete key."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def rooms(*rows: dict[str, Any]) -> Rows:
 
 
 def room(name: Any, /, **peer: Any) -> PlannedOperation:
-    """A create of a room as a stranger's plan may have it."""
+    """Build a room create without the planner's checks."""
     identity = {"name": name, "site": {"identity": peer, "peer_kind": "LabSite"}}
     return create("LabRoom", identity, {"name": name}, one("site", "LabSite", **peer))
 
@@ -48,8 +48,8 @@ KEYLESS: dict[str, tuple[PlannedOperation, type[ProvenUnwrittenError], str]] = {
 
 
 @pytest.mark.rules("P21", "P56", "P58", "G5", "G11")
-async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_part(lab: Pipeline) -> None:
-    lacking: list[tuple[dict[str, Any], str]] = [
+async def test_ff06_planning_reports_each_missing_key_field(lab: Pipeline) -> None:
+    cases: list[tuple[dict[str, Any], str]] = [
         ({"name": "r"}, "site is absent"),
         ({"name": "r", "site": None}, "site is null"),
         ({"site": "dc1"}, "name is absent"),
@@ -59,10 +59,10 @@ async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_pa
         ({"name": None}, "name is null, site is absent"),
     ]
     with pytest.raises(PlanRefusedError) as caught:
-        await lab.plan(rooms(*(row for row, _ in lacking)), [SITES, ROOMS])
+        await lab.plan(rooms(*(row for row, _ in cases)), [SITES, ROOMS])
     assert caught.value.exit_code is ExitCode.REFUSED
-    assert names(caught.value) == ["UnkeyedCreateRefusedError"] * len(lacking)
-    assert [finding.found for finding in caught.value.findings] == [part for _, part in lacking]
+    assert names(caught.value) == ["UnkeyedCreateRefusedError"] * len(cases)
+    assert [finding.found for finding in caught.value.findings] == [part for _, part in cases]
     assert all(f"id {number}" in f.checked for number, f in enumerate(caught.value.findings))
     assert lab.saved_plans() == []
 
@@ -75,7 +75,7 @@ async def test_ff06_planning_refuses_each_row_that_lacks_a_part_and_names_the_pa
         (entry("LabLog", "rooms", ["name"], mapped("name")), rooms({"name": "r"}), "neither"),
         (entry("LabPort", "rooms", ["name"], mapped("name")), rooms({"name": "r"}), "device"),
     ],
-    ids=["identifiers that leave a part out", "a kind without any key", "a constraint that is not covered"],
+    ids=["partial key", "keyless kind", "partial constraint"],
 )
 async def test_ff06_planning_refuses_identifiers_that_cover_no_key(
     lab: Pipeline, mapping: dict[str, Any], rows: Rows, found: str
@@ -88,69 +88,69 @@ async def test_ff06_planning_refuses_identifiers_that_cover_no_key(
 
 
 @pytest.mark.rules("P22", "P46", "P50", "P52", "P60", "G5", "G11")
-async def test_ff06_the_gate_names_every_such_operation_and_part_and_nothing_is_written(lab: Pipeline) -> None:
+async def test_ff06_admission_reports_every_keyless_create(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     before = lab.content()
     good = room("good", name="dc1")
     outcome = await lab.apply(lab.hand_made(good, *(operation for operation, _, _ in KEYLESS.values())))
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
-    for operation, refusal, words in KEYLESS.values():
-        told = [f for f in outcome.findings if operation.operation_id in f.checked and f.name == refusal.__name__]
-        assert len(told) == 1, operation
-        assert words in told[0].found
+    for operation, error_type, detail in KEYLESS.values():
+        findings = [
+            f for f in outcome.findings if operation.operation_id in f.checked and f.name == error_type.__name__
+        ]
+        assert len(findings) == 1, operation
+        assert detail in findings[0].found
     assert not any(good.operation_id in finding.checked for finding in outcome.findings)
     assert (lab.operation_events(), lab.mutations(), lab.content()) == ([], [], before)
 
 
 @pytest.mark.rules("P22", "P46", "P65", "P132", "G5")
 @pytest.mark.parametrize("case", KEYLESS)
-async def test_ff06_the_write_surface_refuses_it_alone_and_proves_that_nothing_was_written(
-    lab: Pipeline, case: str
-) -> None:
+async def test_ff06_write_surface_rejects_keyless_create_as_unwritten(lab: Pipeline, case: str) -> None:
     lab.add("LabSite", name="dc1")
-    operation, refusal, words = KEYLESS[case]
-    with pytest.raises(refusal) as caught:
+    operation, error_type, detail = KEYLESS[case]
+    with pytest.raises(error_type) as caught:
         await lab.write_alone(operation)
     assert isinstance(caught.value, ProvenUnwrittenError)
-    assert words in caught.value.found
+    assert detail in caught.value.found
     assert lab.mutations() == []
 
 
 @pytest.mark.rules("P47", "P36", "H30")
-async def test_ff06_zero_and_false_are_values_and_a_second_apply_adds_nothing(lab: Pipeline) -> None:
+async def test_ff06_zero_and_false_are_valid_key_values(lab: Pipeline) -> None:
     keys = [(0, False), (0, True), (7, False)]
     rows: Rows = {"units": [{"id": n, "number": number, "live": live} for n, (number, live) in enumerate(keys)]}
     planned = await lab.converge(rows, [UNITS])
     assert {operation.action for operation in planned} == {"create"}
-    # the same operations as another run: the destination matches each of them
+    # A second run of the same operations matches the existing objects.
     assert (await lab.apply(lab.hand_made(*planned))).exit_code is ExitCode.DONE
     assert (lab.count("LabUnit"), len(lab.mutations())) == (3, 6)
 
 
 @pytest.mark.rules("P36", "P47")
-async def test_ff06_a_name_that_cannot_be_seen_is_a_name_and_is_matched_again(lab: Pipeline) -> None:
-    given = ["\u200b", "r\u200b", "\ufeff", "0", "false", "None"]
-    planned = await lab.converge(rooms(*({"name": name, "site": "dc1"} for name in given)), [SITES, ROOMS])
+async def test_ff06_invisible_names_are_valid_key_values(lab: Pipeline) -> None:
+    room_names = ["\u200b", "r\u200b", "\ufeff", "0", "false", "None"]
+    planned = await lab.converge(rooms(*({"name": name, "site": "dc1"} for name in room_names)), [SITES, ROOMS])
     assert (await lab.apply(lab.hand_made(*planned))).exit_code is ExitCode.DONE
-    assert (lab.count("LabRoom"), lab.count("LabSite")) == (len(given), 1)
-    assert all(lab.values("LabRoom", name=name)["name"] == name for name in given)
+    assert (lab.count("LabRoom"), lab.count("LabSite")) == (len(room_names), 1)
+    assert all(lab.values("LabRoom", name=name)["name"] == name for name in room_names)
 
 
 @pytest.mark.rules("P59", "G7")
-async def test_ff06_a_kind_that_the_destination_cannot_match_is_not_doubled_either(lab: Pipeline) -> None:
+async def test_ff06_constraint_keyed_kind_is_not_duplicated(lab: Pipeline) -> None:
     lab.add("LabDevice", name="sw1", site=lab.add("LabSite", name="dc1"))
     identity = {"name": "p1", "device": {"identity": {"name": "sw1"}, "peer_kind": "LabDevice"}}
     port = create("LabPort", identity, {"name": "p1"}, one("device", "LabDevice", name="sw1"))
     first = lab.hand_made(port)
     assert (await lab.apply(first)).exit_code is ExitCode.DONE
     assert (await lab.apply(first)).repeated
-    another = await lab.apply(lab.hand_made(port))
-    assert another.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
+    outcome = await lab.apply(lab.hand_made(port))
+    assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
     assert lab.events("operation.unknown")[0]["error"] == "UniquenessConflictError"
     assert lab.count("LabPort") == 1
 
 
-async def test_ff06_operations_of_the_planner_are_those_that_the_gate_admits(lab: Pipeline) -> None:
+async def test_ff06_planner_output_passes_admission(lab: Pipeline) -> None:
     run = await lab.plan(rooms({"name": "r", "site": "dc1"}), [SITES, ROOMS])
     assert [operation.kind for operation in operations(run)] == ["LabSite", "LabRoom"]
     assert (await lab.apply(run)).exit_code is ExitCode.DONE

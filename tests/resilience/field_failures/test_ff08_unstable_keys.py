@@ -1,4 +1,4 @@
-"""FF08: a key that is another one each time matches nothing, and a thing of the same name is not the thing."""
+"""FF08: generated keys are rejected, and a name alone does not match across kinds or branches."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ FROM_POOL = {"from_pool": "a-pool"}
     ],
     ids=["a part from a pool", "a pool attribute", "a number for a pool attribute", "a read-only part"],
 )
-async def test_ff08_a_key_that_no_create_can_supply_is_refused_when_planned(
+async def test_ff08_planning_rejects_generated_key(
     lab: Pipeline, mapping: dict[str, Any], rows: Rows, found: str
 ) -> None:
     with pytest.raises(PlanRefusedError) as caught:
@@ -52,37 +52,40 @@ async def test_ff08_a_key_that_no_create_can_supply_is_refused_when_planned(
 
 
 @pytest.mark.rules("C31", "G11")
-async def test_ff08_a_mapping_onto_a_computed_key_is_refused_before_anything_is_read(lab: Pipeline) -> None:
+async def test_ff08_mapping_to_computed_key_is_rejected(lab: Pipeline) -> None:
     mapping = entry("LabDerived", "rows", ["slug"], mapped("slug"), mapped("name"))
     with pytest.raises(PlanRefusedError, match="read-only"):
         await lab.plan({"rows": [{"id": 1, "slug": "x"}]}, [mapping])
     assert lab.saved_plans() == []
 
 
-def pooled(kind: str, identity: dict[str, Any]) -> PlannedOperation:
+def make_create(kind: str, identity: dict[str, Any]) -> PlannedOperation:
     return create(kind, identity, dict(identity))
 
 
-HAND_MADE = {
-    "a part from a pool": (pooled("LabUnit", {"number": FROM_POOL, "live": True}), "number__value comes from a pool"),
-    "a pool attribute": (pooled("LabLease", {"slot": FROM_POOL}), "slot__value comes from a pool"),
-    "a number for a pool attribute": (pooled("LabLease", {"slot": 7}), "slot__value comes from a pool"),
-    "a read-only part": (pooled("LabDerived", {"slug": "x"}), "slug__value is read-only"),
+GENERATED_KEYS = {
+    "a part from a pool": (
+        make_create("LabUnit", {"number": FROM_POOL, "live": True}),
+        "number__value comes from a pool",
+    ),
+    "a pool attribute": (make_create("LabLease", {"slot": FROM_POOL}), "slot__value comes from a pool"),
+    "a number for a pool attribute": (make_create("LabLease", {"slot": 7}), "slot__value comes from a pool"),
+    "a read-only part": (make_create("LabDerived", {"slug": "x"}), "slug__value is read-only"),
 }
 
 
 @pytest.mark.rules("P44", "P48", "P52", "P60", "G11")
-async def test_ff08_a_hand_made_plan_with_such_keys_is_refused_whole(lab: Pipeline) -> None:
-    outcome = await lab.apply(lab.hand_made(*(operation for operation, _ in HAND_MADE.values())))
+async def test_ff08_admission_rejects_generated_keys(lab: Pipeline) -> None:
+    outcome = await lab.apply(lab.hand_made(*(operation for operation, _ in GENERATED_KEYS.values())))
     assert outcome.exit_code is ExitCode.REFUSED
-    for operation, words in HAND_MADE.values():
-        told = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
-        assert any(words in finding.found for finding in told), operation
+    for operation, detail in GENERATED_KEYS.values():
+        findings = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
+        assert any(detail in finding.found for finding in findings), operation
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
 @pytest.mark.rules("A49", "H30")
-async def test_ff08_a_sibling_of_the_same_name_is_another_object(lab: Pipeline) -> None:
+async def test_ff08_sibling_kind_with_same_name_is_distinct(lab: Pipeline) -> None:
     country = lab.add("LabCountry", name="Georgia")
     (planned,) = await lab.converge({"states": [{"id": 1, "name": "Georgia"}]}, [STATES])
     assert (planned.action, planned.kind) == ("create", "LabState")
@@ -91,49 +94,49 @@ async def test_ff08_a_sibling_of_the_same_name_is_another_object(lab: Pipeline) 
 
 
 @pytest.mark.rules("A49", "A50", "A51", "G11")
-async def test_ff08_a_reference_that_two_siblings_answer_to_is_refused_with_both(lab: Pipeline) -> None:
+async def test_ff08_reference_matching_two_sibling_kinds_names_both(lab: Pipeline) -> None:
     both: Rows = {name: [{"id": 1, "name": "Georgia"}] for name in ("states", "countries")}
     rows: Rows = {**both, "plugs": [{"id": 1, "name": "p", "area": "Georgia"}]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [STATES, COUNTRIES, PLUGS])
     assert names(caught.value) == ["UnresolvedReferenceError"]
     assert all(f'{kind}(name="Georgia")' in str(caught.value) for kind in ("LabState", "LabCountry"))
-    # of one of them alone the reference means that one, whatever else the destination has
+    # With only one of the kinds mapped, the reference is unambiguous.
     lab.add("LabCountry", name="Georgia")
     planned = await lab.converge({**rows, "countries": []}, [STATES, PLUGS])
     assert [operation.kind for operation in planned] == ["LabState", "LabPlug"]
 
 
 @pytest.mark.rules("P79", "P81", "G5")
-async def test_ff08_a_look_up_among_siblings_finds_exactly_one_or_says_how_many(lab: Pipeline) -> None:
+async def test_ff08_generic_lookup_requires_single_match(lab: Pipeline) -> None:
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("area", "LabArea", name="Georgia"))
     outcome = await lab.apply(lab.hand_made(plug))
-    assert outcome.exit_code is ExitCode.REFUSED  # a generic is no kind of peer that a plan may name
+    assert outcome.exit_code is ExitCode.REFUSED  # A plan may not use a generic as a peer kind.
     assert "a concrete peer kind" in outcome.findings[0].expected
     async with lab.resolver() as resolver:
-        wanted: dict[str, Any] = {"peer_kind": "LabArea", "identity": {"name": "Georgia"}}
-        wanted["referring_operation_id"] = plug.operation_id
+        lookup: dict[str, Any] = {"peer_kind": "LabArea", "identity": {"name": "Georgia"}}
+        lookup["referring_operation_id"] = plug.operation_id
         state = lab.add("LabState", name="Georgia")
-        assert await resolver.resolve(**wanted) == state
+        assert await resolver.resolve(**lookup) == state
     lab.add("LabCountry", name="Georgia")
     async with lab.resolver() as resolver:
         with pytest.raises(PeerAmbiguousError, match=plug.operation_id):
-            await resolver.resolve(**wanted)
+            await resolver.resolve(**lookup)
     assert lab.mutations() == []
 
 
 @pytest.mark.rules("A65", "P102", "G5")
-async def test_ff08_a_plan_of_one_branch_is_not_applied_to_another(lab: Pipeline, tmp_path: Path) -> None:
+async def test_ff08_plan_is_rejected_on_another_branch(lab: Pipeline, tmp_path: Path) -> None:
     run = await lab.plan({"tags": [{"id": 1, "name": "only here"}]}, [TAGS])
     lab.sandbox.store.create_branch(f"{lab.branch}-twin")
-    twin = Pipeline(tmp_path, lab.sandbox, f"{lab.branch}-twin")
-    outcome = await twin.apply(run)
+    other = Pipeline(tmp_path, lab.sandbox, f"{lab.branch}-twin")
+    outcome = await other.apply(run)
     assert outcome.exit_code is ExitCode.REFUSED
     assert [finding.name for finding in outcome.findings] == ["DestinationBindingMismatchError"]
-    assert all(branch in str(outcome.findings[0]) for branch in (f"[{lab.branch}]", f"[{twin.branch}]"))
-    assert (twin.operation_events(), twin.mutations()) == ([], [])
-    # a person may say so by name
-    again = Pipeline(tmp_path, lab.sandbox, twin.branch)
-    assert (await again.apply(run, policy=Policy(allow_destination_change=True))).exit_code is ExitCode.DONE
-    assert (twin.count("LabTag"), lab.count("LabTag")) == (1, 0)
+    assert all(branch in str(outcome.findings[0]) for branch in (f"[{lab.branch}]", f"[{other.branch}]"))
+    assert (other.operation_events(), other.mutations()) == ([], [])
+    # An explicit policy allows the change.
+    retry = Pipeline(tmp_path, lab.sandbox, other.branch)
+    assert (await retry.apply(run, policy=Policy(allow_destination_change=True))).exit_code is ExitCode.DONE
+    assert (other.count("LabTag"), lab.count("LabTag")) == (1, 0)
     assert len(operations(run)) == 1

@@ -1,4 +1,4 @@
-"""FF11: what refers comes after what it refers to, and the stored order is the order of the writes."""
+"""FF11: peers are planned before their referrers, and operations are written in stored order."""
 
 from __future__ import annotations
 
@@ -27,92 +27,90 @@ def groups(**links: dict[str, Any]) -> Rows:
     return {"groups": [{"id": name, "name": name, **fields} for name, fields in links.items()]}
 
 
-def to(name: str) -> dict[str, str]:
+def ref(name: str) -> dict[str, str]:
     return {"id": name}
 
 
-def written(lab: Pipeline) -> list[Any]:
-    """The names in the order in which the destination got them."""
+def written_names(lab: Pipeline) -> list[Any]:
+    """Return object names in the order in which they were written."""
     return [entry.data["name"]["value"] for entry in lab.mutations()]
 
 
 @pytest.mark.rules("A30", "H1", "H23", "H24", "P120")
-async def test_ff11_children_that_come_first_are_written_after_their_parents(lab: Pipeline) -> None:
-    rows = groups(c={"parent": to("b")}, b={"parent": to("a")}, a={}, lone={})
+async def test_ff11_parents_are_written_before_children(lab: Pipeline) -> None:
+    rows = groups(c={"parent": ref("b")}, b={"parent": ref("a")}, a={}, lone={})
     planned = await lab.converge(rows, [GROUPS])
     tiers = {operation.identity["name"]: operation.tier for operation in planned}
     assert (tiers["a"], tiers["b"], tiers["c"], tiers["lone"]) == (0, 1, 2, 0)
-    assert written(lab) == [operation.identity["name"] for operation in planned]
-    assert written(lab).index("a") < written(lab).index("b") < written(lab).index("c")
+    assert written_names(lab) == [operation.identity["name"] for operation in planned]
+    assert written_names(lab).index("a") < written_names(lab).index("b") < written_names(lab).index("c")
 
 
 @pytest.mark.rules("A30", "H23")
-async def test_ff11_kinds_named_child_first_are_written_parent_first(lab: Pipeline) -> None:
+async def test_ff11_kind_order_ignores_mapping_order(lab: Pipeline) -> None:
     rows: Rows = {
-        "ports": [{"id": 1, "name": "p1", "device": to("sw1")}],
-        "devices": [{"id": "sw1", "name": "sw1", "site": to("dc1")}],
+        "ports": [{"id": 1, "name": "p1", "device": ref("sw1")}],
+        "devices": [{"id": "sw1", "name": "sw1", "site": ref("dc1")}],
         "sites": [{"id": "dc1", "name": "dc1"}],
     }
     await lab.converge(rows, [PORTS, DEVICES, SITES])
-    assert written(lab) == ["dc1", "sw1", "p1"]
+    assert written_names(lab) == ["dc1", "sw1", "p1"]
 
 
 @pytest.mark.rules("P87", "H25", "H32")
 @pytest.mark.parametrize(
     "links",
     [
-        {"a": {"parent": to("b")}, "b": {"parent": to("a")}},
-        {"a": {"parent": to("b")}, "b": {"friend": to("a")}},
-        {"a": {"parent": to("b")}, "b": {"parent": to("c")}, "c": {"friend": to("a")}},
+        {"a": {"parent": ref("b")}, "b": {"parent": ref("a")}},
+        {"a": {"parent": ref("b")}, "b": {"friend": ref("a")}},
+        {"a": {"parent": ref("b")}, "b": {"parent": ref("c")}, "c": {"friend": ref("a")}},
     ],
     ids=["one field", "two fields", "three objects"],
 )
-async def test_ff11_an_optional_circle_is_cut_and_told_and_closed_by_the_next_plan(
-    lab: Pipeline, links: dict[str, dict[str, Any]]
-) -> None:
+async def test_ff11_optional_cycle_is_completed_by_next_plan(lab: Pipeline, links: dict[str, dict[str, Any]]) -> None:
     rows = groups(**links)
     first = await lab.plan(rows, [GROUPS])
-    told = [line for line in read_saved_plan(first.run_dir).coverage or () if line.reason]
-    assert len(told) == 1
-    assert any(field in (told[0].reason or "") for field in ("parent", "friend"))
+    deferred = [line for line in read_saved_plan(first.run_dir).coverage or () if line.reason]
+    assert len(deferred) == 1
+    assert any(field in (deferred[0].reason or "") for field in ("parent", "friend"))
     assert (await lab.apply(first)).exit_code is ExitCode.DONE
     (closing,) = await lab.converge(rows, [GROUPS])
     assert (closing.action, closing.operation_id[:3]) == ("update", "op_")
-    assert closing.identity == told[0].identity
+    assert closing.identity == deferred[0].identity
 
 
 @pytest.mark.rules("P87", "H25", "G6")
-async def test_ff11_an_object_that_is_to_be_its_own_peer_is_told_to_stay_without_one(lab: Pipeline) -> None:
-    rows = groups(a={"parent": to("a")})
+async def test_ff11_self_reference_warns_on_every_plan(lab: Pipeline) -> None:
+    rows = groups(a={"parent": ref("a")})
     assert (await lab.apply(await lab.plan(rows, [GROUPS]))).exit_code is ExitCode.DONE
     for _ in range(2):
-        again = await lab.plan(rows, [GROUPS])
-        assert [operation.action for operation in operations(again)] == ["update"]
-        assert any("LabGroup.parent: 1 objects are to be their own peer" in warning for warning in again.warnings)
-        assert (await lab.apply(again)).exit_code is ExitCode.DONE
+        run = await lab.plan(rows, [GROUPS])
+        assert [operation.action for operation in operations(run)] == ["update"]
+        assert any("LabGroup.parent: 1 objects are to be their own peer" in warning for warning in run.warnings)
+        assert (await lab.apply(run)).exit_code is ExitCode.DONE
 
 
 @pytest.mark.rules("P87", "G11")
-async def test_ff11_a_mandatory_circle_fails_the_plan_and_names_it(lab: Pipeline) -> None:
-    cells: Rows = {"cells": [{"id": n, "name": n, "neighbour": to(other)} for n, other in ("ab", "bc", "ca")]}
+async def test_ff11_mandatory_cycle_error_lists_members(lab: Pipeline) -> None:
+    cells: Rows = {"cells": [{"id": n, "name": n, "neighbour": ref(other)} for n, other in ("ab", "bc", "ca")]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(cells, [CELLS])
     assert names(caught.value) == ["ReferenceCycleError"] * 3
     assert all(f'LabCell(name="{name}")' in str(finding) for finding in caught.value.findings for name in "abc")
     assert lab.saved_plans() == []
-    itself: Rows = {"cells": [{"id": "a", "name": "a", "neighbour": to("a")}]}
+    self_reference: Rows = {"cells": [{"id": "a", "name": "a", "neighbour": ref("a")}]}
     with pytest.raises(PlanRefusedError, match="ReferenceCycleError"):
-        await lab.plan(itself, [CELLS])
+        await lab.plan(self_reference, [CELLS])
 
 
 @pytest.mark.rules("A31", "P86", "P87", "P120", "P132", "H25")
-async def test_ff11_an_explicit_order_with_children_first_is_executed_and_stops_with_the_peer_that_is_missing(
+async def test_ff11_child_first_explicit_order_fails_on_missing_peer(
     lab: Pipeline,
 ) -> None:
     rows: Rows = {
         "tags": [{"id": 1, "name": "t"}],
         "sites": [{"id": "dc1", "name": "dc1"}],
-        "devices": [{"id": "sw1", "name": "sw1", "site": to("dc1")}],
+        "devices": [{"id": "sw1", "name": "sw1", "site": ref("dc1")}],
     }
     tags = entry("LabTag", "tags", ["name"], mapped("name"))
     order = ["LabTag", "LabDevice", "LabSite"]
@@ -129,7 +127,7 @@ async def test_ff11_an_explicit_order_with_children_first_is_executed_and_stops_
     (ended,) = lab.events("run.failed")
     assert (ended["applied"], ended["not_attempted"]) == (1, 1)
     assert (ended["failed_operation"], ended["failed_operation_wrote"]) == (planned[1].operation_id, False)
-    assert written(lab) == ["t"]
+    assert written_names(lab) == ["t"]
 
 
 def group(name: str, parent: str | None = None) -> PlannedOperation:
@@ -139,10 +137,8 @@ def group(name: str, parent: str | None = None) -> PlannedOperation:
 
 @pytest.mark.rules("A30", "P86", "P120", "P132")
 @pytest.mark.parametrize("parent_first", [True, False])
-async def test_ff11_two_operations_of_one_tier_go_in_stored_order_and_nothing_is_moved(
-    lab: Pipeline, parent_first: bool
-) -> None:
-    # within a tier the identifier orders, so the names decide which of the two comes first
+async def test_ff11_writer_keeps_stored_order_within_tier(lab: Pipeline, parent_first: bool) -> None:
+    # A tier is sorted by operation id, so search for names that give the required order.
     pairs = ((group(f"parent {n}"), group(f"child {n}", f"parent {n}")) for n in range(100))
     pair = next(p for p in pairs if (p[0].operation_id < p[1].operation_id) is parent_first)
     lines = b"".join(operation.line() for operation in sorted(pair, key=lambda item: item.operation_id))
@@ -157,7 +153,7 @@ async def test_ff11_two_operations_of_one_tier_go_in_stored_order_and_nothing_is
 
 
 @pytest.mark.rules("A30", "C14", "G1")
-async def test_ff11_an_order_that_is_not_the_stored_rule_is_refused_and_not_mended(lab: Pipeline) -> None:
+async def test_ff11_misordered_plan_is_rejected(lab: Pipeline) -> None:
     child, parent = group("child", "parent"), group("parent")
     lines = child.model_copy(update={"tier": 1}).line() + parent.line()
     outcome = await lab.apply_lines(lines)

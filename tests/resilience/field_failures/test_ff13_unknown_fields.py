@@ -1,4 +1,4 @@
-"""FF13: a field that the destination does not know is refused by name and never left out in silence."""
+"""FF13: fields unknown to the destination are rejected, never silently dropped."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ROWS: Rows = {"sites": [{"id": 1, "name": "dc1", "description": "x", "asset": "a
 
 
 @pytest.mark.rules("C31", "G11")
-async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before_anything_is_read(
+async def test_ff13_mapping_errors_name_entry_and_field(
     lab: Pipeline,
 ) -> None:
     misspelt = entry("LabSite", "sites", ["name"], *map(mapped, ("name", "descripton", "computed")))
@@ -36,8 +36,8 @@ async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(ROWS, [misspelt, relations, no_kind, wrong_peer])
     assert caught.value.exit_code is ExitCode.REFUSED
-    told = sorted(finding.checked for finding in caught.value.findings)
-    assert told == [
+    locations = sorted(finding.checked for finding in caught.value.findings)
+    assert locations == [
         "schema_mapping.0 (LabSite).computed",
         "schema_mapping.0 (LabSite).descripton",
         "schema_mapping.1 (LabDevice).Height",
@@ -48,7 +48,7 @@ async def test_ff13_all_faults_of_a_mapping_are_listed_by_entry_and_field_before
     assert lab.saved_plans() == []
 
 
-async def test_ff13_a_column_that_no_row_has_is_said(lab: Pipeline) -> None:
+async def test_ff13_missing_source_column_warns(lab: Pipeline) -> None:
     misspelt = entry("LabSite", "sites", ["name"], mapped("name"), mapped("description", "descripton"), mapped("asset"))
     run = await lab.plan(ROWS, [misspelt])
     assert [warning for warning in run.warnings if "descripton" in warning] == [
@@ -66,7 +66,7 @@ def device(name: str, *references: Any, **payload: Any) -> PlannedOperation:
     )
 
 
-FOREIGN: dict[str, tuple[PlannedOperation, str]] = {
+INVALID_FIELDS: dict[str, tuple[PlannedOperation, str]] = {
     "misspelt": (site(descripton="x"), "descripton"),
     "read-only": (create("LabSite", {"name": "b"}, {"name": "b", "asset": "b", "computed": "x"}), "computed"),
     "unknown relationship": (device("d1", one("sites", "LabSite", name="dc1")), "sites"),
@@ -84,17 +84,17 @@ FOREIGN: dict[str, tuple[PlannedOperation, str]] = {
 
 
 @pytest.mark.rules("C31", "P52", "G5", "G11")
-async def test_ff13_a_hand_made_plan_is_refused_with_every_such_field_by_object(lab: Pipeline) -> None:
+async def test_ff13_admission_reports_every_invalid_field(lab: Pipeline) -> None:
     lab.add("LabSite", name="there", asset="t")
     before = lab.content()
     unknown_kind = create("LabSiet", {"name": "x"}, {"name": "x"})
     generic = create("LabPlace", {"name": "x"}, {"name": "x"})
-    outcome = await lab.apply(lab.hand_made(*(item for item, _ in FOREIGN.values()), unknown_kind, generic))
+    outcome = await lab.apply(lab.hand_made(*(item for item, _ in INVALID_FIELDS.values()), unknown_kind, generic))
     assert (outcome.ending, outcome.exit_code) == ("plan.refused", ExitCode.REFUSED)
-    for operation, field in FOREIGN.values():
-        told = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
-        assert [finding.name for finding in told] == ["SchemaMismatchError"], operation
-        assert f'field "{field}"' in told[0].checked
+    for operation, field in INVALID_FIELDS.values():
+        findings = [finding for finding in outcome.findings if operation.operation_id in finding.checked]
+        assert [finding.name for finding in findings] == ["SchemaMismatchError"], operation
+        assert f'field "{field}"' in findings[0].checked
     for operation in (unknown_kind, generic):
         (finding,) = (item for item in outcome.findings if operation.operation_id in item.checked)
         assert operation.kind in finding.found
@@ -102,17 +102,17 @@ async def test_ff13_a_hand_made_plan_is_refused_with_every_such_field_by_object(
 
 
 @pytest.mark.rules("C31", "P132", "G5")
-@pytest.mark.parametrize("case", FOREIGN)
-async def test_ff13_the_write_surface_refuses_each_alone(lab: Pipeline, case: str) -> None:
-    operation, field = FOREIGN[case]
+@pytest.mark.parametrize("case", INVALID_FIELDS)
+async def test_ff13_write_surface_rejects_invalid_field(lab: Pipeline, case: str) -> None:
+    operation, field = INVALID_FIELDS[case]
     with pytest.raises(SchemaMismatchError, match=f'field "{field}"') as caught:
         await lab.write_alone(operation)
     assert caught.value.exit_code is ExitCode.STOPPED_UNWRITTEN
     assert lab.mutations() == []
 
 
-def renamed_schema(**changes: Any) -> dict[str, Any]:
-    """The schema after somebody renamed the description of sites, or changed it otherwise."""
+def make_changed_schema(**changes: Any) -> dict[str, Any]:
+    """Return the schema with changes to the site's description attribute."""
     document = field_schema()
     (kind,) = (kind for kind in document["nodes"] if kind["kind"] == "LabSite")
     for item in kind["attributes"]:
@@ -135,31 +135,31 @@ def renamed_schema(**changes: Any) -> dict[str, Any]:
     ],
     ids=repr,
 )
-async def test_ff13_a_schema_that_changed_since_the_plan_refuses_it_before_its_first_write(
+async def test_ff13_schema_change_after_planning_refuses_plan(
     lab: Pipeline, tmp_path: Path, changes: dict[str, Any]
 ) -> None:
     run = await lab.plan(ROWS, [SITES])
-    with RunningSandbox(renamed_schema(**changes), token=TOKEN, seed="renamed") as running:
-        later = Pipeline(tmp_path, running, "main")
-        outcome = await later.apply(run, policy=Policy(allow_destination_change=True))
+    with RunningSandbox(make_changed_schema(**changes), token=TOKEN, seed="renamed") as running:
+        pipeline = Pipeline(tmp_path, running, "main")
+        outcome = await pipeline.apply(run, policy=Policy(allow_destination_change=True))
         assert outcome.exit_code is ExitCode.REFUSED
         (finding,) = outcome.findings
         assert finding.name == (
             "SecretValueRefusedError" if changes.get("kind") == "Password" else "SchemaMismatchError"
         )
         assert "description" in f"{finding.checked} {finding.found}"
-        assert (later.operation_events(), later.mutations(), later.count("LabSite")) == ([], [], 0)
+        assert (pipeline.operation_events(), pipeline.mutations(), pipeline.count("LabSite")) == ([], [], 0)
 
 
 @pytest.mark.rules("C31", "G5", "G6")
-async def test_ff13_an_update_with_a_field_that_went_is_refused_too(lab: Pipeline) -> None:
+async def test_ff13_update_of_removed_field_is_rejected(lab: Pipeline) -> None:
     node_id = lab.add("LabSite", name="dc1", description="old", asset="a")
     change = update("LabSite", {"name": "dc1"}, {"name": "dc1", "summary": "new"}, destination_id=node_id)
     outcome = await lab.apply(lab.hand_made(change))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert names_of(outcome) == ["SchemaMismatchError"]
+    assert finding_names(outcome) == ["SchemaMismatchError"]
     assert lab.values("LabSite")["description"] == "old"
 
 
-def names_of(outcome: Any) -> list[str]:
+def finding_names(outcome: Any) -> list[str]:
     return [finding.name for finding in outcome.findings]

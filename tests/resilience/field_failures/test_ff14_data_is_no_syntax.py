@@ -1,4 +1,4 @@
-"""FF14: what is data stays data: each value comes back as it was sent, from writes and from look-ups alike."""
+"""FF14: values that look like query syntax pass unchanged through writes and lookups."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DEVICES = entry(
     mapped("site", "site", "LabSite"),
     mapped("tags", "tags", "LabTag"),
 )
-AWKWARD = [
+SPECIAL_STRINGS = [
     "$core",
     "$v0",
     "$data",
@@ -58,8 +58,8 @@ JSON_VALUES: list[Any] = [
 LISTS: list[Any] = [["$x"], ["$data", 'a"b', "two\nlines", 1, True, None], [[]], [{"auth-token": "$t"}]]
 
 
-def rows_of_everything() -> Rows:
-    names = dict(enumerate(AWKWARD))
+def make_rows() -> Rows:
+    names = dict(enumerate(SPECIAL_STRINGS))
     devices = [
         {
             "id": n,
@@ -83,11 +83,11 @@ SITES_WITH_ASSET = {**SITES, "fields": [*SITES["fields"], mapped("asset")]}
 
 
 @pytest.mark.rules("P17", "P99", "G6", "H30")
-async def test_ff14_every_value_comes_back_as_it_was_sent_and_is_found_again(lab: Pipeline) -> None:
-    rows = rows_of_everything()
+async def test_ff14_special_values_round_trip(lab: Pipeline) -> None:
+    rows = make_rows()
     planned = await lab.converge(rows, [TAGS, SITES_WITH_ASSET, DEVICES])
-    assert len(planned) == 3 * len(AWKWARD)
-    assert {node["values"]["name"] for node in lab.content() if node["kind"] == "LabTag"} == set(AWKWARD)
+    assert len(planned) == 3 * len(SPECIAL_STRINGS)
+    assert {node["values"]["name"] for node in lab.content() if node["kind"] == "LabTag"} == set(SPECIAL_STRINGS)
     for row in rows["devices"]:
         stored = lab.values("LabDevice", name=row["name"])
         assert {name: stored[name] for name in ("notes", "settings", "labels")} == {
@@ -96,42 +96,44 @@ async def test_ff14_every_value_comes_back_as_it_was_sent_and_is_found_again(lab
 
 
 @pytest.mark.rules("P77", "P79", "P84", "G6")
-async def test_ff14_peers_with_awkward_names_are_looked_up_and_bound(lab: Pipeline) -> None:
-    """The peers are there already, so that the writer has to ask for each of them."""
-    rows = rows_of_everything()
-    ids = {name: lab.add("LabSite", name=name, asset=name) for name in AWKWARD}
-    tags = {name: lab.add("LabTag", name=name) for name in AWKWARD}
+async def test_ff14_peers_with_special_names_are_resolved(lab: Pipeline) -> None:
+    """The peers already exist, so the writer must look each one up."""
+    rows = make_rows()
+    ids = {name: lab.add("LabSite", name=name, asset=name) for name in SPECIAL_STRINGS}
+    tags = {name: lab.add("LabTag", name=name) for name in SPECIAL_STRINGS}
     await lab.converge(rows, [TAGS, SITES_WITH_ASSET, DEVICES])
     by_name = {entry.data["name"]["value"]: entry.data for entry in lab.mutations()}
-    for number, name in enumerate(AWKWARD):
+    for number, name in enumerate(SPECIAL_STRINGS):
         sent = by_name[f"device {number} {name}"]
         assert sent["site"] == {"id": ids[name]}
-        assert {peer["id"] for peer in sent["tags"]} == {tags[name], tags[AWKWARD[0]]}
+        assert {peer["id"] for peer in sent["tags"]} == {tags[name], tags[SPECIAL_STRINGS[0]]}
 
 
 @pytest.mark.rules("P77")
-async def test_ff14_one_query_text_a_kind_and_every_value_in_a_variable(lab: Pipeline) -> None:
-    rows = rows_of_everything()
-    for name in AWKWARD[:3]:
+async def test_ff14_all_values_are_sent_as_variables(lab: Pipeline) -> None:
+    rows = make_rows()
+    for name in SPECIAL_STRINGS[:3]:
         lab.add("LabSite", name=name, asset=name)
     assert (await lab.apply(await lab.plan(rows, [TAGS, SITES_WITH_ASSET, DEVICES]))).exit_code is ExitCode.DONE
-    texts = {body["query"] for body in lab.sent}
-    assert len(lab.sent) == 3 * len(AWKWARD), "three objects are there already and are looked up once each"
-    assert {text.split("(")[0] for text in texts} == {"mutation Upsert", "query Peer"}
-    assert len(texts) == 4, "three kinds are written, and one is looked up"
-    assert {literal for text in texts for literal in literals(text)} <= {"2"}, "the limit of a look-up"
+    queries = {body["query"] for body in lab.sent}
+    assert len(lab.sent) == 3 * len(SPECIAL_STRINGS), "three existing objects are looked up once each"
+    assert {text.split("(")[0] for text in queries} == {"mutation Upsert", "query Peer"}
+    assert len(queries) == 4, "three kinds are written, and one is looked up"
+    assert {literal for text in queries for literal in find_literals(text)} <= {"2"}, (
+        "the only literal is the lookup limit"
+    )
 
 
-def literals(text: str) -> list[str]:
-    """The values that stand in a document itself."""
-    found: list[str] = []
+def find_literals(text: str) -> list[str]:
+    """Return the literal values in a GraphQL document."""
+    values: list[str] = []
 
-    class Literals(Visitor):
+    class LiteralVisitor(Visitor):
         def enter(self, node: Any, *_: Any) -> None:
             if isinstance(node, ValueNode) and node.kind not in ("variable", "object_value", "list_value"):
-                found.append(str(getattr(node, "value", node)))
+                values.append(str(getattr(node, "value", node)))
 
     document = parse(text)
     assert all(isinstance(item, OperationDefinitionNode) for item in document.definitions)
-    visit(document, Literals())
-    return found
+    visit(document, LiteralVisitor())
+    return values

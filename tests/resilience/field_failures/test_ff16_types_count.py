@@ -1,4 +1,4 @@
-"""FF16: 1, 1.0 and true are three values: when compared, when looked up, when read."""
+"""FF16: 1, 1.0 and true are distinct in comparisons, lookups and plan files."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DEVICES = entry(
     *map(mapped, ("name", "settings", "labels", "height", "enabled", "notes")),
     {"name": "site", "static": "dc1", "reference": "LabSite"},
 )
-ALIKE: list[tuple[Any, Any]] = [
+SIMILAR_VALUES: list[tuple[Any, Any]] = [
     *combinations((1, 1.0, True, "1"), 2),
     *combinations((0, 0.0, -0.0, False, "0", "", None), 2),
     ([], {}),
@@ -34,43 +34,43 @@ ALIKE: list[tuple[Any, Any]] = [
 ]
 
 
-def held_by_json(value: Any) -> Any:
+def wrap_in_dict(value: Any) -> Any:
     return {"x": value}
 
 
-def held_by_list(value: Any) -> Any:
+def wrap_in_list(value: Any) -> Any:
     return [[value]]
 
 
 @pytest.mark.rules("A46", "A53", "H16")
-async def test_ff16_values_that_a_language_takes_for_equal_are_an_update_each(lab: Pipeline) -> None:
+async def test_ff16_loosely_equal_json_values_produce_updates(lab: Pipeline) -> None:
     site = lab.add("LabSite", name="dc1")
     cases = [
-        (field, hold(one_value), hold(other))
-        for field, hold in (("settings", held_by_json), ("labels", held_by_list))
-        for one_value, other in [*ALIKE, *((second, first) for first, second in ALIKE)]
+        (field, wrap(one_value), wrap(other))
+        for field, wrap in (("settings", wrap_in_dict), ("labels", wrap_in_list))
+        for one_value, other in [*SIMILAR_VALUES, *((second, first) for first, second in SIMILAR_VALUES)]
     ]
-    for number, (field, there, _) in enumerate(cases):
-        lab.add("LabDevice", name=str(number), site=site, **{field: there})
+    for number, (field, old, _) in enumerate(cases):
+        lab.add("LabDevice", name=str(number), site=site, **{field: old})
     rows: Rows = {"devices": [{"id": n, "name": str(n), field: new} for n, (field, _, new) in enumerate(cases)]}
     run = await lab.plan(rows, [DEVICES])
     assert run.counts == {"create": 0, "update": len(cases), "remove": 0, "skip": 0, "none": 0}
     planned = {operation.identity["name"]: operation.payload or {} for operation in operations(run)}
     for number, (field, _, new) in enumerate(cases):
         assert repr(planned[str(number)][field]) == repr(new), "the value is planned as it was given"
-    # the destination compares as Python does: it will take some of them, and change nothing
-    kept = {name: sum(there == new for field, there, new in cases if field == name) for name in ("labels", "settings")}
-    told = [warning for warning in run.warnings if "will change nothing" in warning]
-    assert [warning.split(" updates")[0] for warning in told] == [
-        f"LabDevice.{name}: {count:,}" for name, count in kept.items()
+    # Infrahub compares with Python equality, so it ignores some of these updates.
+    ignored = {name: sum(old == new for field, old, new in cases if field == name) for name in ("labels", "settings")}
+    warnings = [warning for warning in run.warnings if "will change nothing" in warning]
+    assert [warning.split(" updates")[0] for warning in warnings] == [
+        f"LabDevice.{name}: {count:,}" for name, count in ignored.items()
     ]
-    # and each is no change against itself
-    same: Rows = {"devices": [{"id": n, "name": str(n), field: there} for n, (field, there, _) in enumerate(cases)]}
+    # Identical values produce no change.
+    same: Rows = {"devices": [{"id": n, "name": str(n), field: old} for n, (field, old, _) in enumerate(cases)]}
     assert (await lab.plan(same, [DEVICES])).counts["none"] == len(cases)
 
 
 @pytest.mark.rules("G11")
-async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_never_no_change(lab: Pipeline) -> None:
+async def test_ff16_wrong_type_for_scalar_attribute_is_rejected(lab: Pipeline) -> None:
     site = lab.add("LabSite", name="dc1")
     cases: list[tuple[str, Any, Any]] = [
         ("height", 1, True),
@@ -84,8 +84,8 @@ async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_
         ("notes", "1", 1),
         ("notes", "true", True),
     ]
-    for number, (field, there, _) in enumerate(cases):
-        lab.add("LabDevice", name=str(number), site=site, **{field: there})
+    for number, (field, old, _) in enumerate(cases):
+        lab.add("LabDevice", name=str(number), site=site, **{field: old})
     rows: Rows = {"devices": [{"id": n, "name": str(n), field: new} for n, (field, _, new) in enumerate(cases)]}
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan(rows, [DEVICES])
@@ -98,7 +98,7 @@ async def test_ff16_where_the_destination_knows_one_type_another_is_refused_and_
 
 
 @pytest.mark.rules("A53", "P70", "P79", "G5")
-async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(lab: Pipeline) -> None:
+async def test_ff16_peer_lookup_is_type_strict(lab: Pipeline) -> None:
     unit = lab.add("LabUnit", number=1, live=True)
     async with lab.resolver() as resolver:
 
@@ -112,7 +112,7 @@ async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(
         for number, live in [(True, True), (1.0, True), ("1", True), (1, 1), (1, "true")]:
             with pytest.raises(PeerNotFoundError):
                 await find(number, live)
-        # what this apply wrote is not taken for another one either
+        # The cache of written objects is equally strict.
         resolver.remember("LabUnit", {"number": 0, "live": False}, "written")
         assert await find(0, False) == "written"
         for number, live in [(False, False), (0.0, False), (-0.0, False), (0, 0)]:
@@ -122,7 +122,7 @@ async def test_ff16_the_look_up_keeps_two_peers_apart_that_python_takes_for_one(
 
 
 @pytest.mark.rules("P83", "P132", "G5")
-async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_create(lab: Pipeline) -> None:
+async def test_ff16_mistyped_reference_fails_without_suggesting_create(lab: Pipeline) -> None:
     lab.add("LabUnit", number=1, live=True)
     plug = create("LabPlug", {"name": "p"}, {"name": "p"}, one("unit", "LabUnit", number=1, live=1))
     outcome = await lab.apply(lab.hand_made(plug))
@@ -131,23 +131,25 @@ async def test_ff16_a_reference_of_another_type_stops_with_proof_and_advises_no_
     assert (failed["error"], failed["wrote"]) == ("PeerNotFoundError", False)
     assert "live must be true or false" in failed["message"]
     assert "create the peer" not in failed["next_action"]
-    assert lab.sent == [], "no query left"
+    assert lab.sent == [], "no query was sent"
 
 
 @pytest.mark.rules("A46", "G1", "G11")
 @pytest.mark.parametrize(
-    ("said", "written"), [(1, True), (1, 1.0), (1, "1"), (0, -0.0), (0, False), (True, "true"), ("", None)], ids=repr
+    ("identity_value", "payload_value"),
+    [(1, True), (1, 1.0), (1, "1"), (0, -0.0), (0, False), (True, "true"), ("", None)],
+    ids=repr,
 )
-async def test_ff16_an_operation_that_contradicts_itself_is_refused_when_it_is_read(
-    lab: Pipeline, said: Any, written: Any
+async def test_ff16_identity_payload_type_mismatch_is_rejected(
+    lab: Pipeline, identity_value: Any, payload_value: Any
 ) -> None:
-    identity = {"number": said, "live": True}
+    identity = {"number": identity_value, "live": True}
     record = {
         "action": "create",
         "identity": identity,
         "kind": "LabUnit",
         "operation_id": operation_id("create", "LabUnit", identity),
-        "payload": {"number": written, "live": True},
+        "payload": {"number": payload_value, "live": True},
         "tier": 0,
     }
     outcome = await lab.apply_lines(line(record))
@@ -157,7 +159,7 @@ async def test_ff16_an_operation_that_contradicts_itself_is_refused_when_it_is_r
 
 
 @pytest.mark.rules("A21", "A53", "P70")
-def test_ff16_peers_that_differ_in_type_alone_are_two_peers_of_a_set() -> None:
+def test_ff16_peer_set_keeps_values_of_different_types() -> None:
     reference = many("tags", "LabTag", {"name": 1}, {"name": True}, {"name": "1"}, {"name": 1.0}, {"name": 1})
     assert len(reference.peers) == 4
     assert len({identity_bytes("LabTag", peer) for peer in reference.peers}) == 4

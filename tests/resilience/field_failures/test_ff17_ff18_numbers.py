@@ -1,4 +1,4 @@
-"""FF17 and FF18: a number has one spelling or is none; both are decided by one rule, when planned and when read."""
+"""FF17 and FF18: numbers must be finite and canonically encoded, both in planning and in plan files."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SITES = entry("LabSite", "sites", ["name"], mapped("name"))
 NAN, INF = math.nan, math.inf
 SITE = {"id": "dc1", "name": "dc1"}
 
-NO_NUMBERS: list[tuple[dict[str, Any], str, str]] = [
+NON_FINITE: list[tuple[dict[str, Any], str, str]] = [
     ({"height": NAN}, "LabDevice.height", "float"),
     ({"height": INF}, "LabDevice.height", "float"),
     ({"height": Decimal("NaN")}, "LabDevice.height", "Decimal"),
@@ -55,25 +55,23 @@ def devices(*rows: dict[str, Any]) -> Rows:
 
 
 @pytest.mark.rules("A20", "G11")
-async def test_ff17_what_is_no_number_is_refused_by_kind_field_and_type_when_planned(
-    lab: Pipeline, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    MemorySource(devices({}, *(row for row, _, _ in NO_NUMBERS))).install(monkeypatch)
+async def test_ff17_planning_rejects_non_finite_numbers(lab: Pipeline, monkeypatch: pytest.MonkeyPatch) -> None:
+    MemorySource(devices({}, *(row for row, _, _ in NON_FINITE))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [SITES, DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
-    told = [(finding.name, str(finding)) for finding in caught.value.findings]
-    assert len(told) == len(NO_NUMBERS)
-    for number, (_, field, kind) in enumerate(NO_NUMBERS, start=2):
-        (words,) = (words for _, words in told if f"devices row {number}" in words)
-        assert all(word in words for word in (field, kind, "a finite number")), words
-    assert {name for name, _ in told} == {"UnserializablePayloadValueError"}
+    messages = [(finding.name, str(finding)) for finding in caught.value.findings]
+    assert len(messages) == len(NON_FINITE)
+    for number, (_, field, kind) in enumerate(NON_FINITE, start=2):
+        (message,) = (message for _, message in messages if f"devices row {number}" in message)
+        assert all(fragment in message for fragment in (field, kind, "a finite number")), message
+    assert {name for name, _ in messages} == {"UnserializablePayloadValueError"}
     assert lab.saved_plans() == []
 
 
 @pytest.mark.rules("A20", "G11")
 @pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
-async def test_ff17_tokens_of_a_source_file_are_refused_by_kind_and_field(lab: Pipeline, token: str) -> None:
+async def test_ff17_non_finite_token_in_source_is_rejected(lab: Pipeline, token: str) -> None:
     loaded = write_config(lab.folder, devices(), [SITES, DEVICES])
     lines = [
         f'{{"id":1,"name":"a","site":"dc1","height":{token}}}',
@@ -89,7 +87,7 @@ async def test_ff17_tokens_of_a_source_file_are_refused_by_kind_and_field(lab: P
 
 
 def device_line(settings: str = "{}", **parts: str) -> bytes:
-    """A canonical line but for what is put in as text."""
+    """Return a canonical plan line with raw text substituted into it."""
     identity = {"name": "sw1", "site": {"identity": {"name": "dc1"}, "peer_kind": "LabSite"}}
     record = {
         "action": "create",
@@ -112,8 +110,8 @@ def device_line(settings: str = "{}", **parts: str) -> bytes:
 
 @pytest.mark.rules("A14", "A20", "G1", "G11")
 @pytest.mark.parametrize("token", ["NaN", "Infinity", "-Infinity", "1e400", "-1e400"])
-@pytest.mark.parametrize("place", ["payload", "peer", "name", "tier"])
-async def test_ff17_tokens_in_a_plan_line_are_refused_when_read(lab: Pipeline, token: str, place: str) -> None:
+@pytest.mark.parametrize("location", ["payload", "peer", "name", "tier"])
+async def test_ff17_non_finite_token_in_plan_is_rejected(lab: Pipeline, token: str, location: str) -> None:
     lab.add("LabSite", name="dc1")
     lines = {
         "payload": device_line(f'{{"x":{token}}}'),
@@ -121,14 +119,14 @@ async def test_ff17_tokens_in_a_plan_line_are_refused_when_read(lab: Pipeline, t
         "name": device_line(name=f'"payload":{{"name":{token}'),
         "tier": device_line(tier=f'"tier":{token}'),
     }
-    outcome = await lab.apply_lines(lines[place])
+    outcome = await lab.apply_lines(lines[location])
     assert outcome.exit_code is ExitCode.REFUSED
     assert "non-finite-number" in {classify(finding) for finding in outcome.findings}
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
 @pytest.mark.rules("A20")
-def test_ff17_the_encoder_has_no_way_out() -> None:
+def test_ff17_encoder_rejects_non_finite_numbers() -> None:
     for value in (NAN, INF, -INF, {"x": NAN}, [INF]):
         with pytest.raises(ValueError, match="not JSON compliant"):
             canonical_json_bytes(value)
@@ -138,7 +136,7 @@ def test_ff17_the_encoder_has_no_way_out() -> None:
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("token", ["NaN", "-Infinity", "1e400", "9" * 5000, "[" * 100_000 + "]" * 100_000])
-async def test_ff17_ff18_numbers_of_the_destination_that_are_none_fail_the_reading(token: str) -> None:
+async def test_ff17_ff18_invalid_destination_number_fails_read(token: str) -> None:
     server = ScriptedInfrahub()
     node = f'{{"id":"d-1","__typename":"LabDevice","extra":{{"value":{{"x":{token}}}}}}}'
     body = f'{{"data":{{"LabDevice":{{"count":1,"edges":[{{"node":{node}}}]}}}}}}'
@@ -149,32 +147,42 @@ async def test_ff17_ff18_numbers_of_the_destination_that_are_none_fail_the_readi
     assert "LabDevice" in caught.value.checked
 
 
-KEPT = ["1", "1.0", "-0.0", "0.0", "1e-07", "1e+16", "9007199254740993", "9223372036854775808", "18446744073709551616"]
-KEPT += ["-9223372036854775809", "1" + "0" * 400, "-" + "9" * 640, "[" * 63 + "]" * 63]
-OTHER_SPELLINGS = ["1E2", "1e2", "100.00", "1.50", "0.0000001", "1e-7", "1e16", "-0", "1.0e0", " 1", "10e-1"]
-NO_JSON = ["+1", "01", ".5", "1.", "0x1", "1_000", "1e", "--1", "0b1", "\u0661"]
+CANONICAL = [
+    "1",
+    "1.0",
+    "-0.0",
+    "0.0",
+    "1e-07",
+    "1e+16",
+    "9007199254740993",
+    "9223372036854775808",
+    "18446744073709551616",
+]
+CANONICAL += ["-9223372036854775809", "1" + "0" * 400, "-" + "9" * 640, "[" * 63 + "]" * 63]
+NON_CANONICAL = ["1E2", "1e2", "100.00", "1.50", "0.0000001", "1e-7", "1e16", "-0", "1.0e0", " 1", "10e-1"]
+MALFORMED = ["+1", "01", ".5", "1.", "0x1", "1_000", "1e", "--1", "0b1", "\u0661"]
 
 
 @pytest.mark.rules("A14", "A69", "P102", "G1")
-async def test_ff18_one_spelling_is_kept_on_the_whole_path_and_hashed_as_it_was_read(lab: Pipeline) -> None:
+async def test_ff18_canonical_numbers_round_trip(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1")
     rows = devices()
     loaded = write_config(lab.folder, rows, [SITES, DEVICES])
-    lines = [f'{{"id":{n},"name":"d{n}","site":"dc1","settings":{{"x":{text}}}}}' for n, text in enumerate(KEPT)]
+    lines = [f'{{"id":{n},"name":"d{n}","site":"dc1","settings":{{"x":{text}}}}}' for n, text in enumerate(CANONICAL)]
     (lab.folder / "rows" / "devices.jsonl").write_text("\n".join(lines) + "\n")
     run = await lab.plan_loaded(loaded)
     stored = (run.run_dir / "plan" / "operations.jsonl").read_bytes()
-    assert all(f'"settings":{{"x":{number}}}'.encode() in stored for number in KEPT)
+    assert all(f'"settings":{{"x":{number}}}'.encode() in stored for number in CANONICAL)
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
-    for number, kept in enumerate(KEPT):
-        assert json.dumps(lab.values("LabDevice", name=f"d{number}")["settings"]["x"]) == kept
-    again = await lab.plan_loaded(loaded)
-    assert (again.counts["none"], again.manifest.operations_count) == (len(KEPT) + 1, 0)
+    for number, expected in enumerate(CANONICAL):
+        assert json.dumps(lab.values("LabDevice", name=f"d{number}")["settings"]["x"]) == expected
+    second_run = await lab.plan_loaded(loaded)
+    assert (second_run.counts["none"], second_run.manifest.operations_count) == (len(CANONICAL) + 1, 0)
 
 
 @pytest.mark.rules("A14", "G1", "G11")
-@pytest.mark.parametrize("number", OTHER_SPELLINGS)
-async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, number: str) -> None:
+@pytest.mark.parametrize("number", NON_CANONICAL)
+async def test_ff18_non_canonical_number_is_rejected(lab: Pipeline, number: str) -> None:
     outcome = await lab.apply_lines(device_line(f'{{"x":{number}}}'))
     assert outcome.exit_code is ExitCode.REFUSED
     assert "NonCanonicalLineError" in {classify(finding) for finding in outcome.findings}
@@ -183,9 +191,9 @@ async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, numb
 
 @pytest.mark.rules("A14", "G1", "G11")
 @pytest.mark.parametrize(
-    ("settings", "refusal"),
+    ("settings", "category"),
     [
-        *((f'{{"x":{number}}}', "malformed-json") for number in NO_JSON),
+        *((f'{{"x":{number}}}', "malformed-json") for number in MALFORMED),
         (f'{{"x":{"9" * 5000}}}', "integer-too-long"),
         (f'{{"x":{"9" * 641}}}', "integer-too-long"),
         (f'{{"x":-{"9" * 641}}}', "integer-too-long"),
@@ -195,10 +203,10 @@ async def test_ff18_a_line_whose_encoding_differs_is_refused(lab: Pipeline, numb
     ],
     ids=lambda value: str(value)[:24],
 )
-async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(lab: Pipeline, settings: str, refusal: str) -> None:
+async def test_ff18_malformed_or_oversized_json_is_rejected(lab: Pipeline, settings: str, category: str) -> None:
     outcome = await lab.apply_lines(device_line(settings))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert refusal in {classify(finding) for finding in outcome.findings}
+    assert category in {classify(finding) for finding in outcome.findings}
     assert all(len(str(finding)) < 2000 for finding in outcome.findings)
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
@@ -207,7 +215,7 @@ async def test_ff18_what_no_parser_should_meet_is_a_refusal_by_name(lab: Pipelin
 @pytest.mark.parametrize(
     "value", ["9" * 5000, "[" * 100_000 + "]" * 100_000, "1e400", "NaN"], ids=lambda text: text[:8]
 )
-async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: Pipeline, value: str) -> None:
+async def test_ff18_invalid_number_in_manifest_is_rejected(lab: Pipeline, value: str) -> None:
     manifest = f'{{"format_version":3,"operations_count":{value}}}'.encode()
     outcome = await lab.apply_lines(device_line(), manifest)
     assert outcome.exit_code is ExitCode.REFUSED
@@ -221,7 +229,7 @@ async def test_ff18_a_manifest_with_such_numbers_is_a_refusal_by_name(lab: Pipel
     ['{"id":1,"x":%s}' % ("9" * 5000), "[" * 100_000 + "]" * 100_000, '{"x":' * 100_000],
     ids=lambda text: text[:8],
 )
-async def test_ff18_a_source_line_that_no_parser_takes_is_refused_by_its_number(lab: Pipeline, row: str) -> None:
+async def test_ff18_unparsable_source_line_is_reported_by_number(lab: Pipeline, row: str) -> None:
     loaded = write_config(lab.folder, devices({}), [SITES, DEVICES])
     file = lab.folder / "rows" / "devices.jsonl"
     file.write_text(file.read_text() + row + "\n")

@@ -1,4 +1,4 @@
-"""FF19: text that UTF-8 or the database cannot hold is refused early; in the destination's own words it is escaped."""
+"""FF19: text that cannot be stored is rejected in input and escaped in destination errors."""
 
 from __future__ import annotations
 
@@ -33,20 +33,20 @@ DEVICES = entry(
     mapped("tags", "tags", "LabTag"),
 )
 SITES = entry("LabSite", "sites", ["name"], mapped("name"))
-UNHOLDABLE = ["a\u0000b", "\ud800", "x\udfffy", "\udc00\ud800", "\u0000"]
+INVALID_STRINGS = ["a\u0000b", "\ud800", "x\udfffy", "\udc00\ud800", "\u0000"]
 
 
 def devices(*rows: dict[str, Any]) -> Rows:
-    found = [{"id": f"d{n}", "name": f"d{n}", "site": "dc1", **row} for n, row in enumerate(rows)]
-    return {"tags": [], "sites": [{"id": "dc1", "name": "dc1"}], "devices": found}
+    records = [{"id": f"d{n}", "name": f"d{n}", "site": "dc1", **row} for n, row in enumerate(rows)]
+    return {"tags": [], "sites": [{"id": "dc1", "name": "dc1"}], "devices": records}
 
 
 @pytest.mark.rules("A14", "A20", "G10", "G11")
-@pytest.mark.parametrize("bad", UNHOLDABLE, ids=ascii)
-async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all_at_once(
+@pytest.mark.parametrize("bad", INVALID_STRINGS, ids=ascii)
+async def test_ff19_planning_reports_invalid_text_in_every_field(
     lab: Pipeline, monkeypatch: pytest.MonkeyPatch, bad: str
 ) -> None:
-    places: list[tuple[dict[str, Any], str]] = [
+    cases: list[tuple[dict[str, Any], str]] = [
         ({"name": bad}, "LabDevice.name"),
         ({"notes": bad}, "LabDevice.notes"),
         ({"settings": {"deep": [bad]}}, "LabDevice.settings"),
@@ -58,26 +58,29 @@ async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all
         ({"tags": [{"id": bad}]}, "LabDevice.tags"),
         ({"id": bad}, "LabDevice.id"),
     ]
-    MemorySource(devices({}, *(row for row, _ in places))).install(monkeypatch)
+    MemorySource(devices({}, *(row for row, _ in cases))).install(monkeypatch)
     with pytest.raises(PlanRefusedError) as caught:
         await lab.plan({}, [TAGS, SITES, DEVICES])
     assert caught.value.exit_code is ExitCode.REFUSED
-    for number, (_, field) in enumerate(places, start=2):
-        told = [
+    for number, (_, field) in enumerate(cases, start=2):
+        messages = [
             str(f) for f in caught.value.findings if f"devices row {number}" in str(f) or f'"d{number - 1}"' in str(f)
         ]
-        assert any("UnserializablePayloadValueError" in words and field in words for words in told), (number, told)
-    str(caught.value).encode()  # the refusal itself can be shown and stored
+        assert any("UnserializablePayloadValueError" in message and field in message for message in messages), (
+            number,
+            messages,
+        )
+    str(caught.value).encode()  # The error itself must be encodable.
     assert "\x00" not in str(caught.value)
     assert lab.saved_plans() == []
     run = await lab.plan({}, [TAGS, SITES, DEVICES], continue_on_error=True)
-    assert (run.counts["create"], run.counts["skip"]) == (2, len(places))
+    assert (run.counts["create"], run.counts["skip"]) == (2, len(cases))
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
 
 
 @pytest.mark.rules("A14", "G11")
 @pytest.mark.parametrize(
-    ("raw", "refusal"),
+    ("raw", "error_type"),
     [
         (b'{"id":1,"name":"a\x00b"}', SourceUnreadableError),
         (b'{"id":1,"name":"\xed\xa0\x80"}', SourceUnreadableError),
@@ -88,23 +91,23 @@ async def test_ff19_planning_refuses_it_wherever_a_row_can_hold_it_and_names_all
     ],
     ids=ascii,
 )
-async def test_ff19_a_source_file_is_refused_raw_and_escaped(
-    lab: Pipeline, raw: bytes, refusal: type[Exception]
+async def test_ff19_invalid_source_text_is_rejected_raw_or_escaped(
+    lab: Pipeline, raw: bytes, error_type: type[Exception]
 ) -> None:
     loaded = write_config(lab.folder, {"tags": []}, [TAGS])
     (lab.folder / "rows" / "tags.jsonl").write_bytes(raw + b"\n")
-    with pytest.raises(refusal, match="tags") as caught:
+    with pytest.raises(error_type, match="tags") as caught:
         await lab.plan_loaded(loaded)
     str(caught.value).encode()
     assert lab.saved_plans() == []
-    # an escaped pair is one character, and a good one
+    # An escaped surrogate pair is valid.
     (lab.folder / "rows" / "tags.jsonl").write_bytes(b'{"id":1,"name":"\\ud83d\\ude00"}\n')
     assert (await lab.apply(await lab.plan_loaded(loaded))).exit_code is ExitCode.DONE
     assert lab.values("LabTag")["name"] == "\U0001f600"
 
 
-def line_with(place: str, spelled: bytes) -> bytes:
-    """A canonical line of a plug with one text put in as bytes."""
+def make_line(location: str, raw: bytes) -> bytes:
+    """Return a canonical plan line with raw bytes substituted for one string."""
     identity: dict[str, Any] = {"name": "@name"}
     record = {
         "action": "create",
@@ -118,13 +121,13 @@ def line_with(place: str, spelled: bytes) -> bytes:
         "tier": 0,
     }
     line = canonical_json_bytes(record)
-    return line.replace(f"@{place}".encode(), spelled).replace(b"@name", b"p").replace(b"@peer", b"10.0.0.1") + b"\n"
+    return line.replace(f"@{location}".encode(), raw).replace(b"@name", b"p").replace(b"@peer", b"10.0.0.1") + b"\n"
 
 
 @pytest.mark.rules("A14", "G1", "G10", "G11")
-@pytest.mark.parametrize("place", ["name", "peer"])
+@pytest.mark.parametrize("location", ["name", "peer"])
 @pytest.mark.parametrize(
-    ("spelled", "refusal"),
+    ("raw", "category"),
     [
         (b"a\x00b", "null-character"),
         (b"a\\u0000b", "null-character"),
@@ -135,12 +138,10 @@ def line_with(place: str, spelled: bytes) -> bytes:
     ],
     ids=ascii,
 )
-async def test_ff19_a_hand_made_plan_is_refused_when_it_is_read(
-    lab: Pipeline, place: str, spelled: bytes, refusal: str
-) -> None:
-    outcome = await lab.apply_lines(line_with(place, spelled))
+async def test_ff19_invalid_text_in_plan_is_rejected(lab: Pipeline, location: str, raw: bytes, category: str) -> None:
+    outcome = await lab.apply_lines(make_line(location, raw))
     assert outcome.exit_code is ExitCode.REFUSED
-    assert refusal in {classify(finding) for finding in outcome.findings}
+    assert category in {classify(finding) for finding in outcome.findings}
     assert (lab.operation_events(), lab.mutations()) == ([], [])
 
 
@@ -148,7 +149,7 @@ HOSTILE = "bad \x00 and \ud800 text"
 
 
 @pytest.mark.rules("G5", "G10")
-async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: Pipeline) -> None:
+async def test_ff19_destination_error_text_is_escaped(lab: Pipeline) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     fault = error(HOSTILE, field_name="LabTagUpsert", code="UNDEFINED_ERROR", http_status=422)
     server.enqueue(refused("LabTagUpsert", fault))
@@ -161,7 +162,7 @@ async def test_ff19_the_destinations_words_are_escaped_there_and_recorded(lab: P
 
 @pytest.mark.rules("G5", "G6", "G10")
 @pytest.mark.parametrize("node_id", ["a\x00b", "\ud800", " ", "x" * 100_000], ids=lambda text: ascii(text)[:12])
-async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: Pipeline, node_id: str) -> None:
+async def test_ff19_unstorable_node_id_gives_unknown_outcome(lab: Pipeline, node_id: str) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(applied("LabTagUpsert", node_id))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
@@ -171,7 +172,7 @@ async def test_ff19_an_id_that_cannot_be_recorded_confirms_nothing(lab: Pipeline
 
 @pytest.mark.rules("G5", "G10")
 @pytest.mark.parametrize("body", [b"\xff\xfe", b"\x00" * 10, b"\xed\xa0\x80", b""], ids=ascii)
-async def test_ff19_bytes_that_are_no_text_are_an_outcome_too(lab: Pipeline, body: bytes) -> None:
+async def test_ff19_binary_response_gives_unknown_outcome(lab: Pipeline, body: bytes) -> None:
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(text(body, 500))
     run = await lab.plan({"tags": [{"id": 1, "name": "a"}]}, [TAGS])
@@ -181,7 +182,7 @@ async def test_ff19_bytes_that_are_no_text_are_an_outcome_too(lab: Pipeline, bod
 
 @pytest.mark.integration
 @pytest.mark.rules("G5", "G10")
-async def test_ff19_the_real_ledger_takes_the_words_of_a_hostile_destination(real: RealWriter) -> None:
+async def test_ff19_postgres_stores_escaped_destination_error(real: RealWriter) -> None:
     (operation,) = await real.commit("run-1", [tag("a")])
     destination = ScriptedDestination(answers={operation.operation_id: [unknown(found=HOSTILE)]})
     settings: WriterSettings = real.settings

@@ -1,4 +1,4 @@
-"""FF20: a look-up for nothing finds nothing: it is refused before a query leaves, and a hit must prove itself."""
+"""FF20: incomplete lookups are rejected before a query is sent, and matches are verified."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.field_schema import field_schema
 from tests.support.plans.operations import create, one
 
-ASKING = "op_00000000000000aa"
+OPERATION_ID = "op_00000000000000aa"
 DC1 = {"peer_kind": "LabSite", "identity": {"name": "dc1"}}
 
 
@@ -22,7 +22,7 @@ def nested(**identity: Any) -> dict[str, Any]:
     return {"peer_kind": "LabSite", "identity": identity}
 
 
-NOTHING: list[tuple[str, dict[str, Any]]] = [
+INCOMPLETE_IDENTITIES: list[tuple[str, dict[str, Any]]] = [
     ("LabSite", {"name": None}),
     ("LabSite", {"name": ""}),
     ("LabSite", {"name": " \t"}),
@@ -30,8 +30,8 @@ NOTHING: list[tuple[str, dict[str, Any]]] = [
     ("LabSite", {"name": []}),
     ("LabSite", {"name": {}}),
     ("LabSite", {"name": ["dc1"]}),
-    ("LabSite", {"description": "x"}),  # the key itself is not there
-    ("LabSite", {"name": "dc1", "description": None}),  # a part beyond the key is null
+    ("LabSite", {"description": "x"}),  # The key is missing.
+    ("LabSite", {"name": "dc1", "description": None}),  # A non-key field is null.
     ("LabSite", {"nam": "dc1"}),
     ("LabRack", {"name": "r1"}),
     ("LabRack", {"site": DC1}),
@@ -52,8 +52,8 @@ NOTHING: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-def only_objects(lab: Pipeline) -> None:
-    """Exactly one object of each kind: what a look-up that asks for nothing would bind."""
+def add_one_of_each_kind(lab: Pipeline) -> None:
+    """Add one object per kind, which an unfiltered lookup would wrongly match."""
     site = lab.add("LabSite", name="dc1", description="x")
     lab.add("LabRack", name="r1", site=site)
     lab.add("LabUnit", number=1, live=False)
@@ -63,20 +63,20 @@ def only_objects(lab: Pipeline) -> None:
 
 
 @pytest.mark.rules("P77", "P80", "P82", "P83", "G5")
-async def test_ff20_a_look_up_that_lacks_a_part_is_refused_before_a_query_and_advises_no_create(lab: Pipeline) -> None:
-    only_objects(lab)
+async def test_ff20_incomplete_lookup_sends_no_query(lab: Pipeline) -> None:
+    add_one_of_each_kind(lab)
     async with lab.resolver() as resolver:
-        for kind, identity in NOTHING:
+        for kind, identity in INCOMPLETE_IDENTITIES:
             with pytest.raises(PeerNotFoundError) as caught:
-                await resolver.resolve(peer_kind=kind, identity=identity, referring_operation_id=ASKING)
+                await resolver.resolve(peer_kind=kind, identity=identity, referring_operation_id=OPERATION_ID)
             assert caught.value.exit_code is ExitCode.STOPPED_UNWRITTEN
-            assert ASKING in caught.value.checked, identity
+            assert OPERATION_ID in caught.value.checked, identity
             assert "create the peer" not in caught.value.next_action, identity
     assert (lab.sent, lab.mutations()) == ([], [])
 
 
-async def test_ff20_the_server_does_drop_a_null_filter_and_finds_the_only_object(lab: Pipeline) -> None:
-    only_objects(lab)
+async def test_ff20_server_ignores_null_filter(lab: Pipeline) -> None:
+    add_one_of_each_kind(lab)
     with GraphQLClient(lab.sandbox, branch=lab.branch) as client:
         query = "query ($v: String) { LabSite(name__value: $v) { edges { node { name { value } } } } }"
         data = client.query(query, {"v": None})
@@ -84,17 +84,17 @@ async def test_ff20_the_server_does_drop_a_null_filter_and_finds_the_only_object
 
 
 @pytest.mark.rules("P77", "P79", "P47")
-async def test_ff20_zero_and_false_are_asked_for_and_matched(lab: Pipeline) -> None:
+async def test_ff20_zero_and_false_are_valid_filters(lab: Pipeline) -> None:
     ids = {(n, live): lab.add("LabUnit", number=n, live=live) for n in (0, 1) for live in (False, True)}
     async with lab.resolver() as resolver:
         for (number, live), node_id in ids.items():
             identity = {"number": number, "live": live}
             assert node_id == await resolver.resolve(
-                peer_kind="LabUnit", identity=identity, referring_operation_id=ASKING
+                peer_kind="LabUnit", identity=identity, referring_operation_id=OPERATION_ID
             )
         with pytest.raises(PeerNotFoundError):
             await resolver.resolve(
-                peer_kind="LabUnit", identity={"number": 2, "live": False}, referring_operation_id=ASKING
+                peer_kind="LabUnit", identity={"number": 2, "live": False}, referring_operation_id=OPERATION_ID
             )
     assert [list(body["variables"].values()) for body in lab.sent] == [
         [0, False],
@@ -117,10 +117,8 @@ async def test_ff20_zero_and_false_are_asked_for_and_matched(lab: Pipeline) -> N
     ],
     ids=repr,
 )
-async def test_ff20_one_hit_is_proof_only_when_it_carries_the_values_asked_for(
-    lab: Pipeline, node: dict[str, Any]
-) -> None:
-    """A server that widens a filter answers with its only object, whatever was asked."""
+async def test_ff20_match_with_different_values_is_rejected(lab: Pipeline, node: dict[str, Any]) -> None:
+    """A server that ignores a filter returns its only object for any query."""
     lab.answered_by = server = ScriptedInfrahub(schema_document=field_schema())
     server.enqueue(found("LabSite", node))
     device = create("LabDevice", {"name": "sw1"}, {"name": "sw1"}, one("site", "LabSite", name="dc1"))
@@ -133,8 +131,8 @@ async def test_ff20_one_hit_is_proof_only_when_it_carries_the_values_asked_for(
 
 @pytest.mark.rules("P83", "P132", "G5")
 @pytest.mark.parametrize("name", [None, "", "  "], ids=repr)
-async def test_ff20_a_hand_made_plan_that_refers_to_nothing_writes_nothing(lab: Pipeline, name: str | None) -> None:
-    only_objects(lab)
+async def test_ff20_blank_reference_writes_nothing(lab: Pipeline, name: str | None) -> None:
+    add_one_of_each_kind(lab)
     before = lab.content()
     reference = one("backup_site", "LabSite", name=name)
     device = create("LabDevice", {"name": "new"}, {"name": "new"}, one("site", "LabSite", name="dc1"), reference)

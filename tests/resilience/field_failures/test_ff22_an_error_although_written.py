@@ -1,4 +1,4 @@
-"""FF22: an error after the write proves nothing: unknown each time, the run stops there, and nobody guesses."""
+"""FF22: an error that may follow a successful write gives an unknown outcome and stops the run."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from tests.support.plans.inventory_operations import interface_template, manufac
 
 pytestmark = pytest.mark.integration
 
-MAKER = "OrganizationManufacturer"
-HIDING = [
-    FaultAnswer.DEFUNCT_CONNECTION,  # a GraphQL error with HTTP 200
+MANUFACTURER = "OrganizationManufacturer"
+AMBIGUOUS_RESPONSES = [
+    FaultAnswer.DEFUNCT_CONNECTION,  # A GraphQL error with HTTP 200.
     FaultAnswer.TEXT_500,
     FaultAnswer.OBJECT_NULL,
     FaultAnswer.NOT_JSON,
@@ -29,16 +29,16 @@ HIDING = [
     FaultAnswer.EMPTY_ERRORS,
     FaultAnswer.UNAVAILABLE_503,
     FaultAnswer.UNAUTHORISED_401,
-    FaultAnswer.SHED_429,  # it lies: it wrote, and says that it shed
+    FaultAnswer.SHED_429,  # Claims to have shed a request that it executed.
 ]
 
 
-def makers(real: RealWriter) -> set[str]:
-    return {row["values"]["name"] for row in real.content() if row["kind"] == MAKER}
+def manufacturer_names(real: RealWriter) -> set[str]:
+    return {row["values"]["name"] for row in real.content() if row["kind"] == MANUFACTURER}
 
 
-async def require_in_doubt(real: RealWriter, second: str) -> dict[str, Any]:
-    """The second of three operations is in doubt, and nothing is claimed of it; returns what is recorded of it."""
+async def assert_second_unknown(real: RealWriter, second: str) -> dict[str, Any]:
+    """Assert that the second of three operations is unknown, and return its event body."""
     assert await real.kinds("run-1") == [
         "plan.committed",
         "run.started",
@@ -55,55 +55,54 @@ async def require_in_doubt(real: RealWriter, second: str) -> dict[str, Any]:
 
 
 @pytest.mark.rules("P127", "P128", "P129", "P130", "P131", "P134", "G5", "G6")
-@pytest.mark.parametrize("answer", HIDING, ids=str)
-async def test_ff22_whatever_hides_a_write_is_unknown_and_later_operations_are_not_attempted(
-    real: RealWriter, answer: FaultAnswer
-) -> None:
+@pytest.mark.parametrize("response", AMBIGUOUS_RESPONSES, ids=str)
+async def test_ff22_error_after_write_is_unknown_and_stops_run(real: RealWriter, response: FaultAnswer) -> None:
     stored = await real.commit("run-1", [manufacturer(name) for name in ("first", "second", "third")])
-    real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, count=None, answer=answer, write=True))
+    real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, count=None, answer=response, write=True))
     outcome = await real.writer().drain("run-1", by="ada")
     assert (outcome.ending, outcome.exit_code) == ("run.interrupted", ExitCode.STOPPED_MAYBE_WRITTEN)
-    await require_in_doubt(real, stored[1].operation_id)
-    assert makers(real) == {"first", "second"}
+    await assert_second_unknown(real, stored[1].operation_id)
+    assert manufacturer_names(real) == {"first", "second"}
     assert {entry.data["name"]["value"] for entry in real.sent()} == {"first", "second"}
 
 
 @pytest.mark.rules("P129", "G5", "G6")
-async def test_ff22_the_same_of_a_kind_that_is_created_under_an_id_of_ours(real: RealWriter) -> None:
-    """Resumed, it meets its own object: applied without a second one."""
-    maker = real.sandbox.store.create(MAKER, {"name": "M"}, branch=real.branch)
-    real.sandbox.store.create("DcimDeviceType", {"name": "T", "manufacturer": maker}, branch=real.branch)
+async def test_ff22_create_with_derived_id_resumes_without_duplicate(real: RealWriter) -> None:
+    manufacturer_id = real.sandbox.store.create(MANUFACTURER, {"name": "M"}, branch=real.branch)
+    real.sandbox.store.create("DcimDeviceType", {"name": "T", "manufacturer": manufacturer_id}, branch=real.branch)
     ports = [interface_template("M", "T", name) for name in ("xe-0", "xe-1", "xe-2")]
     stored = await real.commit("run-1", ports)
     real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, answer=FaultAnswer.TEXT_500))
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.interrupted"
-    await require_in_doubt(real, stored[1].operation_id)
+    await assert_second_unknown(real, stored[1].operation_id)
     await real.resume("run-1")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
     assert real.sandbox.store.count("DcimInterfaceTemplate", branch=real.branch) == 3
 
 
-class Torn(httpx.AsyncBaseTransport):
-    """The real transport, which loses the answer to one write by an exception of the test's choice."""
+class FailingTransport(httpx.AsyncBaseTransport):
+    """A transport that raises an exception in place of selected responses."""
 
-    def __init__(self, inner: httpx.AsyncBaseTransport, lose: Callable[[httpx.Request], BaseException | None]) -> None:
+    def __init__(
+        self, inner: httpx.AsyncBaseTransport, select_error: Callable[[httpx.Request], BaseException | None]
+    ) -> None:
         self._inner = inner
-        self._lose = lose
+        self._select_error = select_error
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         response = await self._inner.handle_async_request(request)
-        lost = self._lose(request)
-        if lost is not None:
+        error = self._select_error(request)
+        if error is not None:
             await response.aread()
             await response.aclose()
-            raise lost
+            raise error
         return response
 
     async def aclose(self) -> None:
         await self._inner.aclose()
 
 
-FOREIGN = [
+EXCEPTIONS = [
     httpx.ReadError("reset"),
     httpx.RemoteProtocolError("no answer"),
     httpx.DecodingError("gzip"),
@@ -116,36 +115,36 @@ FOREIGN = [
 
 
 @pytest.mark.rules("P127", "P140", "P141", "G4", "G5")
-@pytest.mark.parametrize("lost", FOREIGN, ids=lambda lost: type(lost).__name__)
-async def test_ff22_whatever_type_the_exception_has(real: RealWriter, lost: Exception) -> None:
+@pytest.mark.parametrize("error", EXCEPTIONS, ids=lambda error: type(error).__name__)
+async def test_ff22_any_transport_exception_gives_unknown_outcome(real: RealWriter, error: Exception) -> None:
     stored = await real.commit("run-1", [manufacturer(name) for name in ("first", "second", "third")])
 
-    def lose(request: httpx.Request) -> Exception | None:
-        return lost if b'"second"' in request.content else None
+    def select_error(request: httpx.Request) -> Exception | None:
+        return error if b'"second"' in request.content else None
 
     def factory() -> httpx.AsyncBaseTransport:
-        return Torn(httpx.AsyncHTTPTransport(), lose)
+        return FailingTransport(httpx.AsyncHTTPTransport(), select_error)
 
     opener = InfrahubOpener(build_settings_lookup(real.destination), factory=factory)
     caught: BaseException | None = None
     try:
         outcome = await real.writer(opener=opener).drain("run-1", by="ada")
         assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
-    except Exception as exc:  # noqa: BLE001 - a defect leaves as it is; any other class would be another defect
+    except Exception as exc:  # noqa: BLE001 - unexpected exceptions must propagate unchanged
         caught = exc
-    assert caught is None or caught is lost
-    body = await require_in_doubt(real, stored[1].operation_id)
-    assert makers(real) == {"first", "second"}
+    assert caught is None or caught is error
+    body = await assert_second_unknown(real, stored[1].operation_id)
+    assert manufacturer_names(real) == {"first", "second"}
     if caught is not None:
-        assert body["error"] == type(lost).__name__
-        assert "defect" in body["message"]
+        assert body["error"] == type(error).__name__
+        assert "internal error" in body["message"]
     await real.resume("run-1")
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
-    assert makers(real) == {"first", "second", "third"}
+    assert manufacturer_names(real) == {"first", "second", "third"}
 
 
 @pytest.mark.rules("G5", "P128", "P142")
-def test_ff22_5_is_what_a_script_gets(cli: CommandLine) -> None:
+def test_ff22_cli_exits_5_on_unknown_outcome(cli: CommandLine) -> None:
     cli.source(*({"name": name, "description": None} for name in ("first", "second", "third")))
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, answer=FaultAnswer.OBJECT_NULL))

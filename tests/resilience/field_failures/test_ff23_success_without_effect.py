@@ -1,4 +1,4 @@
-"""FF23: applied needs ``ok: true`` and the node's id, on an update the recorded one; only outcomes are counted."""
+"""FF23: an operation counts as applied only with ``ok: true`` and the expected node id."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from tests.support.plans.inventory_operations import changed_manufacturer, manuf
 
 pytestmark = pytest.mark.integration
 
-MAKER = "OrganizationManufacturer"
-FIELD = f"{MAKER}Upsert"
+MANUFACTURER = "OrganizationManufacturer"
+FIELD = f"{MANUFACTURER}Upsert"
 DOCUMENT = json.loads(REAL_SCHEMA.read_bytes())
-RECORDED = "18d52a8a-7e7d-9bf5-3967-c51149d169da"
+NODE_ID = "18d52a8a-7e7d-9bf5-3967-c51149d169da"
 
 EMPTY_SUCCESSES: dict[str, Any] = {
     "no data": {},
     "no result": {FIELD: None},
-    "a result of another mutation": {f"{MAKER}Create": {"ok": True, "object": {"id": "n"}}},
+    "a result of another mutation": {f"{MANUFACTURER}Create": {"ok": True, "object": {"id": "n"}}},
     "a list": {FIELD: [{"ok": True, "object": {"id": "n"}}]},
     "ok alone": {FIELD: {"ok": True}},
     "no ok": {FIELD: {"object": {"id": "n"}}},
@@ -52,8 +52,8 @@ EMPTY_SUCCESSES: dict[str, Any] = {
 }
 
 
-async def require_nothing_counted(real: RealWriter, first: PlannedOperation, outcome: Any) -> None:
-    """Two operations were planned; the first is in doubt, and neither event nor summary counts a success."""
+async def assert_nothing_applied(real: RealWriter, first: PlannedOperation, outcome: Any) -> None:
+    """Assert that the first of two operations is unknown and neither counts as applied."""
     assert (outcome.ending, outcome.exit_code) == ("run.interrupted", ExitCode.STOPPED_MAYBE_WRITTEN)
     assert await real.kinds("run-1") == ["plan.committed", "run.started", "operation.unknown", "run.interrupted"]
     ended = await real.body("run-1", "run.interrupted")
@@ -63,21 +63,21 @@ async def require_nothing_counted(real: RealWriter, first: PlannedOperation, out
 
 
 @pytest.mark.rules("P113", "P147", "G6")
-async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) -> None:
+async def test_ff23_success_without_node_id_is_unknown(real: RealWriter) -> None:
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     real.changes["settle_seconds"] = 0.0
     [first, _] = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    answers = list(EMPTY_SUCCESSES.values())
-    server.enqueue(graphql({"data": answers[0]}))
-    await require_nothing_counted(real, first, await real.writer(opener).drain("run-1", by="ada"))
-    for data in answers[1:]:
+    responses = list(EMPTY_SUCCESSES.values())
+    server.enqueue(graphql({"data": responses[0]}))
+    await assert_nothing_applied(real, first, await real.writer(opener).drain("run-1", by="ada"))
+    for data in responses[1:]:
         server.enqueue(graphql({"data": data}))
         await real.resume("run-1")
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted", data
-    assert len(server.mutations) == len(answers)
+    assert len(server.mutations) == len(responses)
     kinds = await real.kinds("run-1")
-    assert kinds.count("operation.unknown") == len(answers)
+    assert kinds.count("operation.unknown") == len(responses)
     assert "operation.applied" not in kinds
     server.enqueue(*(graphql({"data": {FIELD: {"ok": True, "object": {"id": name}}}}) for name in ("n1", "n2")))
     await real.resume("run-1")
@@ -86,34 +86,34 @@ async def test_ff23_no_success_is_believed_that_names_no_node(real: RealWriter) 
 
 
 @pytest.mark.rules("P113", "P28", "G6")
-@pytest.mark.parametrize("answered", ["another-id", RECORDED.upper(), f" {RECORDED}", RECORDED[:-1]])
-async def test_ff23_an_update_that_answers_with_another_id_is_in_doubt(real: RealWriter, answered: str) -> None:
+@pytest.mark.parametrize("returned_id", ["another-id", NODE_ID.upper(), f" {NODE_ID}", NODE_ID[:-1]])
+async def test_ff23_update_returning_other_id_is_unknown(real: RealWriter, returned_id: str) -> None:
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
-    server.enqueue(graphql({"data": {FIELD: {"ok": True, "object": {"id": answered}}}}))
+    server.enqueue(graphql({"data": {FIELD: {"ok": True, "object": {"id": returned_id}}}}))
     [first, _] = await real.commit(
-        "run-1", [changed_manufacturer("Juniper", RECORDED, description="x"), manufacturer("Cisco")]
+        "run-1", [changed_manufacturer("Juniper", NODE_ID, description="x"), manufacturer("Cisco")]
     )
-    await require_nothing_counted(real, first, await real.writer(opener).drain("run-1", by="ada"))
+    await assert_nothing_applied(real, first, await real.writer(opener).drain("run-1", by="ada"))
     body = await real.body("run-1", "operation.unknown")
     assert body["error"] == "UnconfirmedWriteError"
-    assert ("(different id)" if answered == answered.strip() else "(no id)") in body["message"]
+    assert ("(different id)" if returned_id == returned_id.strip() else "(no id)") in body["message"]
 
 
-class Polite(PlannedWriteDestination):
-    """Another destination than Infrahub, which fails politely: it returns something instead of raising."""
+class SilentDestination(PlannedWriteDestination):
+    """A destination that returns an invalid result instead of raising."""
 
-    def __init__(self, answer: Any) -> None:
-        self.answer = answer
-        self.asked = 0
+    def __init__(self, result: Any) -> None:
+        self.result = result
+        self.calls = 0
 
     def new_peer_resolver(self) -> RememberingResolver:
         return RememberingResolver()
 
     async def apply_planned_operation(self, *, operation: PlannedOperation, peers: PeerResolver) -> str:
-        self.asked += 1
-        answer: str = self.answer
-        return answer
+        self.calls += 1
+        result: str = self.result
+        return result
 
     @asynccontextmanager
     async def __call__(
@@ -123,19 +123,19 @@ class Polite(PlannedWriteDestination):
 
 
 @pytest.mark.rules("P113", "P147", "G6")
-@pytest.mark.parametrize("answer", [None, "", "  ", False, 0, [], "another-id"], ids=repr)
-async def test_ff23_a_destination_that_fails_politely_is_not_counted(real: RealWriter, answer: Any) -> None:
-    """diffsync, measured, counts a create that returned None."""
-    polite = Polite(answer)
+@pytest.mark.parametrize("result", [None, "", "  ", False, 0, [], "another-id"], ids=repr)
+async def test_ff23_invalid_destination_result_is_not_applied(real: RealWriter, result: Any) -> None:
+    """diffsync, by contrast, counts a create that returns None as a success."""
+    destination = SilentDestination(result)
     [first, _] = await real.commit(
-        "run-1", [changed_manufacturer("Juniper", RECORDED, description="x"), manufacturer("Cisco")]
+        "run-1", [changed_manufacturer("Juniper", NODE_ID, description="x"), manufacturer("Cisco")]
     )
-    await require_nothing_counted(real, first, await real.writer(polite).drain("run-1", by="ada"))
-    assert polite.asked == 1
+    await assert_nothing_applied(real, first, await real.writer(destination).drain("run-1", by="ada"))
+    assert destination.calls == 1
 
 
 @pytest.mark.rules("P113", "P125", "P126", "P138", "G6", "C50")
-def test_ff23_a_job_whose_every_request_was_rejected_reports_no_created_object(cli: CommandLine) -> None:
+def test_ff23_cli_summary_counts_no_unconfirmed_creates(cli: CommandLine) -> None:
     cli.source({"name": "prod", "description": None}, {"name": "lab", "description": None})
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.EMPTY_ID, write=False))
@@ -146,5 +146,5 @@ def test_ff23_a_job_whose_every_request_was_rejected_reports_no_created_object(c
     assert (run_file["status"], run_file["summary"]["applied_operations"]) == ("interrupted", [])
     assert cli.sandbox.store.count("BuiltinTag", branch=cli.branch) == 0
     assert not (cli.folder / "runs" / "tags" / "last-successful-rowcounts.json").exists()
-    done = cli.summary(cli.run("resume", planned["run"], "--output", "json"), 0)
-    assert len(done["applied_operations"]) == done["applied"] == 2
+    resumed = cli.summary(cli.run("resume", planned["run"], "--output", "json"), 0)
+    assert len(resumed["applied_operations"]) == resumed["applied"] == 2

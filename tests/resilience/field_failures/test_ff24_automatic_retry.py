@@ -1,4 +1,4 @@
-"""FF24: one request per operation and attempt; only what provably never ran is sent again inside one, and bounded."""
+"""FF24: an attempt sends one request. Only requests that provably never ran are retried, up to a limit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 FIELD = "OrganizationManufacturerUpsert"
 DOCUMENT = json.loads(REAL_SCHEMA.read_bytes())
-URGING = {
+RETRY_VARIABLES = {
     "INFRAHUB_RETRY_ON_FAILURE": "true",
     "INFRAHUB_RETRY_DELAY": "0",
     "INFRAHUB_RETRY_MAX_DELAY": "0",
@@ -38,21 +38,21 @@ URGING = {
     "INFRAHUB_ECHO_GRAPHQL_QUERIES": "true",
     "INFRAHUB_RECORDER": "json",
 }
-"""What a person may have set for another tool. The first one alone switches the SDK's own retry on."""
+"""SDK variables that may be set for another tool. The first alone enables the SDK's retries."""
 
 
 @pytest.fixture
-def urging_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in URGING.items():
+def retry_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in RETRY_VARIABLES.items():
         monkeypatch.setenv(name, value)
 
 
-def failing_again(answer: ScriptedResponse) -> tuple[ScriptedResponse, ...]:
-    """The same, more often than any layer would ask."""
-    return (answer,) * 20
+def repeat_response(response: ScriptedResponse) -> tuple[ScriptedResponse, ...]:
+    """Repeat a response more often than any layer would retry."""
+    return (response,) * 20
 
 
-ONE_REQUEST: dict[str, ScriptedResponse] = {
+NOT_RETRYABLE: dict[str, ScriptedResponse] = {
     "no answer in time": httpx.ReadTimeout("slow"),
     "connection lost": httpx.RemoteProtocolError("closed"),
     "half written": httpx.WriteError("broken pipe"),
@@ -65,7 +65,7 @@ ONE_REQUEST: dict[str, ScriptedResponse] = {
     "408": text("", status=408),
     "a redirect": httpx.Response(307, headers={"location": "http://127.0.0.1:1/graphql"}),
 }
-NEVER_RAN: dict[str, ScriptedResponse] = {
+RETRYABLE: dict[str, ScriptedResponse] = {
     "refused": httpx.ConnectError("refused"),
     "no such host": httpx.ConnectError("[Errno -2] Name or service not known"),
     "shed": graphql({"errors": []}, status=429, headers={"x-infrahub-admission": "shed", "retry-after": "0"}),
@@ -73,16 +73,16 @@ NEVER_RAN: dict[str, ScriptedResponse] = {
 
 
 @pytest.mark.rules("G5", "G7", "P129")
-@pytest.mark.usefixtures("urging_environment")
-async def test_ff24_one_request_for_one_attempt_whatever_failed(real: RealWriter) -> None:
+@pytest.mark.usefixtures("retry_environment")
+async def test_ff24_ambiguous_failure_is_not_retried(real: RealWriter) -> None:
     real.changes["settle_seconds"] = 0.0
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(real.destination), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
     expected = 0
-    for name, answer in ONE_REQUEST.items():
+    for name, response in NOT_RETRYABLE.items():
         expected += 1
-        server.enqueue(*failing_again(answer))
+        server.enqueue(*repeat_response(response))
         if expected > 1:
             await real.resume("run-1")
         outcome = await real.writer(opener).drain("run-1", by="ada")
@@ -95,33 +95,33 @@ async def test_ff24_one_request_for_one_attempt_whatever_failed(real: RealWriter
 
 
 @pytest.mark.rules("G5", "G7")
-@pytest.mark.usefixtures("urging_environment")
-async def test_ff24_what_never_ran_is_sent_again_so_often_and_no_more(real: RealWriter) -> None:
-    """The layers do not multiply: ``attempts`` of the destination's settings is all."""
+@pytest.mark.usefixtures("retry_environment")
+async def test_ff24_unexecuted_request_is_retried_up_to_limit(real: RealWriter) -> None:
+    """Retries do not multiply across layers: ``attempts`` is the total."""
     real.changes["settle_seconds"] = 0.0
-    allowed = 3
-    settings = real.destination.model_copy(update={"attempts": allowed, "retry_wait": 0.0, "retry_wait_max": 0.0})
+    max_attempts = 3
+    settings = real.destination.model_copy(update={"attempts": max_attempts, "retry_wait": 0.0, "retry_wait_max": 0.0})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
-    for number, (name, answer) in enumerate(NEVER_RAN.items(), start=1):
-        server.enqueue(*failing_again(answer))
+    for number, (name, response) in enumerate(RETRYABLE.items(), start=1):
+        server.enqueue(*repeat_response(response))
         if number > 1:
             await real.resume("run-1")
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted", name
-        assert len(server.mutations) == number * allowed, name
+        assert len(server.mutations) == number * max_attempts, name
         server.script.clear()
         body = await real.body("run-1", "operation.unknown")
         assert (body["wrote"], body["sent"]) == (None, name == "shed"), name
-    server.enqueue(NEVER_RAN["refused"], NEVER_RAN["shed"], applied(FIELD, "node"))
+    server.enqueue(RETRYABLE["refused"], RETRYABLE["shed"], applied(FIELD, "node"))
     await real.resume("run-1")
     assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.applied"
-    assert (await real.events("run-1"))[-2].attempt == len(NEVER_RAN) + 1
+    assert (await real.events("run-1"))[-2].attempt == len(RETRYABLE) + 1
 
 
 @pytest.mark.rules("G4", "G5", "G7")
-@pytest.mark.usefixtures("urging_environment")
-async def test_ff24_stored_and_then_timed_out_is_one_request(real: RealWriter) -> None:
+@pytest.mark.usefixtures("retry_environment")
+async def test_ff24_timeout_after_write_sends_one_request(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer("Juniper")])
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer", count=None))
     outcome = await real.writer().drain("run-1", by="ada")
@@ -131,11 +131,11 @@ async def test_ff24_stored_and_then_timed_out_is_one_request(real: RealWriter) -
 
 
 @pytest.mark.rules("G5", "G7", "P129")
-async def test_ff24_a_kind_that_the_server_cannot_match_is_there_once(real: RealWriter) -> None:
-    """Each attempt is asked for by the policy, is recorded, carries the same id, and finds its own object."""
+async def test_ff24_converge_policy_retries_with_same_derived_id(real: RealWriter) -> None:
+    """Each retry is recorded as an attempt, and the object is created once."""
     store, branch = real.sandbox.store, real.branch
-    maker = store.create("OrganizationManufacturer", {"name": "M"}, branch=branch)
-    store.create("DcimDeviceType", {"name": "T", "manufacturer": maker}, branch=branch)
+    manufacturer_id = store.create("OrganizationManufacturer", {"name": "M"}, branch=branch)
+    store.create("DcimDeviceType", {"name": "T", "manufacturer": manufacturer_id}, branch=branch)
     await real.commit("run-1", [interface_template("M", "T", "xe-0")], policy=Policy(on_unknown="converge"))
     real.sandbox.faults.add(FaultRule(branch=branch, answer=FaultAnswer.DROP, count=2))
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
@@ -148,23 +148,23 @@ async def test_ff24_a_kind_that_the_server_cannot_match_is_there_once(real: Real
 
 
 @pytest.mark.rules("G5", "P129")
-async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_no_settling(real: RealWriter) -> None:
+async def test_ff24_unreachable_server_needs_no_settle_period(real: RealWriter) -> None:
     real.changes["settle_seconds"] = 600.0
-    gone = RunningSandbox(REAL_SCHEMA, token=TOKEN).start()
-    real.sandbox, real.url, real.branch = gone, gone.url, "main"
-    port = int(gone.url.rpartition(":")[2])
+    server = RunningSandbox(REAL_SCHEMA, token=TOKEN).start()
+    real.sandbox, real.url, real.branch = server, server.url, "main"
+    port = int(server.url.rpartition(":")[2])
     stored = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    pauses = ScriptedFailpoints()
+    failpoints = ScriptedFailpoints()
 
     async def stop() -> None:
-        gone.stop()
+        server.stop()
 
-    pauses.actions[Failpoint.AFTER_RUN_STARTED] = stop
-    outcome = await real.writer(failpoints=pauses).drain("run-1", by="ada")
+    failpoints.actions[Failpoint.AFTER_RUN_STARTED] = stop
+    outcome = await real.writer(failpoints=failpoints).drain("run-1", by="ada")
     assert outcome.exit_code is ExitCode.STOPPED_MAYBE_WRITTEN
-    assert len(gone.journal) == 0
-    with RunningSandbox(REAL_SCHEMA, token=TOKEN, port=port) as back:
-        real.sandbox, real.url = back, back.url
+    assert len(server.journal) == 0
+    with RunningSandbox(REAL_SCHEMA, token=TOKEN, port=port) as restarted:
+        real.sandbox, real.url = restarted, restarted.url
         body = await real.body("run-1", "operation.unknown")
         assert (body["error"], body["sent"], body["wrote"]) == ("DestinationUnreachableError", False, None)
         row = await real.ledger.get_binding(real.binding)
@@ -172,14 +172,12 @@ async def test_ff24_a_server_that_goes_in_the_middle_was_sent_nothing_and_needs_
         assert (row.settle_for, row.in_flight) == (0.0, None)
         await real.resume("run-1")
         assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
-        names = [entry.data["name"]["value"] for entry in back.journal.entries()]
+        names = [entry.data["name"]["value"] for entry in restarted.journal.entries()]
         assert names == [operation.identity["name"] for operation in stored]
 
 
 @pytest.mark.rules("G5", "G7", "G12")
-async def test_ff24_no_proxy_of_the_environment_comes_between(
-    real: RealWriter, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_ff24_proxy_variables_are_ignored(real: RealWriter, monkeypatch: pytest.MonkeyPatch) -> None:
     async with raw_server() as proxy:
         proxy.behaviours.extend([respond(b"", status="502 Bad Gateway")] * 20)
         for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy", "INFRAHUB_PROXY"):
@@ -190,13 +188,13 @@ async def test_ff24_no_proxy_of_the_environment_comes_between(
 
 
 @pytest.mark.rules("G5", "G7")
-def test_ff24_the_environment_of_a_command_changes_nothing(cli: CommandLine) -> None:
+def test_ff24_cli_ignores_sdk_retry_variables(cli: CommandLine) -> None:
     cli.source({"name": "prod"}, {"name": "lab"})
     planned = cli.plan()
     cli.sandbox.faults.add(FaultRule(branch=cli.branch, answer=FaultAnswer.TEXT_500, count=None))
     before = {path.name for path in cli.folder.iterdir()}
     options = ("--expected-checksum", planned["plan_checksum"], "--output", "json")
-    summary = cli.summary(cli.run("apply", planned["run"], *options, **URGING), 5)
+    summary = cli.summary(cli.run("apply", planned["run"], *options, **RETRY_VARIABLES), 5)
     assert (summary["unknown"], summary["not_attempted"]) == (1, 1)
     assert cli.mutations() == 1
-    assert {path.name for path in cli.folder.iterdir()} == before  # no recording of what was sent
+    assert {path.name for path in cli.folder.iterdir()} == before  # The SDK recorder wrote no files.

@@ -1,4 +1,4 @@
-"""FF32: who writes is a row with an epoch, not a session: one claims, a loser is told who, a lost holder is refused."""
+"""FF32: the writer's lease is a row with an epoch, independent of database sessions."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ from tests.support.proxies.transaction_pooler import transaction_pooler
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 
 
-class CountedOpener:
-    """The real opener, counting how often the destination was opened: its schema is read then."""
+class CountingOpener:
+    """An opener that counts how often the destination is opened."""
 
     def __init__(self, real: RealWriter) -> None:
         self._opener = InfrahubOpener(build_settings_lookup(real.destination))
@@ -50,48 +50,48 @@ class CountedOpener:
             yield opened
 
 
-async def three(real: RealWriter) -> None:
+async def commit_plan(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer(name) for name in ("first", "second", "third")])
 
 
-async def claims(real: RealWriter) -> int:
-    """How often the binding was claimed."""
+async def count_claims(real: RealWriter) -> int:
+    """Return how often the binding was claimed."""
     return [event.kind for event in await real.events()].count("writer.opened")
 
 
 @pytest.mark.rules("G2", "G11")
-async def test_ff32_one_claims_and_the_other_is_told_who_holds_it(real: RealWriter) -> None:
+async def test_ff32_second_writer_error_names_lease_holder(real: RealWriter) -> None:
     real.changes.update(lease_ttl=30.0, request_timeout=20.0)
-    await three(real)
+    await commit_plan(real)
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     first = asyncio.create_task(real.writer().drain("run-1", by="ada"))
     assert await asyncio.to_thread(held.wait_reached, 30.0)
-    position, opener = await real.head(), CountedOpener(real)
-    with pytest.raises(LeaseHeldError) as refused:
+    position, opener = await real.head(), CountingOpener(real)
+    with pytest.raises(LeaseHeldError) as caught:
         await real.writer(opener).drain("run-1", by="grace")
     row = await real.ledger.get_binding(real.binding)
     assert row is not None
-    assert refused.value.exit_code is ExitCode.BUSY
-    assert refused.value.facts["owner"] == row.lease_owner
-    assert refused.value.facts["host"] == row.lease_host
-    assert str(row.lease_host) in str(refused.value)
-    assert 0 < refused.value.facts["seconds"] <= 30.0
+    assert caught.value.exit_code is ExitCode.BUSY
+    assert caught.value.facts["owner"] == row.lease_owner
+    assert caught.value.facts["host"] == row.lease_host
+    assert str(row.lease_host) in str(caught.value)
+    assert 0 < caught.value.facts["seconds"] <= 30.0
     assert (await real.head(), opener.opened, len(real.sent())) == (position, 0, 1)
     held.release()
     assert (await first).ending == "run.applied"
-    assert (await claims(real), len(real.sent())) == (1, 3)
+    assert (await count_claims(real), len(real.sent())) == (1, 3)
 
 
 @pytest.mark.rules("G2", "G4", "G7")
-async def test_ff32_the_lease_does_not_go_with_the_sessions_of_its_holder(
+async def test_ff32_lease_survives_session_termination(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    """Every backend of the writer is ended before each request: it goes on under the same epoch, and nothing twice."""
+    """The writer's backends are terminated before each request, and it continues in the same epoch."""
     real.changes.update(lease_ttl=20.0)
-    await three(real)
-    pauses = ScriptedFailpoints()
+    await commit_plan(real)
+    failpoints = ScriptedFailpoints()
 
-    async def end_all() -> None:
+    async def terminate_backends() -> None:
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
             ended = await admin.fetch(
                 "select pg_terminate_backend(pid) from pg_stat_activity where application_name like 'apply-ledger%'"
@@ -99,15 +99,15 @@ async def test_ff32_the_lease_does_not_go_with_the_sessions_of_its_holder(
             )
         assert ended
 
-    pauses.actions[Failpoint.BEFORE_DISPATCH] = end_all
-    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    failpoints.actions[Failpoint.BEFORE_DISPATCH] = terminate_backends
+    assert (await real.writer(failpoints=failpoints).drain("run-1", by="ada")).ending == "run.applied"
     assert await real.outcomes("run-1") == [(ordinal, "applied", 1) for ordinal in range(3)]
-    assert (await claims(real), len(real.sent())) == (1, 3)
+    assert (await count_claims(real), len(real.sent())) == (1, 3)
 
 
 @pytest.mark.rules("G2", "G3", "G5")
-async def test_ff32_a_holder_that_was_frozen_appends_nothing_and_sends_nothing(real: RealWriter) -> None:
-    await three(real)
+async def test_ff32_frozen_writer_is_fenced_after_takeover(real: RealWriter) -> None:
+    await commit_plan(real)
     task = Task(
         dsn=real.dsn,
         url=real.sandbox.url,
@@ -123,13 +123,13 @@ async def test_ff32_a_holder_that_was_frozen_appends_nothing_and_sends_nothing(r
     frozen = RealProcess(run, task)
     try:
         await frozen.wait_until_frozen()
-        await until(lambda: _drained(real), within=60.0)
+        await until(lambda: _try_takeover(real), within=60.0)
         position, requests = await real.head(), len(real.sent())
         frozen.send_signal(signal.SIGCONT)
-        status, word = await frozen.wait_for_exit()
+        status, result = await frozen.wait_for_exit()
     finally:
         frozen.clean_up()
-    assert (status, word in ("FencedWriterError", "LeaseLostError")) == (0, True)
+    assert (status, result in ("FencedWriterError", "LeaseLostError")) == (0, True)
     assert (await real.head(), len(real.sent())) == (position, requests)
     assert await real.outcomes("run-1") == [
         (0, "applied", 1),
@@ -137,11 +137,11 @@ async def test_ff32_a_holder_that_was_frozen_appends_nothing_and_sends_nothing(r
         (1, "applied", 2),
         (2, "applied", 1),
     ]
-    assert await claims(real) == 2
+    assert await count_claims(real) == 2
 
 
-async def _drained(real: RealWriter) -> bool:
-    """Whether another writer could carry the run out now: the lease had to run out first."""
+async def _try_takeover(real: RealWriter) -> bool:
+    """Try to finish the run as another writer, which succeeds once the lease has expired."""
     try:
         return (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
     except LeaseHeldError:
@@ -149,24 +149,24 @@ async def _drained(real: RealWriter) -> bool:
 
 
 @pytest.mark.rules("G2", "G5")
-async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
+async def test_ff32_no_request_starts_after_lease_expires(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    """A machine that slept: its own clock has leapt, its lease has run out and is somebody else's."""
+    """Simulate a suspended machine: its clock jumps and another writer has taken the lease."""
     real.changes.update(lease_ttl=600.0)
-    await three(real)
-    pauses, slept = ScriptedFailpoints(), [0.0]
+    await commit_plan(real)
+    failpoints, clock_offset = ScriptedFailpoints(), [0.0]
 
-    async def sleep_and_lose() -> None:
-        if pauses.seen.count(Failpoint.BEFORE_DISPATCH) < 2:
+    async def suspend_and_lose_lease() -> None:
+        if failpoints.seen.count(Failpoint.BEFORE_DISPATCH) < 2:
             return
-        slept[0] = 1000.0
+        clock_offset[0] = 1000.0
         async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
             await expire_lease(admin, await real.binding_id())
         assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
 
-    pauses.actions[Failpoint.BEFORE_DISPATCH] = sleep_and_lose
-    writer = real.writer(failpoints=pauses, clock=lambda: suspend_clock() + slept[0])
+    failpoints.actions[Failpoint.BEFORE_DISPATCH] = suspend_and_lose_lease
+    writer = real.writer(failpoints=failpoints, clock=lambda: suspend_clock() + clock_offset[0])
     with pytest.raises((FencedWriterError, LeaseLostError)):
         await writer.drain("run-1", by="ada")
     outcomes = await real.outcomes("run-1")
@@ -176,12 +176,12 @@ async def test_ff32_no_request_is_begun_that_could_outlive_the_lease(
 
 
 @pytest.mark.rules("G2", "G8", "G9")
-async def test_ff32_behind_a_pooler_that_exchanges_sessions_after_each_transaction(
+async def test_ff32_locking_works_behind_transaction_pooler(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     dsns = postgres18_ledger_dsns
     real.changes.update(lease_ttl=30.0, request_timeout=20.0)
-    await three(real)
+    await commit_plan(real)
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     async with transaction_pooler(real.dsn, keeps_statements=True) as (pooler, dsn):
         first = asyncio.create_task(real.writer(dsn=dsn).drain("run-1", by="ada"))
@@ -191,17 +191,17 @@ async def test_ff32_behind_a_pooler_that_exchanges_sessions_after_each_transacti
         held.release()
         assert (await first).ending == "run.applied"
         assert pooler.exchanged > 10
-    assert (await claims(real), len(real.sent())) == (1, 3)
+    assert (await count_claims(real), len(real.sent())) == (1, 3)
     (await verify_binding(real.ledger, real.binding)).require_intact()
     async with transaction_pooler(dsns["projector"], keeps_statements=True) as (_, dsn):
-        await _one_rebuild_at_a_time(dsn, dsns["admin"])
+        await _assert_rebuilds_exclusive(dsn, dsns["admin"])
     async with transaction_pooler(dsns["admin"], keeps_statements=True) as (_, dsn):
         assert await migrate(dsn) == []
         assert await migrate(dsn) == []
 
 
-async def _one_rebuild_at_a_time(dsn: str, admin_dsn: str) -> None:
-    """The first one stands before a locked table; the second is told; when the first has ended, a third may."""
+async def _assert_rebuilds_exclusive(dsn: str, admin_dsn: str) -> None:
+    """Assert that a second rebuild is rejected until the first has finished."""
     waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and datname = current_database()"
     async with connection_to(admin_dsn) as admin, connection_to(admin_dsn) as observer:
         lock = admin.transaction()
@@ -217,37 +217,36 @@ async def _one_rebuild_at_a_time(dsn: str, admin_dsn: str) -> None:
 
 
 @pytest.mark.rules("G2", "G4", "G11")
-async def test_ff32_a_pooler_that_forgets_statements_is_named_before_anything_is_claimed(
+async def test_ff32_incompatible_pooler_is_reported_before_claim(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    await three(real)
+    await commit_plan(real)
     position = await real.head()
     async with transaction_pooler(real.dsn, keeps_statements=False) as (_, dsn):
-        with pytest.raises(ExchangedSessionError, match="session mode") as refused:
+        with pytest.raises(ExchangedSessionError, match="session mode") as caught:
             await real.writer(dsn=dsn).drain("run-1", by="ada")
-    assert "defect" not in str(refused.value)
+    assert "as a bug" not in str(caught.value)
     assert (await real.head(), len(real.sent())) == (position, 0)
     assert (await real.writer().drain("run-1", by="ada")).ending == "run.applied"
 
 
 @pytest.mark.rules("G2")
-async def test_ff32_a_check_at_the_start_is_not_what_protects(
+async def test_ff32_append_is_fenced_after_unnoticed_lease_loss(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    """The lease passes to another writer between two requests of its holder, who believes in it: the append refuses."""
     real.changes.update(lease_ttl=600.0)
-    await three(real)
-    pauses = ScriptedFailpoints()
+    await commit_plan(real)
+    failpoints = ScriptedFailpoints()
     seen: dict[str, Any] = {}
 
-    async def lose() -> None:
-        if pauses.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 1:
+    async def lose_lease() -> None:
+        if failpoints.seen.count(Failpoint.AFTER_WRITE_BEFORE_APPEND) == 1:
             async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
                 await expire_lease(admin, await real.binding_id())
             assert (await real.writer().drain("run-1", by="grace")).ending == "run.applied"
             seen.update(position=await real.head(), requests=len(real.sent()))
 
-    pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = lose
+    failpoints.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = lose_lease
     with pytest.raises(FencedWriterError):
-        await real.writer(failpoints=pauses).drain("run-1", by="ada")
+        await real.writer(failpoints=failpoints).drain("run-1", by="ada")
     assert {"position": await real.head(), "requests": len(real.sent())} == seen

@@ -1,4 +1,4 @@
-"""FF33: every wait for the ledger ends in a named error, and no request leaves whose outcome could not be recorded."""
+"""FF33: every wait for the ledger is bounded, and no request is sent unless its outcome can be recorded."""
 
 from __future__ import annotations
 
@@ -33,26 +33,26 @@ from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 
 pytestmark = pytest.mark.integration
 
-GENEROUS = 30.0
-"""Seconds after which a wait counts as endless here; nothing waits for so long."""
+HANG_TIMEOUT = 30.0
+"""Seconds after which a wait counts as a hang."""
 
-SHORT = Timeouts(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
+SHORT_TIMEOUTS = Timeouts(open=0.2, connect=0.5, acquire=0.1, lock=0.2, statement=0.4, grace=0.1)
 
 
 @pytest.mark.rules("G4", "G11")
-async def test_ff33_a_pool_of_one_and_a_call_inside_another_use_of_it(real: RealWriter) -> None:
-    """Reading page by page holds no connection while the reader works; what would wait for itself is told so."""
+async def test_ff33_nested_use_of_single_connection_pool_does_not_hang(real: RealWriter) -> None:
+    """Paged reads release the connection between pages, and a truly nested call times out."""
     await real.commit("run-1", [manufacturer("first")])
     async with await Ledger.open(
-        real.dsn, connections=1, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True
+        real.dsn, connections=1, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True
     ) as ledger:
         binding_id = await real.binding_id()
-        async with asyncio.timeout(GENEROUS):
+        async with asyncio.timeout(HANG_TIMEOUT):
             assert [await ledger.get_binding(real.binding) is not None async for _ in ledger.iter_events(binding_id)]
     session = await Session.open(
         real.dsn,
         application_name="a pool of one",
-        timeouts=SHORT,
+        timeouts=SHORT_TIMEOUTS,
         connections=1,
         retry_for=0.2,
         allow_unsafe_fsync=True,
@@ -61,65 +61,63 @@ async def test_ff33_a_pool_of_one_and_a_call_inside_another_use_of_it(real: Real
     async def inner(_: object) -> object:
         return await session.fetch_all("bindings", None, None, None)
 
-    async with asyncio.timeout(GENEROUS):
-        with pytest.raises(LedgerUnavailableError) as refused:
+    async with asyncio.timeout(HANG_TIMEOUT):
+        with pytest.raises(LedgerUnavailableError) as caught:
             await session.run(inner, action="a call inside another")
-        assert refused.value.exit_code is ExitCode.BUSY
+        assert caught.value.exit_code is ExitCode.BUSY
         assert await session.fetch_all("bindings", None, None, None)
         await session.close()
 
 
-Opened = Callable[[str], Awaitable[object]]
+StoreOpener = Callable[[str], Awaitable[object]]
 
 
 async def _open_ledger(dsn: str) -> object:
-    return await Ledger.open(dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
+    return await Ledger.open(dsn, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_writer(dsn: str) -> object:
-    return await WriterStore.open(dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True)
+    return await WriterStore.open(dsn, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True)
 
 
 async def _open_projections(dsn: str) -> object:
-    return await ProjectionStore.open(dsn, timeouts=SHORT, allow_unsafe_fsync=True)
+    return await ProjectionStore.open(dsn, timeouts=SHORT_TIMEOUTS, allow_unsafe_fsync=True)
 
 
 @asynccontextmanager
-async def _silent(dsn: str) -> AsyncIterator[str]:
-    """A server that takes connections and says nothing, and the DSN that leads to it."""
-    never = asyncio.Event()
+async def _unresponsive_server(dsn: str) -> AsyncIterator[str]:
+    """Yield the DSN of a server that accepts connections but never responds."""
+    finished = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await never.wait()
+        await finished.wait()
         writer.close()
 
-    async with postgres_proxy(dsn) as (_, through):
-        parts = urlsplit(through)
+    async with postgres_proxy(dsn) as (_, relay_dsn):
+        parts = urlsplit(relay_dsn)
         folder = Path(parse_qs(parts.query)["host"][0])
         [socket] = folder.iterdir()
         socket.unlink()
         server = await asyncio.start_unix_server(serve, path=str(socket))
-        yield through
-        never.set()
+        yield relay_dsn
+        finished.set()
         server.close()
 
 
 @pytest.mark.rules("G11", "G12")
-@pytest.mark.parametrize("opened", [_open_ledger, _open_writer, _open_projections], ids=lambda f: f.__name__[1:])
-@pytest.mark.parametrize("trouble", ["nobody listens", "nobody answers"])
-async def test_ff33_a_database_that_is_not_there_is_named_in_time(
-    real: RealWriter, opened: Opened, trouble: str
-) -> None:
-    async with _silent(real.dsn) as silent:
-        target = silent if trouble == "nobody answers" else silent.replace("relay-", "nowhere-")
-        async with asyncio.timeout(GENEROUS):
-            with pytest.raises(LedgerUnavailableError) as refused:
-                await opened(target)
-    assert refused.value.exit_code is ExitCode.BUSY
-    assert "test-only" not in str(refused.value)
+@pytest.mark.parametrize("open_store", [_open_ledger, _open_writer, _open_projections], ids=lambda f: f.__name__[1:])
+@pytest.mark.parametrize("outage", ["unreachable", "unresponsive"])
+async def test_ff33_unavailable_database_fails_promptly(real: RealWriter, open_store: StoreOpener, outage: str) -> None:
+    async with _unresponsive_server(real.dsn) as silent:
+        target = silent if outage == "unresponsive" else silent.replace("relay-", "nowhere-")
+        async with asyncio.timeout(HANG_TIMEOUT):
+            with pytest.raises(LedgerUnavailableError) as caught:
+                await open_store(target)
+    assert caught.value.exit_code is ExitCode.BUSY
+    assert "test-only" not in str(caught.value)
 
 
-async def _away(relay: PostgresProxy) -> None:
+async def _drop_requests(relay: PostgresProxy) -> None:
     while True:
         relay.arm("lose request")
         await relay.triggered.wait()
@@ -127,28 +125,28 @@ async def _away(relay: PostgresProxy) -> None:
 
 @pytest.mark.rules("G4", "G5")
 @pytest.mark.parametrize("point", [Failpoint.AFTER_RUN_STARTED, Failpoint.BEFORE_ADMISSION], ids=str)
-async def test_ff33_no_request_leaves_whose_outcome_could_not_be_recorded(real: RealWriter, point: Failpoint) -> None:
+async def test_ff33_nothing_is_sent_during_ledger_outage(real: RealWriter, point: Failpoint) -> None:
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
-    pauses, trouble = ScriptedFailpoints(), []
+    failpoints, outage = ScriptedFailpoints(), []
     async with postgres_proxy(real.dsn) as (relay, dsn):
 
-        async def go_away() -> None:
-            trouble.append(asyncio.create_task(_away(relay)))
+        async def start_outage() -> None:
+            outage.append(asyncio.create_task(_drop_requests(relay)))
 
-        pauses.actions[point] = go_away
-        async with asyncio.timeout(GENEROUS):
-            with pytest.raises((StoreError, LeaseLostError)) as refused:
-                await real.writer(dsn=dsn, failpoints=pauses).drain("run-1", by="ada")
-        assert refused.value.exit_code is ExitCode.BUSY
+        failpoints.actions[point] = start_outage
+        async with asyncio.timeout(HANG_TIMEOUT):
+            with pytest.raises((StoreError, LeaseLostError)) as caught:
+                await real.writer(dsn=dsn, failpoints=failpoints).drain("run-1", by="ada")
+        assert caught.value.exit_code is ExitCode.BUSY
         assert real.sent() == []
-        trouble[0].cancel()
+        outage[0].cancel()
     row = await real.ledger.get_binding(real.binding)
     assert row is not None
     assert row.in_flight is None
 
 
 @pytest.mark.rules("G4")
-async def test_ff33_cancelled_waits_leak_no_connection_and_do_not_hold_up_the_end(
+async def test_ff33_cancelled_queries_release_connections(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     await real.commit("run-1", [manufacturer("first")])
@@ -164,65 +162,61 @@ async def test_ff33_cancelled_waits_leak_no_connection_and_do_not_hold_up_the_en
             for _ in range(turns):
                 await asyncio.sleep(0)
             task.cancel()
-        async with asyncio.timeout(GENEROUS):
-            ended = await asyncio.gather(*waiting, return_exceptions=True)
-        assert {type(end) for end in ended} == {asyncio.CancelledError}
+        async with asyncio.timeout(HANG_TIMEOUT):
+            results = await asyncio.gather(*waiting, return_exceptions=True)
+        assert {type(result) for result in results} == {asyncio.CancelledError}
         await lock.rollback()
-    async with asyncio.timeout(GENEROUS):
+    async with asyncio.timeout(HANG_TIMEOUT):
         assert len(await asyncio.gather(*(ledger.list_open_commands(binding_id) for _ in range(6)))) == 6
         await ledger.close()
 
 
 @pytest.mark.rules("G4")
-async def test_ff33_a_lock_that_is_not_given_back_ends_the_wait(
-    real: RealWriter, postgres18_ledger_dsns: dict[str, str]
-) -> None:
+async def test_ff33_lock_wait_times_out(real: RealWriter, postgres18_ledger_dsns: dict[str, str]) -> None:
     binding_id = await real.binding_id()
     async with (
-        await WriterStore.open(real.dsn, timeouts=SHORT, retry_for=0.2, allow_unsafe_fsync=True) as writer,
+        await WriterStore.open(real.dsn, timeouts=SHORT_TIMEOUTS, retry_for=0.2, allow_unsafe_fsync=True) as writer,
         connection_to(postgres18_ledger_dsns["admin"]) as holder,
         holder.transaction(),
     ):
         await holder.execute("select from ledger.binding for update")
-        async with asyncio.timeout(GENEROUS):
-            with pytest.raises(LedgerBusyError) as refused:
+        async with asyncio.timeout(HANG_TIMEOUT):
+            with pytest.raises(LedgerBusyError) as caught:
                 await writer.claim(
                     binding_id, owner="me", ttl=60, settle=0, body_host="host", body_process_id="process"
                 )
-    assert refused.value.exit_code is ExitCode.BUSY
+    assert caught.value.exit_code is ExitCode.BUSY
 
 
 @pytest.mark.rules("G3", "G4")
-async def test_ff33_told_to_end_while_the_ledger_is_away_it_ends(real: RealWriter) -> None:
-    """What was in flight keeps its mark; the next writer records it."""
+async def test_ff33_worker_stops_during_ledger_outage(real: RealWriter) -> None:
+    """The in-flight marker remains for the next writer to resolve."""
     await real.commit("run-1", [manufacturer("first"), manufacturer("second")])
     stop = asyncio.Event()
     held = real.sandbox.faults.add(FaultRule(branch=real.branch, hold="before-answer"))
     async with postgres_proxy(real.dsn) as (relay, dsn):
         serving = asyncio.create_task(Worker([real.writer(dsn=dsn)]).run_until(stop))
         assert await asyncio.to_thread(held.wait_reached, 30.0)
-        trouble = asyncio.create_task(_away(relay))
+        outage = asyncio.create_task(_drop_requests(relay))
         held.release()
         stop.set()
-        async with asyncio.timeout(GENEROUS):
+        async with asyncio.timeout(HANG_TIMEOUT):
             await serving
-        trouble.cancel()
+        outage.cancel()
     assert len(real.sent()) == 1
 
 
 @pytest.mark.rules("G3", "G4", "P143")
-def test_ff33_sigterm_with_work_in_hand_records_it_although_the_destination_is_silent(
-    cli: CommandLine, service: subprocess.Popen[str]
-) -> None:
-    """The answer never comes: the request has its limit, and the service ends after it, with a record."""
+def test_ff33_sigterm_records_outcome_of_hung_request(cli: CommandLine, service: subprocess.Popen[str]) -> None:
+    """The service waits for the request timeout, records the outcome and exits."""
     cli.source(*({"name": name} for name in ("first", "second", "third")))
     planned = cli.plan()
     held = cli.sandbox.faults.add(FaultRule(branch=cli.branch, nth=2, hold="before-answer"))
     assert cli.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"]).returncode == 0
     assert held.wait_reached(60)
     service.send_signal(signal.SIGTERM)
-    assert service.wait(timeout=GENEROUS) == 0
+    assert service.wait(timeout=HANG_TIMEOUT) == 0
     held.release()
-    shown = json.loads(cli.run("runs", "show", planned["run_id"], "--output", "json").stdout)
-    assert (shown["state"], shown["applied"], shown["unknown"], shown["not_attempted"]) == ("interrupted", 1, 1, 1)
+    status = json.loads(cli.run("runs", "show", planned["run_id"], "--output", "json").stdout)
+    assert (status["state"], status["applied"], status["unknown"], status["not_attempted"]) == ("interrupted", 1, 1, 1)
     assert cli.mutations() == 2

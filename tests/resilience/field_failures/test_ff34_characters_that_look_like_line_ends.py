@@ -1,4 +1,4 @@
-"""FF34: only the byte ``\\n`` ends a line; every other character that a text splitter breaks on is data."""
+"""FF34: only a line feed ends a line. Other Unicode line separators are data."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from tests.support.plans.planning import entry, mapped, operations
 
 pytestmark = pytest.mark.integration
 
-SPLITTERS = "\u2028\u2029\u0085\x0b\x0c\r\x1c\x1d\x1e"
-"""Everything that ``str.splitlines`` breaks on, but for the line feed."""
-TEXT = "one" + "".join(f"{character}next" for character in SPLITTERS) + "\u2028"
+SEPARATORS = "\u2028\u2029\u0085\x0b\x0c\r\x1c\x1d\x1e"
+"""Every separator of ``str.splitlines`` except the line feed."""
+TEXT = "one" + "".join(f"{character}next" for character in SEPARATORS) + "\u2028"
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))
 
 
 @pytest.mark.rules("A15", "C13", "G1")
-async def test_ff34_one_operation_read_hashed_and_applied_as_it_is(real: RealWriter) -> None:
-    assert len(TEXT.splitlines()) == len(SPLITTERS) + 1
+async def test_ff34_unicode_line_separators_round_trip(real: RealWriter) -> None:
+    assert len(TEXT.splitlines()) == len(SEPARATORS) + 1
     rows = {
         "tags": [
             {"id": 1, "name": "plain", "description": TEXT},
-            {"id": 2, "name": f"named{SPLITTERS}so", "description": "two\nlines"},
+            {"id": 2, "name": f"named{SEPARATORS}so", "description": "two\nlines"},
         ]
     }
     sync = SyncHarness(real, [TAGS])
@@ -41,9 +41,9 @@ async def test_ff34_one_operation_read_hashed_and_applied_as_it_is(real: RealWri
         row["values"]["name"]: row["values"]["description"] for row in real.content() if row["kind"] == "BuiltinTag"
     }
     assert stored == {row["name"]: row["description"] for row in rows["tags"]}
-    kept = [line async for line in real.ledger.iter_plan_lines(run.manifest.plan_checksum)]
-    assert b"".join(kept) == data
-    assert len(kept) == 2
+    stored_lines = [line async for line in real.ledger.iter_plan_lines(run.manifest.plan_checksum)]
+    assert b"".join(stored_lines) == data
+    assert len(stored_lines) == 2
     assert operations(await sync.plan(rows)) == ()
 
 
@@ -53,7 +53,7 @@ FAULTY = {
     "blank-line": LINES[0] + b"\n" + LINES[1],
     "unterminated-line": LINES[0] + LINES[1][:-1],
 }
-RELATIVES = {
+VARIANTS = {
     "a blank line at the end": ("blank-line", LINES[0] + LINES[1] + b"\n"),
     "a blank line at the start": ("blank-line", b"\n" + LINES[0] + LINES[1]),
     "blanks in a line": ("blank-line", LINES[0] + b"  \n" + LINES[1]),
@@ -67,20 +67,20 @@ RELATIVES = {
 @pytest.mark.rules("A15", "C13", "P100", "P104")
 @pytest.mark.parametrize(
     ("name", "data"),
-    [*FAULTY.items(), *RELATIVES.values()],
-    ids=[*FAULTY, *RELATIVES],
+    [*FAULTY.items(), *VARIANTS.values()],
+    ids=[*FAULTY, *VARIANTS],
 )
-async def test_ff34_other_line_ends_are_each_a_named_refusal(real: RealWriter, name: str, data: bytes) -> None:
-    """With a checksum that fits: it is the bytes that are refused, not a difference."""
+async def test_ff34_invalid_line_ending_is_rejected(real: RealWriter, name: str, data: bytes) -> None:
+    """The checksum is valid, so the line ending alone causes the error."""
     count = data.count(b"\n") + (not data.endswith(b"\n"))
     await commit_forged(real, data, operations_count=count)
-    with pytest.raises(ApplyLedgerError) as refused:
+    with pytest.raises(ApplyLedgerError) as caught:
         load_plan_artifact(real.root / "sync" / FORGED)
-    assert refused.value.exit_code is ExitCode.REFUSED
+    assert caught.value.exit_code is ExitCode.REFUSED
     outcome = await real.writer().drain(FORGED, by="ada")
     assert outcome.exit_code is ExitCode.REFUSED
     assert await real.kinds(FORGED) == ["plan.committed", "plan.refused"]
     assert real.sent() == []
     if name:
         assert name in {classify(finding) for finding in outcome.findings}
-        assert name in {classify(finding) for finding in refused.value.findings}
+        assert name in {classify(finding) for finding in caught.value.findings}

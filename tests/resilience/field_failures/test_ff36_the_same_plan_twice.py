@@ -1,4 +1,4 @@
-"""FF36: a plan is applied once; an old one after a new one only where a person says so, and what it meets is said."""
+"""FF36: a plan is applied once. A stale plan needs an override, and its overlaps are recorded."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ def tags(**descriptions: str | None) -> Rows:
 
 
 def descriptions(real: RealWriter) -> dict[str, str | None]:
-    found = [row["values"] for row in real.content() if row["kind"] == KIND]
-    return {values["name"]: values["description"] for values in found}
+    rows = [row["values"] for row in real.content() if row["kind"] == KIND]
+    return {values["name"]: values["description"] for values in rows}
 
 
-async def notes(real: RealWriter, run_id: str) -> list[str | None]:
-    """What the outcomes of a run say beside their node."""
+async def read_notes(real: RealWriter, run_id: str) -> list[str | None]:
+    """Return the notes of a run's applied operations."""
     events = await real.events(run_id)
     return [json.loads(event.body)["note"] for event in events if event.kind == "operation.applied"]
 
 
 @pytest.mark.rules("G7", "P36")
-def test_ff36_again_is_no_mutation_and_says_when_it_was_applied(cli: CommandLine) -> None:
+def test_ff36_second_apply_sends_nothing_and_reports_time(cli: CommandLine) -> None:
     cli.source({"name": "prod", "description": "first"}, {"name": "lab", "description": None})
     planned = cli.plan()
     first = cli.summary(cli.apply(planned), 0)
     assert cli.mutations() == 2
-    again = cli.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
-    assert again.returncode == 0
-    assert f"already applied at {first['ended_at']}" in again.stderr
+    result = cli.run("apply", planned["run"], "--expected-checksum", planned["plan_checksum"])
+    assert result.returncode == 0
+    assert f"already applied at {first['ended_at']}" in result.stderr
     assert cli.mutations() == 2
-    # Also after somebody edited an object by hand: the run is over, and only a fresh plan looks again.
+    # A finished run stays finished, even after a manual edit.
     node = next(entry.object_id for entry in cli.sandbox.journal.entries() if entry.branch == cli.branch)
     assert node is not None
     cli.sandbox.store.update(node, {"description": "by hand"}, branch=cli.branch)
@@ -54,15 +54,15 @@ def test_ff36_again_is_no_mutation_and_says_when_it_was_applied(cli: CommandLine
 
 
 @pytest.mark.rules("G7", "P36", "P37", "H27")
-async def test_ff36_an_older_plan_is_stale_unless_a_person_overrides_it_and_then_says_what_it_met(
+async def test_ff36_stale_plan_needs_override_and_records_overlap(
     real: RealWriter,
 ) -> None:
-    """Both were made from an empty destination, where a look at the objects finds nothing to compare."""
+    """Both plans were made against an empty destination."""
     sync = SyncHarness(real, TAGS)
     older = await sync.plan(tags(a="old", b="old"))
     newer = await sync.plan(tags(a="new", c="new"))
     assert (await sync.apply(newer)).ending == "run.applied"
-    assert await notes(real, newer.run_id) == [None, None]
+    assert await read_notes(real, newer.run_id) == [None, None]
     requests = len(real.sent())
 
     stale = await sync.apply(older)
@@ -74,33 +74,32 @@ async def test_ff36_an_older_plan_is_stale_unless_a_person_overrides_it_and_then
     await real.resume(older.run_id, Policy(allow_stale=True))
     assert (await real.writer().drain(older.run_id, by="ada")).ending == "run.applied"
     assert descriptions(real) == {"a": "old", "b": "old", "c": "new"}
-    said = {
+    run_notes = {
         operation.identity["name"]: note
-        for operation, note in zip(operations(older), await notes(real, older.run_id), strict=True)
+        for operation, note in zip(operations(older), await read_notes(real, older.run_id), strict=True)
     }
-    assert said["b"] is None
-    assert newer.run_id in str(said["a"])
-    assert "already existed" in str(said["a"])
+    assert run_notes["b"] is None
+    assert newer.run_id in str(run_notes["a"])
+    assert "already existed" in str(run_notes["a"])
     [overlap] = (await real.body(older.run_id, "run.started"))["overlaps"]
     assert (overlap["identity"], overlap["fields"], overlap["run_id"]) == ({"name": "a"}, ["description"], newer.run_id)
 
 
 @pytest.mark.rules("P36", "H27")
-async def test_ff36_two_sources_from_an_empty_destination_and_the_second_says_what_it_met(real: RealWriter) -> None:
+async def test_ff36_second_source_notes_existing_object(real: RealWriter) -> None:
     first, second = SyncHarness(real, TAGS, "first"), SyncHarness(real, TAGS, "second")
-    one, other = await first.plan(tags(a="one")), await second.plan(tags(a="two", b="two"))
-    assert (await first.apply(one)).ending == "run.applied"
-    assert (await second.apply(other)).ending == "run.applied"
-    said = [note for note in await notes(real, other.run_id) if note is not None]
-    assert len(said) == 1
-    assert one.run_id in said[0]
+    first_run, second_run = await first.plan(tags(a="one")), await second.plan(tags(a="two", b="two"))
+    assert (await first.apply(first_run)).ending == "run.applied"
+    assert (await second.apply(second_run)).ending == "run.applied"
+    run_notes = [note for note in await read_notes(real, second_run.run_id) if note is not None]
+    assert len(run_notes) == 1
+    assert first_run.run_id in run_notes[0]
     assert real.sandbox.store.count(KIND, branch=real.branch) == 2
     assert operations(await second.plan(tags(a="two", b="two"))) == ()
 
 
 @pytest.mark.rules("G7", "H27")
-async def test_ff36_plans_of_one_source_from_an_empty_destination_leave_no_orphans(real: RealWriter) -> None:
-    """In the field each of them could be applied, again and again, and every time made the objects once more."""
+async def test_ff36_identical_plans_create_no_duplicates(real: RealWriter) -> None:
     sync = SyncHarness(real, TAGS)
     plans = [await sync.plan(tags(a="x", b="x")) for _ in range(2)]
     assert len({run.manifest.plan_checksum for run in plans}) == 1
@@ -109,18 +108,18 @@ async def test_ff36_plans_of_one_source_from_an_empty_destination_leave_no_orpha
         assert (await sync.apply(run)).exit_code is ExitCode.STALE
         await real.resume(run.run_id, Policy(allow_stale=True))
         assert (await real.writer().drain(run.run_id, by="ada")).ending == "run.applied"
-        assert all(note is not None for note in await notes(real, run.run_id))
+        assert all(note is not None for note in await read_notes(real, run.run_id))
     assert real.sandbox.store.count(KIND, branch=real.branch) == 2
 
 
 @pytest.mark.rules("P59", "P60", "H27")
-async def test_ff36_a_kind_that_the_server_cannot_match_is_refused_although_stale_is_allowed(
+async def test_ff36_overlapping_constraint_keyed_create_is_rejected_despite_override(
     real: RealWriter,
 ) -> None:
-    """Its create cannot meet the object: the server would refuse it in the middle of the run."""
+    """The create cannot match the existing object, so the server would reject it in mid-run."""
     store, branch = real.sandbox.store, real.branch
-    maker = store.create("OrganizationManufacturer", {"name": "M"}, branch=branch)
-    store.create("DcimDeviceType", {"name": "T", "manufacturer": maker}, branch=branch)
+    manufacturer_id = store.create("OrganizationManufacturer", {"name": "M"}, branch=branch)
+    store.create("DcimDeviceType", {"name": "T", "manufacturer": manufacturer_id}, branch=branch)
     for run_id in ("run-1", "run-2"):
         await real.commit(run_id, [interface_template("M", "T", "xe-0")], policy=Policy(allow_stale=True))
     outcome = await real.writer().drain("run-2", by="ada")
@@ -130,18 +129,17 @@ async def test_ff36_a_kind_that_the_server_cannot_match_is_refused_although_stal
 
 
 @pytest.mark.rules("H27", "A22")
-async def test_ff36_edited_by_hand_after_the_plan(real: RealWriter) -> None:
-    """The plan's value wins, once; an edit that deletes the object is the destination's own proof."""
+async def test_ff36_manual_edit_is_overwritten_and_manual_delete_fails_run(real: RealWriter) -> None:
     kept = real.sandbox.store.create(KIND, {"name": "kept", "description": "before"}, branch=real.branch)
     gone = real.sandbox.store.create(KIND, {"name": "gone", "description": "before"}, branch=real.branch)
     sync = SyncHarness(real, TAGS)
     run = await sync.plan(tags(kept="after"))
-    other = await sync.plan(tags(gone="after"))
+    second_run = await sync.plan(tags(gone="after"))
     real.sandbox.store.update(kept, {"description": "by hand"}, branch=real.branch)
     assert (await sync.apply(run)).ending == "run.applied"
     assert descriptions(real)["kept"] == "after"
     real.sandbox.store.delete(gone, branch=real.branch)
-    outcome = await sync.apply(other, Policy(allow_stale=True))
+    outcome = await sync.apply(second_run, Policy(allow_stale=True))
     assert outcome.exit_code is ExitCode.STOPPED_UNWRITTEN
-    assert (await real.body(other.run_id, "operation.failed"))["error"] == "StaleDestinationIdError"
+    assert (await real.body(second_run.run_id, "operation.failed"))["error"] == "StaleDestinationIdError"
     assert descriptions(real) == {"kept": "after"}

@@ -1,4 +1,4 @@
-"""FF37: a planted secret is found nowhere: not in events, files, pages, logs, errors, nor in what caused them."""
+"""FF37: secrets never appear in events, files, logs or exception chains."""
 
 from __future__ import annotations
 
@@ -35,44 +35,44 @@ from tests.support.plans.operations import create, one
 pytestmark = pytest.mark.integration
 
 SECRET = 'c4nary/7+f"ae\\9b2=d-secret'
-"""With every character that some spelling writes in another way."""
+"""Contains characters that JSON and URL encoding escape."""
 PASSWORD = "hunter2-canary-password"
 DOCUMENT = json.loads(REAL_SCHEMA.read_bytes())
-PIECES = {SECRET[:12], SECRET[-12:], PASSWORD[:10], PASSWORD[-10:]}
-"""Half a secret is one too."""
+FRAGMENTS = {SECRET[:12], SECRET[-12:], PASSWORD[:10], PASSWORD[-10:]}
+"""A partial secret also counts as a leak."""
 
 
-def chain(exc: BaseException | None) -> Iterator[BaseException]:
-    """An exception and all that led to it, shown or not."""
+def iter_exception_chain(exc: BaseException | None) -> Iterator[BaseException]:
+    """Yield an exception with all its causes and contexts, including suppressed ones."""
     seen: set[int] = set()
-    left = [exc]
-    while left:
-        one_of_them = left.pop()
-        if one_of_them is None or id(one_of_them) in seen:
+    pending = [exc]
+    while pending:
+        current = pending.pop()
+        if current is None or id(current) in seen:
             continue
-        seen.add(id(one_of_them))
-        yield one_of_them
-        left += [one_of_them.__cause__, one_of_them.__context__]
+        seen.add(id(current))
+        yield current
+        pending += [current.__cause__, current.__context__]
 
 
-def require_clean(*texts: object) -> None:
-    """None of the texts holds a piece of the secrets."""
-    for found in texts:
-        shown = found if isinstance(found, str) else repr(found)
-        for piece in PIECES:
-            assert piece not in shown
-            assert json.dumps(piece)[1:-1] not in shown
+def assert_no_secret(*texts: object) -> None:
+    """Assert that no text contains part of a secret."""
+    for value in texts:
+        rendered = value if isinstance(value, str) else repr(value)
+        for fragment in FRAGMENTS:
+            assert fragment not in rendered
+            assert json.dumps(fragment)[1:-1] not in rendered
 
 
-def require_clean_error(exc: BaseException) -> None:
-    """Neither the error, nor what caused it, nor its printed traceback, nor its notes."""
-    for link in chain(exc):
-        require_clean(str(link), repr(link.args), *getattr(link, "__notes__", ()))
-    require_clean("".join(traceback.format_exception(exc)))
+def assert_no_secret_in_error(exc: BaseException) -> None:
+    """Assert that an exception's chain, notes and traceback contain no secret."""
+    for link in iter_exception_chain(exc):
+        assert_no_secret(str(link), repr(link.args), *getattr(link, "__notes__", ()))
+    assert_no_secret("".join(traceback.format_exception(exc)))
 
 
-async def everything_kept(real: RealWriter, admin_dsn: str) -> str:
-    """All text of all tables of the ledger."""
+async def dump_ledger(real: RealWriter, admin_dsn: str) -> str:
+    """Return the contents of all ledger tables as text."""
     async with connection_to(admin_dsn) as admin:
         tables = await admin.fetch("select tablename from pg_tables where schemaname = 'ledger'")
         rows = [
@@ -84,8 +84,8 @@ async def everything_kept(real: RealWriter, admin_dsn: str) -> str:
     return "\n".join(rows) + "\n".join(json.dumps(event_to_dict(event)) for event in await real.events())
 
 
-def echoes(secret: str) -> dict[str, httpx.Response]:
-    """Answers in which a server shows what it was sent."""
+def make_echo_responses(secret: str) -> dict[str, httpx.Response]:
+    """Return responses that echo the secret in different places."""
     quoted = json.dumps(secret)[1:-1]
     long = "x" * 1990
     field = "OrganizationManufacturerUpsert"
@@ -94,9 +94,9 @@ def echoes(secret: str) -> dict[str, httpx.Response]:
         "authorization": graphql({"errors": [{"message": f"got Authorization: Bearer {secret} instead"}]}),
         "all headers": text(f"headers = {{'x-infrahub-key': '{secret}', 'accept': '*/*'}}", status=500),
         "a broken document": text('{"request": {"token": "' + quoted + '", ', status=502),
-        "across the cut": graphql({"errors": [{"message": f"{long}{secret}{long}"}]}),
-        "across the cut of a page": text(f"{'y' * 290}{secret}", status=503),
-        "across a cut after many": graphql({"errors": [{"message": f"{'z' * 97} {secret}"}] * 40}),
+        "truncated message": graphql({"errors": [{"message": f"{long}{secret}{long}"}]}),
+        "truncated page": text(f"{'y' * 290}{secret}", status=503),
+        "truncated error list": graphql({"errors": [{"message": f"{'z' * 97} {secret}"}] * 40}),
         "in a code": graphql({"errors": [{"message": "no", "extensions": {"code": secret, "http_status": 400}}]}),
         "in the path": graphql({"errors": [{"message": "no", "path": [secret]}]}),
         "percent-encoded": text(f"GET /graphql?token={httpx.QueryParams({'t': secret})}", status=500),
@@ -110,7 +110,7 @@ def echoes(secret: str) -> dict[str, httpx.Response]:
 
 
 @pytest.mark.rules("G12", "C24", "C25", "C26", "P130")
-async def test_ff37_whatever_the_destination_echoes(
+async def test_ff37_echoed_token_is_redacted(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str], caplog: pytest.LogCaptureFixture, capsys: Any
 ) -> None:
     caplog.set_level(logging.DEBUG)
@@ -119,17 +119,17 @@ async def test_ff37_whatever_the_destination_echoes(
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=server.new_transport)
     await real.commit("run-1", [manufacturer("Juniper")])
-    for number, (what, answer) in enumerate(echoes(SECRET).items()):
-        server.enqueue(answer)
+    for number, (case, response) in enumerate(make_echo_responses(SECRET).items()):
+        server.enqueue(response)
         if number:
             await real.resume("run-1")
         outcome = await real.writer(opener).drain("run-1", by="ada")
-        assert outcome.ending == "run.interrupted", what
-        require_clean(await real.body("run-1", "operation.unknown"))
-    require_clean(await everything_kept(real, postgres18_ledger_dsns["admin"]))
+        assert outcome.ending == "run.interrupted", case
+        assert_no_secret(await real.body("run-1", "operation.unknown"))
+    assert_no_secret(await dump_ledger(real, postgres18_ledger_dsns["admin"]))
     captured = capsys.readouterr()
-    require_clean(caplog.text, captured.out, captured.err)
-    assert SECRET in server.requests[-1].headers["x-infrahub-key"]  # it was really sent, and so could be echoed
+    assert_no_secret(caplog.text, captured.out, captured.err)
+    assert SECRET in server.requests[-1].headers["x-infrahub-key"]  # The token really was sent.
 
 
 @pytest.mark.rules("G12")
@@ -142,10 +142,10 @@ async def test_ff37_whatever_the_destination_echoes(
     ],
     ids=lambda fault: type(fault).__name__,
 )
-async def test_ff37_the_whole_chain_of_exceptions(
+async def test_ff37_transport_exception_text_is_not_leaked(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str], caplog: pytest.LogCaptureFixture, fault: Exception
 ) -> None:
-    """What is recorded, and what a refusal of ours drags along. A defect leaves as it is: its text is not ours."""
+    """An unexpected exception propagates unchanged, but its text is not recorded."""
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "attempts": 1})
     server = ScriptedInfrahub(schema_document=DOCUMENT)
     server.enqueue(fault)
@@ -154,25 +154,25 @@ async def test_ff37_the_whole_chain_of_exceptions(
     if isinstance(fault, httpx.HTTPError):
         assert (await real.writer(opener).drain("run-1", by="ada")).ending == "run.interrupted"
     else:
-        with pytest.raises(type(fault)) as defect:
+        with pytest.raises(type(fault)) as caught:
             await real.writer(opener).drain("run-1", by="ada")
-        assert defect.value is fault
-    require_clean(await everything_kept(real, postgres18_ledger_dsns["admin"]))
+        assert caught.value is fault
+    assert_no_secret(await dump_ledger(real, postgres18_ledger_dsns["admin"]))
     if isinstance(fault, httpx.HTTPError):
-        require_clean(caplog.text)
+        assert_no_secret(caplog.text)
 
 
 @pytest.mark.rules("G12")
-async def test_ff37_a_reader_that_fails_says_nothing_of_its_token(real: RealWriter) -> None:
+async def test_ff37_reader_errors_omit_token(real: RealWriter) -> None:
     settings = real.destination.model_copy(update={"token": SecretStr(SECRET), "attempts": 1, "retry_wait": 0.0})
-    for what, answer in echoes(SECRET).items():
+    for case, response in make_echo_responses(SECRET).items():
         server = ScriptedInfrahub(schema_document=DOCUMENT)
-        server.enqueue(*[answer] * 5)
+        server.enqueue(*[response] * 5)
         async with open_reader(settings, factory=server.new_transport) as reader:
-            with pytest.raises(ApplyLedgerError) as refused:
+            with pytest.raises(ApplyLedgerError) as caught:
                 await reader.counts(("BuiltinTag",))
-        require_clean_error(refused.value)
-        assert what
+        assert_no_secret_in_error(caught.value)
+        assert case
 
 
 ADDRESSES = [
@@ -188,29 +188,29 @@ ADDRESSES = [
 
 @pytest.mark.rules("G12", "C24", "C25", "C26", "A64")
 @pytest.mark.parametrize("address", ADDRESSES)
-def test_ff37_an_address_that_carries_a_credential(address: str) -> None:
-    with pytest.raises((ApplyLedgerError, ValidationError)) as refused:
+def test_ff37_url_credential_is_not_leaked(address: str) -> None:
+    with pytest.raises((ApplyLedgerError, ValidationError)) as caught:
         InfrahubSettings(url=address, branch="main")
-    require_clean_error(refused.value)
+    assert_no_secret_in_error(caught.value)
     try:
-        kept = DestinationBinding(url=address, branch="main").normalised()
+        binding = DestinationBinding(url=address, branch="main").normalised()
     except ApplyLedgerError as exc:
-        require_clean_error(exc)
+        assert_no_secret_in_error(exc)
     else:
-        require_clean(str(kept), repr(kept), kept.model_dump_json())
+        assert_no_secret(str(binding), repr(binding), binding.model_dump_json())
 
 
 @pytest.mark.rules("G12", "C24", "C25", "A64")
 @pytest.mark.parametrize("address", ADDRESSES)
-async def test_ff37_a_plan_whose_address_carries_one_is_not_taken_apart_in_public(tmp_path: Path, address: str) -> None:
+async def test_ff37_manifest_url_credential_is_not_leaked(tmp_path: Path, address: str) -> None:
     run_dir = tmp_path / FORGED
     (run_dir / "plan").mkdir(parents=True)
     document = manifest_document(b"", destination_binding={"url": address, "branch": "main"})
     (run_dir / "plan" / "manifest.json").write_bytes(canonical_json_bytes(document))
     (run_dir / "plan" / "operations.jsonl").write_bytes(b"")
-    with pytest.raises(ApplyLedgerError) as refused:
+    with pytest.raises(ApplyLedgerError) as caught:
         load_plan_artifact(run_dir)
-    require_clean_error(refused.value)
+    assert_no_secret_in_error(caught.value)
 
 
 @pytest.mark.rules("G12", "C24", "A64", "A67")
@@ -219,24 +219,24 @@ async def test_ff37_a_plan_whose_address_carries_one_is_not_taken_apart_in_publi
     [{"token": PASSWORD}, {"password": PASSWORD, "username": "u"}, {"branch": [PASSWORD]}, {"url": {"t": PASSWORD}}],
     ids=lambda binding: next(iter(binding)),
 )
-async def test_ff37_a_binding_with_a_key_too_many(
+async def test_ff37_invalid_binding_value_is_not_leaked(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str], binding: dict[str, Any]
 ) -> None:
     await commit_forged(
         real, manufacturer("Juniper").line(), destination_binding={**real.binding.model_dump(), **binding}
     )
-    with pytest.raises(ApplyLedgerError) as refused:
+    with pytest.raises(ApplyLedgerError) as caught:
         load_plan_artifact(real.root / "sync" / FORGED)
-    require_clean_error(refused.value)
+    assert_no_secret_in_error(caught.value)
     outcome = await real.writer().drain(FORGED, by="ada")
     assert outcome.exit_code is ExitCode.REFUSED
-    require_clean(*map(str, outcome.findings))
-    require_clean(await everything_kept(real, postgres18_ledger_dsns["admin"]))
+    assert_no_secret(*map(str, outcome.findings))
+    assert_no_secret(await dump_ledger(real, postgres18_ledger_dsns["admin"]))
     assert real.sent() == []
 
 
 @pytest.mark.rules("G12", "P65")
-async def test_ff37_a_password_in_a_payload_is_refused_before_its_line_is_kept(
+async def test_ff37_password_payload_is_rejected_before_storage(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     server = ScriptedInfrahub(schema_document=lab_document())
@@ -254,21 +254,21 @@ async def test_ff37_a_password_in_a_payload_is_refused_before_its_line_is_kept(
     outcome = await real.writer(opener).drain("run-1", by="ada")
     assert outcome.exit_code is ExitCode.REFUSED
     assert any("secret" in str(finding) for finding in outcome.findings)
-    require_clean(*map(str, outcome.findings))
-    require_clean(await everything_kept(real, postgres18_ledger_dsns["admin"]))
+    assert_no_secret(*map(str, outcome.findings))
+    assert_no_secret(await dump_ledger(real, postgres18_ledger_dsns["admin"]))
     assert server.mutations == []
 
 
 @pytest.mark.rules("G12", "C24", "C25")
-def test_ff37_nothing_of_a_command_holds_the_token(cli: CommandLine) -> None:
-    """Every line that is printed is searched by the support of these tests; here also every file that is left."""
+def test_ff37_cli_leaves_no_token_in_output_or_files(cli: CommandLine) -> None:
+    """The CLI harness checks all output for the token; this test also checks the files."""
     cli.source({"name": "prod", "description": "Production"})
     planned = cli.plan()
     cli.summary(cli.apply(planned), 0)
     address = cli.sandbox.url.replace("http://", f"http://user:{PASSWORD}@")
-    refused = cli.run("plan", "--config-file", "config.yml", INFRAHUB_ADDRESS=f"{address}/?token={PASSWORD}")
-    assert refused.returncode in (1, 3)
-    require_clean(refused.stdout, refused.stderr)
+    result = cli.run("plan", "--config-file", "config.yml", INFRAHUB_ADDRESS=f"{address}/?token={PASSWORD}")
+    assert result.returncode in (1, 3)
+    assert_no_secret(result.stdout, result.stderr)
     files = [path for path in cli.folder.rglob("*") if path.is_file()]
     assert len(files) > 5
     for path in files:
@@ -277,8 +277,7 @@ def test_ff37_nothing_of_a_command_holds_the_token(cli: CommandLine) -> None:
         assert PASSWORD.encode() not in data, path
 
 
-def test_ff37_the_search_would_find_it() -> None:
-    """A test of the tests: a chain that nobody shows is looked into."""
+def test_ff37_leak_check_inspects_suppressed_context() -> None:
 
     async def failing() -> None:
         try:
@@ -289,4 +288,4 @@ def test_ff37_the_search_would_find_it() -> None:
     with pytest.raises(RuntimeError) as caught:
         asyncio.run(failing())
     with pytest.raises(AssertionError):
-        require_clean_error(caught.value)
+        assert_no_secret_in_error(caught.value)

@@ -1,4 +1,4 @@
-"""FF38: what was done is known by run and operation with a recorded success, never by the operation's id alone."""
+"""FF38: operations are deduplicated by run and recorded success, never by operation id alone."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from tests.support.plans.inventory_operations import changed_manufacturer, devic
 
 pytestmark = pytest.mark.integration
 
-MAKER = "OrganizationManufacturer"
+MANUFACTURER = "OrganizationManufacturer"
 
 
-def described(real: RealWriter, name: str) -> str | None:
-    """The description of a maker at the destination."""
-    [values] = [row["values"] for row in real.content() if row["kind"] == MAKER and row["values"]["name"] == name]
+def get_description(real: RealWriter, name: str) -> str | None:
+    """Return a manufacturer's description at the destination."""
+    [values] = [
+        row["values"] for row in real.content() if row["kind"] == MANUFACTURER and row["values"]["name"] == name
+    ]
     text: str | None = values["description"]
     return text
 
@@ -28,12 +30,12 @@ async def apply(real: RealWriter, run_id: str) -> str:
 
 
 @pytest.mark.rules("G7", "A54", "P112")
-async def test_ff38_what_failed_before_runs_in_a_fresh_plan(real: RealWriter) -> None:
+async def test_ff38_failed_operation_runs_in_new_plan(real: RealWriter) -> None:
     [first] = await real.commit("run-1", [device_type("Juniper", "EX")])
     assert await apply(real, "run-1") == "run.failed"
-    real.sandbox.store.create(MAKER, {"name": "Juniper"}, branch=real.branch)
-    [again] = await real.commit("run-2", [device_type("Juniper", "EX")], position=await real.head())
-    assert again.operation_id == first.operation_id
+    real.sandbox.store.create(MANUFACTURER, {"name": "Juniper"}, branch=real.branch)
+    [second] = await real.commit("run-2", [device_type("Juniper", "EX")], position=await real.head())
+    assert second.operation_id == first.operation_id
     assert await apply(real, "run-2") == "run.applied"
     assert len(real.sent()) == 1
     assert real.sandbox.store.count("DcimDeviceType", branch=real.branch) == 1
@@ -41,20 +43,20 @@ async def test_ff38_what_failed_before_runs_in_a_fresh_plan(real: RealWriter) ->
 
 @pytest.mark.rules("G5", "G7", "A54")
 @pytest.mark.parametrize("wrote", [True, False], ids=["written", "not written"])
-async def test_ff38_what_was_in_doubt_before_runs_in_a_fresh_plan(real: RealWriter, wrote: bool) -> None:
+async def test_ff38_unknown_operation_runs_in_new_plan(real: RealWriter, wrote: bool) -> None:
     real.sandbox.faults.add(FaultRule(branch=real.branch, answer=FaultAnswer.DROP, write=wrote))
     await real.commit("run-1", [manufacturer("Juniper", description="text")])
     assert await apply(real, "run-1") == "run.interrupted"
     await real.commit("run-2", [manufacturer("Juniper", description="text")], position=await real.head())
     assert await apply(real, "run-2") == "run.applied"
     assert len(real.sent()) == 2
-    assert real.sandbox.store.count(MAKER, branch=real.branch) == 1
+    assert real.sandbox.store.count(MANUFACTURER, branch=real.branch) == 1
 
 
 @pytest.mark.rules("G7", "A54")
-async def test_ff38_applied_then_edited_by_hand_then_planned_again(real: RealWriter) -> None:
-    """The third run is the first one again, to the byte: the same plan checksum, and it runs."""
-    node = real.sandbox.store.create(MAKER, {"name": "Juniper", "description": "before"}, branch=real.branch)
+async def test_ff38_identical_plan_runs_again_after_manual_edit(real: RealWriter) -> None:
+    """The third run has the same plan checksum as the first."""
+    node = real.sandbox.store.create(MANUFACTURER, {"name": "Juniper", "description": "before"}, branch=real.branch)
     checksums = []
     for number, text in enumerate(("wanted", "other", "wanted"), start=1):
         planned = changed_manufacturer("Juniper", node, description=text)
@@ -63,7 +65,7 @@ async def test_ff38_applied_then_edited_by_hand_then_planned_again(real: RealWri
         assert commit is not None
         checksums.append(commit.plan_checksum)
         assert await apply(real, f"run-{number}") == "run.applied"
-        assert described(real, "Juniper") == text
+        assert get_description(real, "Juniper") == text
         real.sandbox.store.update(node, {"description": "by hand"}, branch=real.branch)
     assert checksums[0] == checksums[2] != checksums[1]
     assert len(real.sent()) == 3
@@ -72,8 +74,8 @@ async def test_ff38_applied_then_edited_by_hand_then_planned_again(real: RealWri
 
 
 @pytest.mark.rules("G7")
-async def test_ff38_delivered_twice_runs_once(real: RealWriter) -> None:
-    """While it waits, while it runs, and when it is over."""
+async def test_ff38_redelivered_commit_runs_once(real: RealWriter) -> None:
+    """The commit is redelivered before, during and after the run."""
     real.changes.update(lease_ttl=30.0, request_timeout=20.0)
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     commit = await real.ledger.get_run_commit(await real.binding_id(), "run-1")
@@ -97,8 +99,7 @@ async def test_ff38_delivered_twice_runs_once(real: RealWriter) -> None:
 
 
 @pytest.mark.rules("G7", "G5")
-async def test_ff38_delivered_again_after_a_failure_is_not_sent_again_by_itself(real: RealWriter) -> None:
-    """A repeated message is no decision of a person; a resume is one."""
+async def test_ff38_redelivered_commit_does_not_resume_run(real: RealWriter) -> None:
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, answer=FaultAnswer.TEXT_500))
     assert await apply(real, "run-1") == "run.interrupted"

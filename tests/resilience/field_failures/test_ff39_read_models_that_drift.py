@@ -1,4 +1,4 @@
-"""FF39: a fold over distinct outcomes: doubled events count once; rebuilt, live and a known number are the same."""
+"""FF39: projections count duplicate events once, and live and rebuilt results agree."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.support.proxies.postgres import postgres_proxy
 
 pytestmark = pytest.mark.integration
 
-KNOWN = {"applied": 4, "skipped": 2, "failed": 1, "unknown": 0, "not_attempted": 0}
-"""Of seven operations: written down before anything is counted."""
+EXPECTED_COUNTS = {"applied": 4, "skipped": 2, "failed": 1, "unknown": 0, "not_attempted": 0}
+"""The expected counts for the seven operations of ``record_run``."""
 
 
 @pytest.fixture
@@ -32,8 +32,8 @@ async def recording(postgres18_ledger_dsns: dict[str, str]) -> AsyncIterator[Rec
         yield recorded
 
 
-async def seven(recording: Recorder, run_id: str = "run-1") -> None:
-    """Five creates and two deletes; the third create is in doubt twice before it is applied, the fifth one fails."""
+async def record_run(recording: Recorder, run_id: str = "run-1") -> None:
+    """Record five creates and two deletes. The third create takes three attempts and the fifth fails."""
     plan = make_plan(run_id, creates=5, deletes=2, source=f"source-of-{run_id}")
     await recording.commit(plan)
     await recording.started(plan)
@@ -51,48 +51,48 @@ async def seven(recording: Recorder, run_id: str = "run-1") -> None:
     await recording.ended(plan, "run.failed", n=1)
 
 
-async def log(recording: Recorder) -> list[StoredEvent]:
+async def read_events(recording: Recorder) -> list[StoredEvent]:
     return [event async for event in recording.ledger.iter_events(recording.binding_id)]
 
 
 def counts(summary: RunSummary | None) -> dict[str, int | None]:
     assert summary is not None
-    found: dict[str, Any] = summary.to_dict()
-    return {name: found[name] for name in KNOWN}
+    document: dict[str, Any] = summary.to_dict()
+    return {name: document[name] for name in EXPECTED_COUNTS}
 
 
-def doubled(events: Sequence[StoredEvent]) -> list[StoredEvent]:
+def repeat_each(events: Sequence[StoredEvent]) -> list[StoredEvent]:
     return [event for event in events for _ in range(2)]
 
 
-def stuttering(events: Sequence[StoredEvent]) -> list[StoredEvent]:
-    """Delivered again from some position back, after every few events, as a consumer does that died before its ack."""
-    found: list[StoredEvent] = []
-    for place in range(0, len(events), 3):
-        found += events[max(0, place - 5) : place + 3]
-    return found
+def redeliver_batches(events: Sequence[StoredEvent]) -> list[StoredEvent]:
+    """Repeat overlapping batches, as a consumer does when it crashes before acknowledging."""
+    delivered: list[StoredEvent] = []
+    for index in range(0, len(events), 3):
+        delivered += events[max(0, index - 5) : index + 3]
+    return delivered
 
 
-def whole_twice(events: Sequence[StoredEvent]) -> list[StoredEvent]:
+def repeat_all(events: Sequence[StoredEvent]) -> list[StoredEvent]:
     return [*events, *events]
 
 
 @pytest.mark.rules("G3", "G9", "P125", "P138")
-@pytest.mark.parametrize("delivery", [doubled, stuttering, whole_twice], ids=lambda f: f.__name__)
-async def test_ff39_events_that_come_again_are_counted_once(
+@pytest.mark.parametrize("delivery", [repeat_each, redeliver_batches, repeat_all], ids=lambda f: f.__name__)
+async def test_ff39_redelivered_events_count_once(
     recording: Recorder, delivery: Callable[[Sequence[StoredEvent]], list[StoredEvent]]
 ) -> None:
-    await seven(recording)
-    await seven(recording, "run-2")
-    events = await log(recording)
-    again = delivery(events)
-    assert len(again) > len(events)
+    await record_run(recording)
+    await record_run(recording, "run-2")
+    events = await read_events(recording)
+    repeated = delivery(events)
+    assert len(repeated) > len(events)
     for run_id in ("run-1", "run-2"):
-        assert counts(fold_run(again, run_id)) == counts(fold_run(events, run_id)) == KNOWN
+        assert counts(fold_run(repeated, run_id)) == counts(fold_run(events, run_id)) == EXPECTED_COUNTS
     for fold in itertools.chain.from_iterable(projection.folds for projection in PROJECTIONS):
         once: dict[Any, Any] = {}
         twice: dict[Any, Any] = {}
-        for stream, states in ((events, once), (again, twice)):
+        for stream, states in ((events, once), (repeated, twice)):
             for event in stream:
                 key = fold.key(event)
                 if key is not None:
@@ -103,16 +103,16 @@ async def test_ff39_events_that_come_again_are_counted_once(
 
 
 @pytest.mark.rules("G3", "G7", "P125")
-async def test_ff39_a_log_that_held_each_outcome_twice_would_not_be_counted_twice(recording: Recorder) -> None:
-    """The database refuses it; a summary does not rely on that, and counts distinct attempts at distinct operations."""
-    await seven(recording)
-    events = await log(recording)
-    again = [event._replace(position=event.position + len(events)) for event in events]
-    assert counts(fold_run([*events, *again], "run-1")) == KNOWN
-    between = [copy for pair in zip(events, again, strict=True) for copy in pair]
-    rising = [event._replace(position=place) for place, event in enumerate(between, start=1)]
-    summary = fold_run(rising, "run-1")
-    assert counts(summary) == KNOWN
+async def test_ff39_duplicate_outcomes_in_log_count_once(recording: Recorder) -> None:
+    """The database rejects such duplicates, but the summary does not rely on that."""
+    await record_run(recording)
+    events = await read_events(recording)
+    repeated = [event._replace(position=event.position + len(events)) for event in events]
+    assert counts(fold_run([*events, *repeated], "run-1")) == EXPECTED_COUNTS
+    interleaved = [copy for pair in zip(events, repeated, strict=True) for copy in pair]
+    renumbered = [event._replace(position=index) for index, event in enumerate(interleaved, start=1)]
+    summary = fold_run(renumbered, "run-1")
+    assert counts(summary) == EXPECTED_COUNTS
     assert [len(operation.attempts) for operation in summary.operations] == [
         len(operation.attempts) for operation in fold_run(events, "run-1").operations
     ]
@@ -120,35 +120,35 @@ async def test_ff39_a_log_that_held_each_outcome_twice_would_not_be_counted_twic
 
 @pytest.mark.rules("G3", "G9")
 @pytest.mark.parametrize("fault", ["lose response", "lose request"])
-async def test_ff39_death_between_the_model_and_its_position(
+async def test_ff39_projector_survives_lost_connection(
     recording: Recorder, postgres18_ledger_dsns: dict[str, str], fault: Any
 ) -> None:
-    """The connection of the projector dies at another message of its step each time; nothing is taken twice or not."""
-    dsns, met = postgres18_ledger_dsns, 0
+    """The connection fails at a different message each time, and no event is repeated or lost."""
+    dsns, triggered = postgres18_ledger_dsns, 0
     async with postgres_proxy(dsns["projector"]) as (relay, dsn):
         for number in range(6):
-            await seven(recording, f"run-{number}")
+            await record_run(recording, f"run-{number}")
             relay.arm(fault, after=4 + 3 * number)
             async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
                 await store.catch_up(page_size=4)
-                assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == KNOWN
-            met += relay.triggered.is_set()
+                assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
+            triggered += relay.triggered.is_set()
             relay.disarm()
-    assert met >= 4
-    require_equal(await rebuild(dsns["projector"], allow_unsafe_fsync=True))
+    assert triggered >= 4
+    assert_matches_live(await rebuild(dsns["projector"], allow_unsafe_fsync=True))
 
 
-def require_equal(found: Sequence[RebuildResult]) -> None:
-    assert {one.projection for one in found} == {f"{p.name}/{p.version}" for p in PROJECTIONS}
-    for one in found:
-        assert (one.equal, one.digest) == (True, one.live_digest)
+def assert_matches_live(results: Sequence[RebuildResult]) -> None:
+    assert {result.projection for result in results} == {f"{p.name}/{p.version}" for p in PROJECTIONS}
+    for result in results:
+        assert (result.equal, result.digest) == (True, result.live_digest)
 
 
 @pytest.mark.rules("G3", "G9")
-async def test_ff39_two_projectors_at_once_count_nothing_twice(
+async def test_ff39_concurrent_projectors_count_once(
     recording: Recorder, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    await seven(recording)
+    await record_run(recording)
 
     async def follow() -> None:
         async with await ProjectionStore.open(postgres18_ledger_dsns["projector"], allow_unsafe_fsync=True) as store:
@@ -156,41 +156,44 @@ async def test_ff39_two_projectors_at_once_count_nothing_twice(
 
     await asyncio.gather(*(follow() for _ in range(3)))
     async with await ProjectionStore.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as store:
-        assert counts(await store.get_run_summary(recording.binding_id, "run-1")) == KNOWN
+        assert counts(await store.get_run_summary(recording.binding_id, "run-1")) == EXPECTED_COUNTS
     async with await ApiLedger.open(postgres18_ledger_dsns["reader"], allow_unsafe_fsync=True) as ledger:
         [line] = [row.line for row in await ledger.list_runs(before=None, limit=10) if row.line]
     listed = (line.applied, line.skipped, line.count("failed"), line.count("unknown"), line.not_attempted)
-    assert dict(zip(KNOWN, listed, strict=True)) == KNOWN
-    require_equal(await rebuild(postgres18_ledger_dsns["projector"], allow_unsafe_fsync=True))
+    assert dict(zip(EXPECTED_COUNTS, listed, strict=True)) == EXPECTED_COUNTS
+    assert_matches_live(await rebuild(postgres18_ledger_dsns["projector"], allow_unsafe_fsync=True))
 
 
 @pytest.mark.rules("G9")
-async def test_ff39_a_rebuild_while_events_arrive(recording: Recorder, postgres18_ledger_dsns: dict[str, str]) -> None:
+async def test_ff39_rebuild_matches_live_during_appends(
+    recording: Recorder, postgres18_ledger_dsns: dict[str, str]
+) -> None:
     dsn = postgres18_ledger_dsns["projector"]
-    await seven(recording)
+    await record_run(recording)
 
-    async def arriving() -> None:
+    async def record_runs() -> None:
         for number in range(2, 8):
-            await seven(recording, f"run-{number}")
+            await record_run(recording, f"run-{number}")
 
     async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
         await store.catch_up()
-        arrival = asyncio.create_task(arriving())
-        while not arrival.done():
-            require_equal(await rebuild(dsn, allow_unsafe_fsync=True, page_size=7))
+        task = asyncio.create_task(record_runs())
+        while not task.done():
+            assert_matches_live(await rebuild(dsn, allow_unsafe_fsync=True, page_size=7))
             await store.catch_up(page_size=5)
-        await arrival
+        await task
         await store.catch_up()
         for number in range(1, 8):
-            assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == KNOWN
-    require_equal(await rebuild(dsn, allow_unsafe_fsync=True))
+            assert counts(await store.get_run_summary(recording.binding_id, f"run-{number}")) == EXPECTED_COUNTS
+    assert_matches_live(await rebuild(dsn, allow_unsafe_fsync=True))
 
 
 @pytest.mark.rules("G9")
-async def test_ff39_two_rebuilds(recording: Recorder, postgres18_ledger_dsns: dict[str, str]) -> None:
-    """At once one is told to wait; one after the other they find the same; and an edited number is found and mended."""
+async def test_ff39_rebuild_is_exclusive_repeatable_and_repairs_drift(
+    recording: Recorder, postgres18_ledger_dsns: dict[str, str]
+) -> None:
     dsn = postgres18_ledger_dsns["projector"]
-    await seven(recording)
+    await record_run(recording)
     async with await ProjectionStore.open(dsn, allow_unsafe_fsync=True) as store:
         await store.catch_up()
     ended = await asyncio.gather(*(rebuild(dsn, allow_unsafe_fsync=True) for _ in range(3)), return_exceptions=True)
@@ -198,7 +201,7 @@ async def test_ff39_two_rebuilds(recording: Recorder, postgres18_ledger_dsns: di
     assert any(isinstance(end, list) for end in ended)
     first = await rebuild(dsn, allow_unsafe_fsync=True)
     second = await rebuild(dsn, allow_unsafe_fsync=True)
-    require_equal(first)
+    assert_matches_live(first)
     assert first == second
     async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
         changed = await admin.execute(
@@ -206,6 +209,6 @@ async def test_ff39_two_rebuilds(recording: Recorder, postgres18_ledger_dsns: di
             " where item <> ''"
         )
         assert changed != "UPDATE 0"
-    found = {one.projection: one.equal for one in await rebuild(dsn, allow_unsafe_fsync=True)}
-    assert found == {one.projection: one.projection != "runs/1" for one in first}
-    require_equal(await rebuild(dsn, allow_unsafe_fsync=True))
+    matches = {result.projection: result.equal for result in await rebuild(dsn, allow_unsafe_fsync=True)}
+    assert matches == {result.projection: result.projection != "runs/1" for result in first}
+    assert_matches_live(await rebuild(dsn, allow_unsafe_fsync=True))

@@ -1,4 +1,4 @@
-"""FF40: bodies are JSON objects by a check of the database, whole numbers are 64 bits wide, times are aware and UTC."""
+"""FF40: event bodies are JSON objects, integers are 64 bits wide, and timestamps are in UTC."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ from tests.support.plans.inventory_operations import manufacturer
 
 pytestmark = pytest.mark.integration
 
-BEYOND = 2**31 + 1
-HUGE = 2**63 - 1
+ABOVE_INT32 = 2**31 + 1
+MAX_INT64 = 2**63 - 1
 TOKYO = "Asia/Tokyo"
 
 
@@ -55,8 +55,8 @@ async def lease(real: RealWriter, writer: WriterStore) -> Lease:
     return await claim(writer, await real.binding_id())
 
 
-def event(body: str, number: int = 0) -> NewEvent:
-    """An outcome with any text for a body."""
+def make_event(body: str, number: int = 0) -> NewEvent:
+    """Build an outcome event with a raw body."""
     return NewEvent(
         event_id=uuid.uuid5(uuid.NAMESPACE_OID, f"{number}{body}"),
         kind="operation.applied",
@@ -68,12 +68,12 @@ def event(body: str, number: int = 0) -> NewEvent:
     )
 
 
-DUMPED_TWICE = json.dumps(json.dumps({"node_id": "n"}))
+DOUBLE_ENCODED = json.dumps(json.dumps({"node_id": "n"}))
 
 
-NO_OBJECTS = [
-    DUMPED_TWICE,
-    json.dumps(DUMPED_TWICE),
+INVALID_BODIES = [
+    DOUBLE_ENCODED,
+    json.dumps(DOUBLE_ENCODED),
     '[{"node_id":"n"}]',
     "null",
     "1.1",
@@ -87,26 +87,24 @@ NO_OBJECTS = [
 
 
 @pytest.mark.rules("G8")
-async def test_ff40_a_body_that_is_no_object_is_refused_by_the_database(
-    real: RealWriter, writer: WriterStore, lease: Lease
-) -> None:
-    """JSON that was dumped twice raises nothing in the driver: it is a text, and a text is JSON too."""
+async def test_ff40_database_rejects_non_object_event_body(real: RealWriter, writer: WriterStore, lease: Lease) -> None:
+    """The driver accepts double-encoded JSON, because a string is valid JSON."""
     position = await real.head()
-    for body in NO_OBJECTS:
+    for body in INVALID_BODIES:
         with pytest.raises((BodyRefusedError, ConstraintRefusedError)):
-            await writer.append(lease, [event(body)])
+            await writer.append(lease, [make_event(body)])
         assert await real.head() == position, body
-    await writer.append(lease, [event('{"node_id":"n"}')])
+    await writer.append(lease, [make_event('{"node_id":"n"}')])
     assert await assert_chain_intact(real.ledger, await real.binding_id()) == 2
 
 
 @pytest.mark.rules("G8")
-async def test_ff40_an_order_that_is_no_object_is_refused_by_the_database(
+async def test_ff40_database_rejects_non_object_command_body(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     binding_id = await real.binding_id()
     async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
-        for body in (DUMPED_TWICE, "[]", "null"):
+        for body in (DOUBLE_ENCODED, "[]", "null"):
             with pytest.raises(asyncpg.CheckViolationError):
                 await admin.execute(
                     "insert into ledger.inbox (binding_id, inbox_id, command_id, kind, run_id, body, position)"
@@ -117,10 +115,8 @@ async def test_ff40_an_order_that_is_no_object_is_refused_by_the_database(
 
 
 @pytest.mark.rules("G8", "G9")
-async def test_ff40_numbers_and_texts_come_back_as_the_bytes_that_went_in(
-    real: RealWriter, writer: WriterStore, lease: Lease
-) -> None:
-    """Through every connection of the pool: no codec of one of them reads them in another way."""
+async def test_ff40_event_bodies_round_trip_byte_for_byte(real: RealWriter, writer: WriterStore, lease: Lease) -> None:
+    """Concurrent reads exercise every connection of the pool."""
     bodies = [
         '{"node_id":"n","x":1.1}',
         '{"x":0.1}',
@@ -133,23 +129,32 @@ async def test_ff40_numbers_and_texts_come_back_as_the_bytes_that_went_in(
         '{"x":"\u2028 é e\u0301 \\u0041"}',
     ]
     for number, body in enumerate(bodies):
-        await writer.append(lease, [event(body, number)])
+        await writer.append(lease, [make_event(body, number)])
     binding_id = await real.binding_id()
 
     async def read() -> list[bytes]:
-        found = [stored async for stored in real.ledger.iter_events(binding_id, run_id=RUN)]
-        assert all(type(stored.body) is bytes and stored.hash == event_hash(stored) for stored in found)
-        return [stored.body for stored in found]
+        rows = [stored async for stored in real.ledger.iter_events(binding_id, run_id=RUN)]
+        assert all(type(stored.body) is bytes and stored.hash == event_hash(stored) for stored in rows)
+        return [stored.body for stored in rows]
 
-    for found in await asyncio.gather(*(read() for _ in range(12))):
-        assert found == [body.encode() for body in bodies]
+    for rows in await asyncio.gather(*(read() for _ in range(12))):
+        assert rows == [body.encode() for body in bodies]
     records = [event_to_dict(stored) for stored in await real.events(RUN)]
     assert records[0]["body"]["x"] == 1.1
     assert str(records[0]["body"]["x"]) == "1.1"
     assert records[3]["body"]["x"] == 9007199254740993
 
 
-WIDE = {"offset", "position", "ordinal", "inbox_id", "binding_id", "head_position", "writer_epoch", "operations_count"}
+BIGINT_COLUMNS = {
+    "offset",
+    "position",
+    "ordinal",
+    "inbox_id",
+    "binding_id",
+    "head_position",
+    "writer_epoch",
+    "operations_count",
+}
 _COLUMNS = """
 select table_name || '.' || column_name as name, column_name, data_type from information_schema.columns
 where table_schema = 'ledger'
@@ -157,7 +162,7 @@ where table_schema = 'ledger'
 
 
 @pytest.mark.rules("G8")
-async def test_ff40_no_column_is_too_narrow_or_without_a_zone(
+async def test_ff40_columns_use_bigint_and_timestamptz(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
@@ -165,42 +170,41 @@ async def test_ff40_no_column_is_too_narrow_or_without_a_zone(
     types = {row["data_type"] for row in columns}
     assert "timestamp without time zone" not in types
     assert not types & {"json", "jsonb", "real", "smallint", "time without time zone", "date"}
-    wide = [row for row in columns if row["column_name"] in WIDE or row["column_name"].endswith("_ordinal")]
-    assert {row["column_name"] for row in wide} >= WIDE
+    wide = [row for row in columns if row["column_name"] in BIGINT_COLUMNS or row["column_name"].endswith("_ordinal")]
+    assert {row["column_name"] for row in wide} >= BIGINT_COLUMNS
     assert {row["data_type"] for row in wide} == {"bigint"}
 
 
 @pytest.mark.rules("G8", "G10")
-async def test_ff40_positions_beyond_32_bits(
+async def test_ff40_values_beyond_32_bits_are_stored(
     real: RealWriter, writer: WriterStore, lease: Lease, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
     binding_id = await real.binding_id()
     async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
-        for offset in (BEYOND, 2**32, HUGE):
+        for offset in (ABOVE_INT32, 2**32, MAX_INT64):
             await admin.execute(
                 'insert into ledger.intake_refusal (topic, partition, "offset", digest, reason)'
                 " values ('plan-commits', 2147483647, $1, sha256('x'), 'no JSON')",
                 offset,
             )
-        kept = await admin.fetch('select "offset" from ledger.intake_refusal order by 1')
-        assert [row["offset"] for row in kept] == [BEYOND, 2**32, HUGE]
-    await writer.append(lease, [applied(lease, BEYOND)], in_flight=InFlight(RUN, HUGE, 1))
+        rows = await admin.fetch('select "offset" from ledger.intake_refusal order by 1')
+        assert [row["offset"] for row in rows] == [ABOVE_INT32, 2**32, MAX_INT64]
+    await writer.append(lease, [applied(lease, ABOVE_INT32)], in_flight=InFlight(RUN, MAX_INT64, 1))
     row = await real.ledger.get_binding(real.binding)
     assert row is not None
-    assert row.in_flight == InFlight(RUN, HUGE, 1)
-    assert (await real.events(RUN))[0].ordinal == BEYOND
+    assert row.in_flight == InFlight(RUN, MAX_INT64, 1)
+    assert (await real.events(RUN))[0].ordinal == ABOVE_INT32
     assert await assert_chain_intact(real.ledger, binding_id) == 2
-    for position in (BEYOND, HUGE):
+    for position in (ABOVE_INT32, MAX_INT64):
         with pytest.raises(UnknownPositionError, match=str(position)):
             await real.ledger.submit_commit(binding_id, make_commit(binding=real.binding, ledger_position=position))
-    assert [found async for found in real.ledger.iter_events(binding_id, after=BEYOND)] == []
+    assert [stored async for stored in real.ledger.iter_events(binding_id, after=ABOVE_INT32)] == []
 
 
 @pytest.mark.rules("G8", "G9")
-async def test_ff40_times_are_those_of_the_moment_in_utc_wherever_the_server_stands(
+async def test_ff40_timestamps_are_utc_in_any_server_time_zone(
     real: RealWriter, postgres18_ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The server's zone is Tokyo's, and so is that of every session that does not ask for another one."""
     monkeypatch.setenv("TZ", TOKYO)
     monkeypatch.setenv("PGTZ", TOKYO)
     async with connection_to(postgres18_ledger_dsns["admin"]) as admin:
@@ -219,18 +223,18 @@ async def test_ff40_times_are_those_of_the_moment_in_utc_wherever_the_server_sta
             assert stored.recorded_at.utcoffset() == timedelta(0)
             assert before - timedelta(minutes=1) <= stored.recorded_at <= datetime.now(UTC) + timedelta(minutes=1)
             assert event_to_dict(stored)["recorded_at"].endswith("+00:00")
-        order = [stored.recorded_at for stored in events]
-        assert order == sorted(order)
+        timestamps = [stored.recorded_at for stored in events]
+        assert timestamps == sorted(timestamps)
         assert (await verify_binding(ledger, real.binding)).is_intact
         row = await ledger.get_binding(real.binding)
         assert row is not None
 
 
 @pytest.mark.rules("G8")
-async def test_ff40_two_events_of_one_transaction_have_the_time_of_their_own(
+async def test_ff40_events_in_one_transaction_have_distinct_timestamps(
     real: RealWriter, lease: Lease, postgres18_ledger_dsns: dict[str, str]
 ) -> None:
-    """``now()`` stands still in a transaction: the time of its beginning would be recorded, however long it took."""
+    """``now()`` would give every event the start time of the transaction."""
     statement = (
         "select first_position from ledger.append_control_v1($1, array[$2::uuid], array['plan.refused'], array[1],"
         " array['run-1'], array['{}'], null)"
@@ -247,7 +251,7 @@ async def test_ff40_two_events_of_one_transaction_have_the_time_of_their_own(
 
 @pytest.mark.rules("A59")
 @pytest.mark.parametrize(
-    "moment",
+    "timestamp",
     [
         "2026-01-01T10:00:00",
         "2026-01-01T10:00:00.000000+09:00",
@@ -256,19 +260,17 @@ async def test_ff40_two_events_of_one_transaction_have_the_time_of_their_own(
         "2026-01-01T10:00:00Ztokyo",
     ],
 )
-def test_ff40_a_manifest_without_a_zone_of_utc_is_torn(
-    tmp_path: Any, monkeypatch: pytest.MonkeyPatch, moment: str
-) -> None:
-    """Read in the zone of whoever looks, it would be nine hours off, and an old plan would pass for a new one."""
+def test_ff40_manifest_timestamp_must_be_utc(tmp_path: Any, monkeypatch: pytest.MonkeyPatch, timestamp: str) -> None:
+    """If read as local time, an old plan could appear to be new."""
     monkeypatch.setenv("TZ", TOKYO)
-    with pytest.raises(ApplyLedgerError) as refused:
-        load_plan_artifact(raw_run(tmp_path, b"", manifest_document(b"", created_at=moment)))
-    assert refused.value.exit_code is ExitCode.REFUSED
-    assert "created_at" in str(refused.value.findings[0])
+    with pytest.raises(ApplyLedgerError) as caught:
+        load_plan_artifact(raw_run(tmp_path, b"", manifest_document(b"", created_at=timestamp)))
+    assert caught.value.exit_code is ExitCode.REFUSED
+    assert "created_at" in str(caught.value.findings[0])
 
 
 @pytest.mark.rules("G8", "A59")
-def test_ff40_a_person_in_tokyo_reads_the_same_record(cli: CommandLine) -> None:
+def test_ff40_cli_reports_utc_in_any_client_time_zone(cli: CommandLine) -> None:
     cli.variables = {"TZ": TOKYO, "PGTZ": TOKYO}
     cli.source({"name": "prod", "description": "2026-01-01 10:00"})
     before = datetime.now(UTC) - timedelta(minutes=1)
@@ -276,21 +278,20 @@ def test_ff40_a_person_in_tokyo_reads_the_same_record(cli: CommandLine) -> None:
     summary = cli.summary(cli.apply(planned), 0)
     after = datetime.now(UTC) + timedelta(minutes=1)
     manifest = json.loads((cli.folder / "runs" / planned["run"] / "plan" / "manifest.json").read_bytes())
-    told = [manifest["created_at"], summary["started_at"], summary["ended_at"]]
+    timestamps = [manifest["created_at"], summary["started_at"], summary["ended_at"]]
     events = json.loads(cli.run("replay", "--run", planned["run_id"], "--output", "json").stdout)
-    told += [record["recorded_at"] for record in events]
-    assert len(told) == 7
-    for moment in told:
-        assert moment.endswith("+00:00")
-        assert before <= datetime.fromisoformat(moment) <= after
+    timestamps += [record["recorded_at"] for record in events]
+    assert len(timestamps) == 7
+    for timestamp in timestamps:
+        assert timestamp.endswith("+00:00")
+        assert before <= datetime.fromisoformat(timestamp) <= after
     content = cli.sandbox.store.content(branch=cli.branch)
     assert "2026-01-01 10:00" in json.dumps(content)
 
 
-async def test_ff40_what_is_refused_leaves_the_writer_usable(
+async def test_ff40_writer_is_usable_after_integer_overflow(
     real: RealWriter, writer: WriterStore, lease: Lease
 ) -> None:
-    """Numbers that no column can hold are a defect of the caller, before anything is asked of the server."""
     with pytest.raises((StoreError, asyncpg.DataError)):
         await writer.append(lease, [applied(lease, 2**63)])
     await writer.append(lease, [applied(lease, 0)])

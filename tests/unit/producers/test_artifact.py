@@ -1,4 +1,4 @@
-"""What a run leaves on disk: the plan, its coverage, the snapshots and the sidecars."""
+"""The files of a run directory: plan, coverage, snapshots and sidecars."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ROWS: Rows = {
 }
 
 
-def _destination() -> FakeDestination:
+def _make_destination() -> FakeDestination:
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="t0", description="d")
     old = destination.add("BuiltinTag", name="old", description="was here")
@@ -43,20 +43,20 @@ def _destination() -> FakeDestination:
     return destination
 
 
-def _coverage(run: PlannedRun) -> dict[str, CoverageLine]:
+def _read_coverage(run: PlannedRun) -> dict[str, CoverageLine]:
     lines = read_coverage((run.run_dir / "plan" / "coverage.jsonl").read_bytes())
     return {line.identity["name"]: line for line in lines}
 
 
 @pytest.mark.rules("C40", "C41", "C42", "C44", "C45")
-async def test_a_run_holds_a_table_of_its_changes_for_queries(tmp_path: Path) -> None:
-    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+async def test_plan_table_lists_changes(tmp_path: Path) -> None:
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     rows = pq.read_table(run.run_dir / "plan.parquet").to_pylist()
     operations = [json.loads(line) for line in (run.run_dir / "plan" / "operations.jsonl").read_bytes().splitlines()]
     assert [(row["action"], row["resource"]) for row in rows] == [(op["action"], op["kind"]) for op in operations]
     (site,) = [row for row in rows if row["resource"] == "LocationSite" and row["action"] == "update"]
     assert site["source_id"] == "s"
-    difference = next(line.differences for line in _coverage(run).values() if line.kind == "LocationSite")
+    difference = next(line.differences for line in _read_coverage(run).values() if line.kind == "LocationSite")
     assert json.loads(site["old_value"]) == {name: value.observed for name, value in difference.items()}
     new = json.loads(site["new_value"])
     assert {name: new[name] for name in difference} == {name: value.desired for name, value in difference.items()}
@@ -64,8 +64,8 @@ async def test_a_run_holds_a_table_of_its_changes_for_queries(tmp_path: Path) ->
 
 
 @pytest.mark.rules("A1", "A2", "C1", "C4", "C6", "C7", "C8", "C10", "C20", "H3")
-async def test_a_run_holds_plan_snapshots_and_sidecars(tmp_path: Path) -> None:
-    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path, ledger_position=12)
+async def test_run_directory_contains_plan_snapshots_and_sidecars(tmp_path: Path) -> None:
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path, ledger_position=12)
     files = sorted(str(path.relative_to(run.run_dir)) for path in run.run_dir.rglob("*") if path.is_file())
     assert files == [
         "A/BuiltinTag.parquet",
@@ -94,20 +94,22 @@ async def test_a_run_holds_plan_snapshots_and_sidecars(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("C5")
-async def test_no_errors_no_error_table_and_with_errors_one(tmp_path: Path) -> None:
-    clean = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+async def test_error_table_is_written_only_for_errors(tmp_path: Path) -> None:
+    clean = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     assert not (clean.run_dir / "errors.parquet").exists()
     faulty: Rows = {**ROWS, "sites": [{"id": 1, "name": None}]}
-    run = await plan(write_config(tmp_path, faulty, [TAGS, SITES]), _destination(), tmp_path, continue_on_error=True)
+    run = await plan(
+        write_config(tmp_path, faulty, [TAGS, SITES]), _make_destination(), tmp_path, continue_on_error=True
+    )
     table = pq.read_table(run.run_dir / "errors.parquet").to_pylist()
     assert [row["name"] for row in table] == ["UnkeyedCreateRefusedError"]
     assert set(table[0]) == {"name", "message", "checked", "expected", "found", "next_action"}
 
 
 @pytest.mark.rules("H5", "H6", "H7", "H8", "H9", "H11", "H12", "H15", "H16", "H17", "H18", "H22")
-async def test_coverage_has_one_line_for_every_resource_considered(tmp_path: Path) -> None:
-    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
-    lines = _coverage(run)
+async def test_coverage_has_one_line_per_resource(tmp_path: Path) -> None:
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
+    lines = _read_coverage(run)
     assert {name: line.action for name, line in lines.items()} == {
         "t0": "none",
         "t1": "create",
@@ -138,8 +140,8 @@ async def test_coverage_has_one_line_for_every_resource_considered(tmp_path: Pat
 
 
 @pytest.mark.rules("A37", "A38", "A39", "A44", "A45", "A46")
-async def test_an_update_carries_identity_recorded_id_and_all_fields(tmp_path: Path) -> None:
-    destination = _destination()
+async def test_update_has_identity_id_and_all_fields(tmp_path: Path) -> None:
+    destination = _make_destination()
     run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), destination, tmp_path)
     update = next(op for op in operations(run) if op.action == "update")
     assert update.destination_id == destination.named("LocationSite", name="s").id
@@ -149,12 +151,10 @@ async def test_an_update_carries_identity_recorded_id_and_all_fields(tmp_path: P
 
 @pytest.mark.rules("A70", "A77", "A78", "A79", "C29", "H25")
 @pytest.mark.parametrize("concurrent", [(True, True), (True, False)])
-async def test_two_runs_over_an_unchanged_world_are_byte_identical(
-    tmp_path: Path, concurrent: tuple[bool, bool]
-) -> None:
+async def test_same_input_gives_byte_identical_plans(tmp_path: Path, concurrent: tuple[bool, bool]) -> None:
     loaded = write_config(tmp_path, ROWS, [TAGS, SITES])
     runs = [
-        await plan(loaded, _destination(), tmp_path, concurrent_load=concurrent[number], ledger_position=number)
+        await plan(loaded, _make_destination(), tmp_path, concurrent_load=concurrent[number], ledger_position=number)
         for number in range(2)
     ]
     for name in ("operations.jsonl", "coverage.jsonl"):
@@ -170,8 +170,8 @@ async def test_two_runs_over_an_unchanged_world_are_byte_identical(
 
 
 @pytest.mark.rules("A61", "A74")
-async def test_snapshots_hold_the_selected_rows_and_are_bound_by_path(tmp_path: Path) -> None:
-    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+async def test_manifest_records_snapshot_digests_by_path(tmp_path: Path) -> None:
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     recorded = {item.path: (item.digest, item.row_count) for item in run.manifest.source_snapshot}
     assert list(recorded) == sorted(recorded) == ["A/BuiltinTag.parquet", "A/LocationSite.parquet"]
     for path, digest_and_count in recorded.items():
@@ -181,14 +181,14 @@ async def test_snapshots_hold_the_selected_rows_and_are_bound_by_path(tmp_path: 
 
 
 @pytest.mark.rules("C4")
-async def test_ff04_a_kind_without_rows_still_has_a_snapshot_with_its_columns(tmp_path: Path) -> None:
+async def test_ff04_empty_kind_has_snapshot_with_columns(tmp_path: Path) -> None:
     run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     table = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet")
     assert table.num_rows == 0
     assert table.column_names[:2] == ["description", "name"]
 
 
-async def test_ff04_columns_do_not_come_from_the_first_row(tmp_path: Path) -> None:
+async def test_ff04_snapshot_includes_columns_missing_from_first_row(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "a"}, {"id": 2, "name": "b", "description": "late"}]}
     run = await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
     values = pq.read_table(run.run_dir / "A" / "BuiltinTag.parquet").to_pylist()
@@ -196,44 +196,44 @@ async def test_ff04_columns_do_not_come_from_the_first_row(tmp_path: Path) -> No
 
 
 @pytest.mark.rules("A63", "C37", "C38", "P148", "A79")
-async def test_deletes_that_a_flag_hides_are_not_computed_and_that_is_in_the_manifest(tmp_path: Path) -> None:
-    with_deletes = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+async def test_skip_unmatched_dst_disables_deletes_in_manifest(tmp_path: Path) -> None:
+    with_deletes = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     assert with_deletes.manifest.delete_operations_computed is True
-    hidden = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
-    without = await plan(hidden, _destination(), tmp_path)
-    assert without.manifest.delete_operations_computed is False
-    assert without.counts == {"create": 3, "update": 1, "remove": 0, "skip": 0, "none": 1}
+    config = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
+    without_deletes = await plan(config, _make_destination(), tmp_path)
+    assert without_deletes.manifest.delete_operations_computed is False
+    assert without_deletes.counts == {"create": 3, "update": 1, "remove": 0, "skip": 0, "none": 1}
 
 
-async def test_creates_that_a_flag_hides_are_skips_and_so_is_what_needs_them(tmp_path: Path) -> None:
-    hidden = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_SRC"])
-    run = await plan(hidden, _destination(), tmp_path)
+async def test_skip_unmatched_src_skips_creates_and_dependants(tmp_path: Path) -> None:
+    config = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_SRC"])
+    run = await plan(config, _make_destination(), tmp_path)
     assert run.counts == {"create": 0, "update": 0, "remove": 1, "skip": 4, "none": 1}
-    lines = _coverage(run)
+    lines = _read_coverage(run)
     assert "SKIP_UNMATCHED_SRC" in str(lines["t1"].reason)
     assert "t1" in str(lines["s"].reason)
 
 
 @pytest.mark.rules("P145", "C35", "C18")
-async def test_deletes_are_recorded_by_set_difference_without_payload(tmp_path: Path) -> None:
-    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _destination(), tmp_path)
+async def test_delete_is_recorded_without_payload(tmp_path: Path) -> None:
+    run = await plan(write_config(tmp_path, ROWS, [TAGS, SITES]), _make_destination(), tmp_path)
     (delete,) = (op for op in operations(run) if op.action == "delete")
     assert delete.record().keys() == {"action", "identity", "kind", "operation_id", "tier"}
 
 
 @pytest.mark.rules("A16", "H30", "H31", "H32")
-async def test_ff03_plan_apply_plan_is_empty(tmp_path: Path) -> None:
-    destination = _destination()
+async def test_ff03_plan_after_apply_is_empty(tmp_path: Path) -> None:
+    destination = _make_destination()
     loaded = write_config(tmp_path, ROWS, [TAGS, SITES], diffsync_flags=["SKIP_UNMATCHED_DST"])
     destination.apply(operations(await plan(loaded, destination, tmp_path)))
-    again = await plan(loaded, destination, tmp_path)
-    assert again.manifest.operations_count == 0
-    assert (again.run_dir / "plan" / "operations.jsonl").read_bytes() == b""
-    assert again.counts["none"] == 5
+    second_run = await plan(loaded, destination, tmp_path)
+    assert second_run.manifest.operations_count == 0
+    assert (second_run.run_dir / "plan" / "operations.jsonl").read_bytes() == b""
+    assert second_run.counts["none"] == 5
 
 
 @pytest.mark.rules("G12")
-async def test_g12_no_credential_of_the_configuration_reaches_the_run(tmp_path: Path) -> None:
+async def test_g12_run_directory_contains_no_credentials(tmp_path: Path) -> None:
     secret = "s3cr3t-t0ken-value"
     loaded = write_config(
         tmp_path,
@@ -241,7 +241,7 @@ async def test_g12_no_credential_of_the_configuration_reaches_the_run(tmp_path: 
         [TAGS, SITES],
         destination={"name": "infrahub", "settings": {"url": "http://u:pw-of-url@x.example", "token": secret}},
     )
-    run = await plan(loaded, _destination(), tmp_path)
+    run = await plan(loaded, _make_destination(), tmp_path)
     for path in run.run_dir.rglob("*"):
         if path.is_file():
             assert secret.encode() not in path.read_bytes()

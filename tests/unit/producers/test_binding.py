@@ -1,4 +1,4 @@
-"""Which destination a configuration means."""
+"""Resolving the destination binding of a configuration."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from producers.config.model import SyncConfiguration
 from producers.config.settings import protect_settings
 
 
-def _config(**settings: Any) -> SyncConfiguration:
+def _make_config(**settings: Any) -> SyncConfiguration:
     return SyncConfiguration.model_validate(
         {
             "name": "x",
@@ -37,27 +37,27 @@ def _config(**settings: Any) -> SyncConfiguration:
         ({"INFRAHUB_ADDRESS": ""}, "http://file.example"),
     ],
 )
-def test_address_comes_from_the_environment_before_the_file(environ: dict[str, str], expected: str) -> None:
-    binding = resolve_binding(_config(url="http://file.example"), environ=environ)
+def test_environment_address_overrides_file(environ: dict[str, str], expected: str) -> None:
+    binding = resolve_binding(_make_config(url="http://file.example"), environ=environ)
     assert binding == DestinationBinding(url=expected, branch="main")
 
 
 @pytest.mark.rules("A64", "C24", "C26", "G12")
 def test_g12_address_is_normalised_and_has_no_credential() -> None:
-    config = _config(url="HTTP://user:pw@Infrahub.Example:80/#part")
+    config = _make_config(url="HTTP://user:pw@Infrahub.Example:80/#part")
     assert resolve_binding(config, environ={}).url == "http://infrahub.example"
 
 
-def test_branch_of_the_file_wins_and_a_contradicting_flag_is_refused() -> None:
-    config = _config(url="http://a.example", branch="staging")
+def test_file_branch_overrides_environment_and_rejects_conflicting_flag() -> None:
+    config = _make_config(url="http://a.example", branch="staging")
     assert resolve_binding(config, environ={"INFRAHUB_DEFAULT_BRANCH": "other"}).branch == "staging"
     assert resolve_binding(config, environ={}, branch_flag="staging").branch == "staging"
     with pytest.raises(UsageError, match="staging"):
         resolve_binding(config, environ={}, branch_flag="main")
 
 
-def test_branch_without_the_file_is_flag_then_environment_then_main() -> None:
-    config = _config(url="http://a.example")
+def test_branch_falls_back_to_flag_then_environment_then_main() -> None:
+    config = _make_config(url="http://a.example")
     environ = {"INFRAHUB_DEFAULT_BRANCH": "env"}
     assert resolve_binding(config, environ=environ, branch_flag="flag").branch == "flag"
     assert resolve_binding(config, environ=environ).branch == "env"
@@ -67,13 +67,13 @@ def test_branch_without_the_file_is_flag_then_environment_then_main() -> None:
 @pytest.mark.parametrize(
     "settings", [{}, {"url": ""}, {"url": 5}, {"url": "ftp://x"}, {"url": "http://a", "branch": " "}]
 )
-def test_g11_unusable_settings_are_refused(settings: dict[str, Any]) -> None:
+def test_g11_invalid_destination_settings_are_rejected(settings: dict[str, Any]) -> None:
     with pytest.raises(ConfigurationError):
-        resolve_binding(_config(**settings), environ={})
+        resolve_binding(_make_config(**settings), environ={})
 
 
-def test_variables_in_settings_come_from_the_environment() -> None:
-    config = _config(url="http://${HOST}.example", token="${TOKEN}")
+def test_settings_expand_environment_variables() -> None:
+    config = _make_config(url="http://${HOST}.example", token="${TOKEN}")
     assert resolve_binding(config, environ={"HOST": "here"}).url == "http://here.example"
     token = resolve_file_token(config, environ={"TOKEN": "t"})
     assert token is not None
@@ -83,7 +83,7 @@ def test_variables_in_settings_come_from_the_environment() -> None:
 
 
 def test_file_token_ignores_default_variable() -> None:
-    token = resolve_file_token(_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
+    token = resolve_file_token(_make_config(token="file"), environ={"INFRAHUB_API_TOKEN": "environment"})
     assert token is not None
     assert token.get_secret_value() == "file"
-    assert resolve_file_token(_config(), environ={}) is None
+    assert resolve_file_token(_make_config(), environ={}) is None

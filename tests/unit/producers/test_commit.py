@@ -1,4 +1,4 @@
-"""The commit of a plan carries its checksum and a freshly computed configuration version, never the operations."""
+"""Building a commit from a run directory."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from tests.support.plans.planning import CLOCK, entry, mapped, plan, write_confi
 TAGS = entry("BuiltinTag", "tags", ["name"], mapped("name"))
 
 
-async def _planned(folder: Path) -> PlannedRun:
+async def _make_run(folder: Path) -> PlannedRun:
     loaded = write_config(folder, {"tags": [{"id": 1, "name": "t"}]}, [TAGS])
     overridden = load_configuration(loaded.path, source_settings={"directory": str(folder / "rows")})
     return await plan(overridden, FakeDestination(), folder, ledger_position=41)
 
 
-async def test_commit_names_the_run_by_checksum_digest_and_location(tmp_path: Path) -> None:
-    run = await _planned(tmp_path)
+async def test_commit_has_checksum_digest_and_location(tmp_path: Path) -> None:
+    run = await _make_run(tmp_path)
     commit = build_commit(run.run_dir, actor="alice", reason="because", policy=Policy(), clock=CLOCK)
     assert commit.commit_id == commit_id(run.run_id, run.manifest.plan_checksum)
     assert commit.artifact_digest == read_raw_artifact(run.run_dir).artifact_digest
@@ -43,7 +43,7 @@ async def test_commit_names_the_run_by_checksum_digest_and_location(tmp_path: Pa
 
 @pytest.mark.rules("A60", "A71", "C22")
 async def test_configuration_version_is_recomputed_with_the_recorded_overrides(tmp_path: Path) -> None:
-    run = await _planned(tmp_path)
+    run = await _make_run(tmp_path)
     commit = build_commit(run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK)
     assert commit.config_version == run.manifest.config_version
     path = tmp_path / "small.yml"
@@ -53,8 +53,8 @@ async def test_configuration_version_is_recomputed_with_the_recorded_overrides(t
     assert run.manifest.config_version in caught.value.expected
 
 
-async def test_g01_a_plan_that_is_not_the_reviewed_one_is_refused(tmp_path: Path) -> None:
-    run = await _planned(tmp_path)
+async def test_g01_unexpected_checksum_is_rejected(tmp_path: Path) -> None:
+    run = await _make_run(tmp_path)
     reviewed = run.manifest.plan_checksum
     assert (
         build_commit(
@@ -67,25 +67,25 @@ async def test_g01_a_plan_that_is_not_the_reviewed_one_is_refused(tmp_path: Path
     assert caught.value.exit_code is ExitCode.STALE
 
 
-async def test_another_destination_can_be_named_for_the_gate_to_compare(tmp_path: Path) -> None:
-    run = await _planned(tmp_path)
-    elsewhere = DestinationBinding(url="http://elsewhere.example", branch="main")
+async def test_commit_can_target_another_destination(tmp_path: Path) -> None:
+    run = await _make_run(tmp_path)
+    other_binding = DestinationBinding(url="http://elsewhere.example", branch="main")
     commit = build_commit(
-        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: elsewhere
+        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: other_binding
     )
-    assert commit.binding == elsewhere
-    assert commit.ledger_position is None, "it is a position in the log of the planned destination"
-    spelled = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
+    assert commit.binding == other_binding
+    assert commit.ledger_position is None, "the position applies only to the planned destination"
+    equivalent_binding = DestinationBinding(url="HTTP://Infrahub.Example:8000/", branch="main")
     same = build_commit(
-        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: spelled
+        run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, select_binding=lambda _: equivalent_binding
     )
     assert same.ledger_position == 41
 
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize("position", [-1, 2**63, 10**30, True, "41", 4.5])
-async def test_a_record_with_an_impossible_ledger_position_is_refused(tmp_path: Path, position: object) -> None:
-    run = await _planned(tmp_path)
+async def test_invalid_ledger_position_is_rejected(tmp_path: Path, position: object) -> None:
+    run = await _make_run(tmp_path)
     record = json.loads((run.run_dir / "run.json").read_bytes())
     (run.run_dir / "run.json").write_text(json.dumps({**record, "ledger_position": position}))
     with pytest.raises(RunDirectoryError):
@@ -93,9 +93,9 @@ async def test_a_record_with_an_impossible_ledger_position_is_refused(tmp_path: 
 
 
 @pytest.mark.rules("G11")
-async def test_what_a_commit_cannot_carry_is_refused_by_field_and_never_by_value(tmp_path: Path) -> None:
-    """A plan made elsewhere may have a source of any name."""
-    run = await _planned(tmp_path)
+async def test_invalid_manifest_field_is_reported_without_its_value(tmp_path: Path) -> None:
+    """A plan from another tool may have any source name."""
+    run = await _make_run(tmp_path)
     path = run.run_dir / "plan" / "manifest.json"
     document = {**json.loads(path.read_bytes()), "source": "planted % name"}
     document["plan_checksum"] = plan_checksum(document, (run.run_dir / "plan" / "operations.jsonl").read_bytes())
@@ -107,13 +107,13 @@ async def test_what_a_commit_cannot_carry_is_refused_by_field_and_never_by_value
 
 
 @pytest.mark.rules("A1", "C34")
-async def test_runs_without_plan_or_record_are_refused(tmp_path: Path) -> None:
-    run = await _planned(tmp_path)
+async def test_missing_plan_or_run_record_is_rejected(tmp_path: Path) -> None:
+    run = await _make_run(tmp_path)
     (run.run_dir / "run.json").unlink()
     with pytest.raises(RunDirectoryError):
         build_commit(run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK)
     with pytest.raises(ConfigurationChangedError):
-        # named by hand, but without the override that the plan was made with
+        # The file is given explicitly, but the override used for planning is lost.
         build_commit(
             run.run_dir, actor="a", reason="", policy=Policy(), clock=CLOCK, configuration=tmp_path / "small.yml"
         )

@@ -1,4 +1,4 @@
-"""The configuration file: accepted unchanged, warned about, or refused by name."""
+"""Loading and validating sync configuration files."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.plans.planning import LIBRARY, NETBOX
 SECRET = "s3cr3t-t0ken-value"
 
 
-def _document(**changes: Any) -> dict[str, Any]:
+def _make_document(**changes: Any) -> dict[str, Any]:
     document: dict[str, Any] = {
         "name": "from-test",
         "source": {"name": "jsonl", "settings": {"directory": "rows"}},
@@ -41,7 +41,7 @@ def _write(folder: Path, document: dict[str, Any]) -> Path:
     return path
 
 
-def _field(**field: Any) -> list[dict[str, Any]]:
+def _mapping_with_field(**field: Any) -> list[dict[str, Any]]:
     return [
         {
             "name": "BuiltinTag",
@@ -53,21 +53,21 @@ def _field(**field: Any) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("path", [NETBOX, LIBRARY], ids=["netbox", "library"])
-def test_real_configuration_is_taken_unchanged(path: Path) -> None:
+def test_example_configuration_loads_without_warnings(path: Path) -> None:
     loaded = load_configuration(path)
     assert loaded.warnings == ()
     assert loaded.config.flags.value == 0
     assert all(entry.mapping for entry in loaded.config.schema_mapping)
 
 
-def test_real_configuration_has_all_its_entries_and_kinds() -> None:
+def test_example_configuration_has_all_entries_and_kinds() -> None:
     config = load_configuration(NETBOX).config
     assert (len(config.schema_mapping), len(config.kinds)) == (47, 43)
     assert len(load_configuration(LIBRARY).config.kinds) == 5
 
 
-def test_g11_unsupported_keys_are_refused_by_name_all_at_once(tmp_path: Path) -> None:
-    document = _document(
+def test_g11_unsupported_keys_are_reported_together(tmp_path: Path) -> None:
+    document = _make_document(
         incremental={"full_resync_every": 10},
         adapters_path=["./adapters"],
         store={"type": "redis"},
@@ -76,22 +76,22 @@ def test_g11_unsupported_keys_are_refused_by_name_all_at_once(tmp_path: Path) ->
     )
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    refused = " ".join(finding.checked for finding in caught.value.findings)
+    checked = " ".join(finding.checked for finding in caught.value.findings)
     for key in ("incremental", "adapters_path", "store.type", "source.adapter", "destination.name"):
-        assert key in refused
+        assert key in checked
     assert caught.value.exit_code is ExitCode.REFUSED
     assert {finding.name for finding in caught.value.findings} == {"UnsupportedConfigurationKeyError"}
 
 
 def test_harmless_forms_of_unsupported_keys_are_accepted(tmp_path: Path) -> None:
-    document = _document(store={"type": "local"}, adapters_path=[], source={"name": "jsonl", "adapter": "jsonl"})
+    document = _make_document(store={"type": "local"}, adapters_path=[], source={"name": "jsonl", "adapter": "jsonl"})
     assert load_configuration(_write(tmp_path, document)).config.name == "from-test"
 
 
-def test_unknown_keys_are_warned_about_at_every_level_and_never_refused(tmp_path: Path) -> None:
-    document = _document(description="a file", dyffsync_flags=["SKIP_UNMATCHED_DST"])
+def test_unknown_keys_warn_at_every_level(tmp_path: Path) -> None:
+    document = _make_document(description="a file", dyffsync_flags=["SKIP_UNMATCHED_DST"])
     document["destination"]["colour"] = "green"
-    document["schema_mapping"] = _field(name="description", mapping="description", comment="why")
+    document["schema_mapping"] = _mapping_with_field(name="description", mapping="description", comment="why")
     document["schema_mapping"][0]["owner"] = "me"
     loaded = load_configuration(_write(tmp_path, document))
     for key in (
@@ -106,24 +106,24 @@ def test_unknown_keys_are_warned_about_at_every_level_and_never_refused(tmp_path
 
 
 @pytest.mark.rules("G12", "A73")
-def test_g12_token_in_settings_is_accepted_with_a_warning_and_never_shown(tmp_path: Path) -> None:
-    document = _document()
+def test_g12_token_in_settings_warns_and_is_masked(tmp_path: Path) -> None:
+    document = _make_document()
     document["destination"]["settings"]["token"] = SECRET
     document["source"]["settings"]["token"] = SECRET
     loaded = load_configuration(_write(tmp_path, document))
     assert any("INFRAHUB_API_TOKEN" in warning for warning in loaded.warnings)
-    shown = f"{loaded!r} {loaded.config!r} {loaded.config.model_dump()!r} {loaded.warnings} {loaded.config_version}"
-    assert SECRET not in shown
+    output = f"{loaded!r} {loaded.config!r} {loaded.config.model_dump()!r} {loaded.warnings} {loaded.config_version}"
+    assert SECRET not in output
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_credential_cannot_be_an_override_because_overrides_are_recorded(tmp_path: Path) -> None:
+def test_g12_credential_override_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as caught:
-        load_configuration(_write(tmp_path, _document()), source_settings={"token": SECRET})
+        load_configuration(_write(tmp_path, _make_document()), source_settings={"token": SECRET})
     assert SECRET not in str(caught.value)
 
 
-def test_g12_broken_yaml_is_named_by_its_line_without_its_text(tmp_path: Path) -> None:
+def test_g12_yaml_syntax_error_does_not_quote_file(tmp_path: Path) -> None:
     path = tmp_path / "config.yml"
     path.write_text(f"name: x\ntoken: '{SECRET}\n  broken: [")
     with pytest.raises(ConfigurationError) as caught:
@@ -132,51 +132,53 @@ def test_g12_broken_yaml_is_named_by_its_line_without_its_text(tmp_path: Path) -
 
 
 @pytest.mark.rules("A71", "A72")
-def test_overrides_and_settings_are_inside_the_configuration_version(tmp_path: Path) -> None:
-    path = _write(tmp_path, _document())
+def test_config_version_covers_overrides_and_settings(tmp_path: Path) -> None:
+    path = _write(tmp_path, _make_document())
     plain = load_configuration(path).config_version
     assert load_configuration(path).config_version == plain
     day0 = load_configuration(path, source_settings={"directory": "day0"})
     day1 = load_configuration(path, source_settings={"directory": "day1"})
     assert len({plain, day0.config_version, day1.config_version}) == 3
     assert day0.config.source.settings["directory"] == "day0"
-    rotated = _document()
+    rotated = _make_document()
     rotated["destination"]["settings"]["token"] = "another"
     assert load_configuration(_write(tmp_path, rotated)).config_version != plain
 
 
 @pytest.mark.rules("A71")
-def test_the_place_of_the_file_is_not_configuration(tmp_path: Path) -> None:
-    elsewhere = tmp_path / "elsewhere"
-    elsewhere.mkdir()
-    first = load_configuration(_write(tmp_path, _document()))
-    second = load_configuration(_write(elsewhere, _document()))
+def test_config_version_ignores_file_location(tmp_path: Path) -> None:
+    other_directory = tmp_path / "elsewhere"
+    other_directory.mkdir()
+    first = load_configuration(_write(tmp_path, _make_document()))
+    second = load_configuration(_write(other_directory, _make_document()))
     assert first.config_version == second.config_version
 
 
 @pytest.mark.parametrize("value", [False, 0, "", None])
-def test_static_is_tested_for_presence_not_for_truth(tmp_path: Path, value: Any) -> None:
-    loaded = load_configuration(_write(tmp_path, _document(schema_mapping=_field(name="description", static=value))))
+def test_falsy_static_value_is_kept(tmp_path: Path, value: Any) -> None:
+    loaded = load_configuration(
+        _write(tmp_path, _make_document(schema_mapping=_mapping_with_field(name="description", static=value)))
+    )
     field = loaded.config.schema_mapping[0].fields[1]
     assert field.has_static
     assert field.static == value
 
 
-def test_flags_are_taken_by_name_and_an_unknown_one_is_refused(tmp_path: Path) -> None:
-    good = load_configuration(_write(tmp_path, _document(diffsync_flags=["SKIP_UNMATCHED_DST"])))
+def test_flags_are_parsed_by_name_and_validated(tmp_path: Path) -> None:
+    good = load_configuration(_write(tmp_path, _make_document(diffsync_flags=["SKIP_UNMATCHED_DST"])))
     assert good.config.flags.name == "SKIP_UNMATCHED_DST"
-    ineffective = load_configuration(_write(tmp_path, _document(diffsync_flags=["CONTINUE_ON_FAILURE"])))
+    ineffective = load_configuration(_write(tmp_path, _make_document(diffsync_flags=["CONTINUE_ON_FAILURE"])))
     assert any("CONTINUE_ON_FAILURE" in warning for warning in ineffective.warnings)
     with pytest.raises(PlanRefusedError, match="SKIP_EVERYTHING"):
-        load_configuration(_write(tmp_path, _document(diffsync_flags=["SKIP_EVERYTHING"])))
+        load_configuration(_write(tmp_path, _make_document(diffsync_flags=["SKIP_EVERYTHING"])))
 
 
-def test_g11_an_order_that_leaves_mapped_kinds_out_is_refused(tmp_path: Path) -> None:
+def test_g11_order_must_list_each_mapped_kind_once(tmp_path: Path) -> None:
     with pytest.raises(PlanRefusedError) as caught:
-        load_configuration(_write(tmp_path, _document(order=["LocationSite", "LocationSite"])))
-    found = " ".join(finding.found for finding in caught.value.findings)
-    assert "BuiltinTag" in found
-    assert "LocationSite several times" in found
+        load_configuration(_write(tmp_path, _make_document(order=["LocationSite", "LocationSite"])))
+    details = " ".join(finding.found for finding in caught.value.findings)
+    assert "BuiltinTag" in details
+    assert "LocationSite several times" in details
 
 
 @pytest.mark.parametrize(
@@ -192,16 +194,16 @@ def test_g11_an_order_that_leaves_mapped_kinds_out_is_refused(tmp_path: Path) ->
         ({"transforms": [{"field": "a", "expression": "{{ a | nosuchfilter }}"}]}, "a Jinja2 expression"),
     ],
 )
-def test_g11_faults_of_entries_are_named(tmp_path: Path, entry: dict[str, Any], expected: str) -> None:
-    document = _document()
+def test_g11_invalid_mapping_entry_is_reported(tmp_path: Path, entry: dict[str, Any], expected: str) -> None:
+    document = _make_document()
     document["schema_mapping"][0] |= entry
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
     assert any(expected in finding.expected for finding in caught.value.findings)
 
 
-def test_g11_all_shape_faults_are_listed_and_nothing_is_coerced(tmp_path: Path) -> None:
-    document = _document(name="../elsewhere", source={"name": 5})
+def test_g11_type_errors_are_all_listed_without_coercion(tmp_path: Path) -> None:
+    document = _make_document(name="../elsewhere", source={"name": 5})
     document["schema_mapping"][0]["filters"] = [{"field": "a", "operation": "almost"}]
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
@@ -210,7 +212,7 @@ def test_g11_all_shape_faults_are_listed_and_nothing_is_coerced(tmp_path: Path) 
         assert key in checked
 
 
-def test_a_key_that_is_written_twice_is_refused(tmp_path: Path) -> None:
+def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "config.yml"
     path.write_text("name: a\nname: b\n")
     with pytest.raises(ConfigurationError, match="written twice"):
@@ -218,62 +220,62 @@ def test_a_key_that_is_written_twice_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["- a\n- b\n", "", "1: 2\n"])
-def test_a_file_that_is_no_mapping_is_refused(tmp_path: Path, text: str) -> None:
+def test_non_mapping_file_is_rejected(tmp_path: Path, text: str) -> None:
     path = tmp_path / "config.yml"
     path.write_text(text)
     with pytest.raises(ConfigurationError, match="a mapping with text keys"):
         load_configuration(path)
 
 
-def test_a_missing_file_is_refused(tmp_path: Path) -> None:
+def test_missing_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="a readable file"):
         load_configuration(tmp_path / "nowhere.yml")
 
 
-def test_files_are_found_by_name_below_a_directory(tmp_path: Path) -> None:
+def test_find_configuration_searches_directory_by_name(tmp_path: Path) -> None:
     for folder, name in (("a", "one"), ("b", "two")):
         (tmp_path / folder).mkdir()
-        _write(tmp_path / folder, _document(name=name))
+        _write(tmp_path / folder, _make_document(name=name))
     (tmp_path / "c").mkdir()
     (tmp_path / "c" / "config.yml").write_text("{broken")
     assert find_configuration(tmp_path, "two") == tmp_path / "b" / "config.yml"
     with pytest.raises(UsageError):
         find_configuration(tmp_path, "three")
     (tmp_path / "d").mkdir()
-    _write(tmp_path / "d", _document(name="one"))
+    _write(tmp_path / "d", _make_document(name="one"))
     with pytest.raises(UsageError, match="exactly one"):
         find_configuration(tmp_path, "one")
 
 
-def test_differing_identifiers_of_one_kind_are_warned_about(tmp_path: Path) -> None:
-    document = _document()
+def test_inconsistent_identifiers_warn(tmp_path: Path) -> None:
+    document = _make_document()
     entry = document["schema_mapping"][0]
     document["schema_mapping"] = [entry, {**entry, "identifiers": ["description"]}]
     assert any("identifiers differ" in warning for warning in load_configuration(_write(tmp_path, document)).warnings)
 
 
-def test_model_refuses_an_unusable_sync_name() -> None:
+def test_invalid_sync_name_is_rejected() -> None:
     with pytest.raises(ValueError, match="name"):
-        SyncConfiguration.model_validate(_document(name="a/b"))
+        SyncConfiguration.model_validate(_make_document(name="a/b"))
 
 
 @pytest.mark.rules("G11")
-def test_g11_a_misspelt_key_is_named_beside_what_is_missing_for_it(tmp_path: Path) -> None:
-    document = _document()
-    (entry,) = document["schema_mapping"] = _field(name="description", maping="description")
+def test_g11_missing_mapping_error_suggests_misspelt_key(tmp_path: Path) -> None:
+    document = _make_document()
+    (entry,) = document["schema_mapping"] = _mapping_with_field(name="description", maping="description")
     entry["maping"] = entry.pop("mapping")
     with pytest.raises(PlanRefusedError) as caught:
         load_configuration(_write(tmp_path, document))
-    found = {finding.checked.rsplit(".", 1)[-1]: finding.found for finding in caught.value.findings}
-    assert found == {
+    details = {finding.checked.rsplit(".", 1)[-1]: finding.found for finding in caught.value.findings}
+    assert details == {
         "mapping": "none; unknown keys: maping (did you mean mapping?)",
         "description": "neither; unknown keys: maping (did you mean mapping?)",
     }
 
 
 @pytest.mark.rules("G11")
-def test_g11_so_is_one_for_which_the_format_misses_a_key(tmp_path: Path) -> None:
-    document = _document()
+def test_g11_missing_required_key_error_suggests_misspelt_key(tmp_path: Path) -> None:
+    document = _make_document()
     document["schema_mapping"][0]["nmae"] = document["schema_mapping"][0].pop("name")
     document["schema_mapping"].append("no table")
     with pytest.raises(PlanRefusedError) as caught:

@@ -1,4 +1,4 @@
-"""Both sides are read completely, or there is no plan."""
+"""Planning fails unless both sides are read completely."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SITES = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", 
 
 
 class PagedDestination(FakeDestination):
-    """Serves 101 tags in pages of 50, with what a moving server does to pages."""
+    """A destination with 101 tags that simulates concurrent changes during pagination."""
 
     def __init__(self, *, repeated: bool = False, missing: bool = False, counted: int = 101) -> None:
         super().__init__(namespaces=())
@@ -58,7 +58,7 @@ class PagedDestination(FakeDestination):
     ids=["repeated", "missing", "inserted"],
 )
 @pytest.mark.parametrize("concurrent", [True, False])
-async def test_ff01_pages_that_overlap_or_miss_fail_the_extraction(
+async def test_ff01_overlapping_or_incomplete_pages_fail_extraction(
     tmp_path: Path, destination: FakeDestination, found: str, concurrent: bool
 ) -> None:
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
@@ -70,7 +70,7 @@ async def test_ff01_pages_that_overlap_or_miss_fail_the_extraction(
 
 
 @pytest.mark.rules("A5", "G11")
-async def test_ff01_a_repeated_id_in_the_source_fails_the_extraction(tmp_path: Path) -> None:
+async def test_ff01_duplicate_source_id_fails_extraction(tmp_path: Path) -> None:
     rows: Rows = {"tags": [{"id": n % 100, "name": f"t{n}"} for n in range(101)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
@@ -79,9 +79,7 @@ async def test_ff01_a_repeated_id_in_the_source_fails_the_extraction(tmp_path: P
 
 
 @pytest.mark.rules("A5", "G11")
-async def test_ff01_fewer_rows_than_the_source_counted_fail_the_extraction(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_ff01_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
@@ -90,31 +88,35 @@ async def test_ff01_fewer_rows_than_the_source_counted_fail_the_extraction(
 
 
 @pytest.mark.parametrize("concurrent", [True, False])
-async def test_ff01_who_knows_more_of_a_moving_destination_is_asked_and_of_a_moving_source_is_not(
+async def test_ff01_explain_hook_applies_only_to_destination_errors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, concurrent: bool
 ) -> None:
-    async def explain(refusal: IncompleteExtractionError) -> IncompleteExtractionError:
+    async def explain(error: IncompleteExtractionError) -> IncompleteExtractionError:
         return IncompleteExtractionError(
-            checked=refusal.checked, expected=refusal.expected, found="run x writes", next_action="wait for run x"
+            error.message,
+            checked=error.checked,
+            expected=error.expected,
+            found="run x writes",
+            next_action="wait for run x",
         )
 
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
     options = PlanOptions(concurrent_load=concurrent)
 
-    async def refusal(destination: FakeDestination) -> IncompleteExtractionError:
+    async def plan_expecting_error(destination: FakeDestination) -> IncompleteExtractionError:
         with pytest.raises(IncompleteExtractionError) as caught:
             await make_plan(loaded, destination, root=tmp_path, options=options, clock=CLOCK, explain=explain)
         return caught.value
 
-    assert (await refusal(PagedDestination(repeated=True))).found == "run x writes"
+    assert (await plan_expecting_error(PagedDestination(repeated=True))).found == "run x writes"
     (run_dir,) = (path for path in (tmp_path / "small").iterdir() if path.is_dir())
     assert pq.read_table(run_dir / "errors.parquet").to_pylist()[0]["next_action"] == "wait for run x"
     monkeypatch.setattr(JsonLinesSource, "count", lambda self, endpoint: 3)
-    assert (await refusal(FakeDestination())).found == "1 rows"
+    assert (await plan_expecting_error(FakeDestination())).found == "1 rows"
 
 
 @pytest.mark.rules("C37")
-async def test_ff01_a_peer_that_no_page_brought_fails_the_extraction(tmp_path: Path) -> None:
+async def test_ff01_dangling_peer_fails_extraction(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     site = destination.add("LocationSite", name="s")
     site.many["tags"] = [PeerPointer("BuiltinTag", "not-there")]
@@ -122,7 +124,7 @@ async def test_ff01_a_peer_that_no_page_brought_fails_the_extraction(tmp_path: P
         await plan(write_config(tmp_path, {"tags": [], "sites": []}, [TAGS, SITES]), destination, tmp_path)
 
 
-async def test_peers_of_kinds_that_nobody_maps_are_read_by_their_own_key(tmp_path: Path) -> None:
+async def test_unmapped_peer_kind_is_read_by_its_key(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     region = destination.add("LocationRegion", slug="r", name="R")
     destination.add("LocationSite", name="s", parent=region)
@@ -139,7 +141,7 @@ async def test_peers_of_kinds_that_nobody_maps_are_read_by_their_own_key(tmp_pat
     assert (await plan(write_config(tmp_path, both, [regions, sites]), destination, tmp_path)).counts["none"] == 2
 
 
-async def test_g11_failures_of_both_sides_are_told_together(tmp_path: Path) -> None:
+async def test_g11_errors_from_both_sides_are_reported_together(tmp_path: Path) -> None:
     loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(PlanRefusedError) as caught:
@@ -148,7 +150,7 @@ async def test_g11_failures_of_both_sides_are_told_together(tmp_path: Path) -> N
 
 
 @pytest.mark.rules("C5", "C8")
-async def test_a_failed_plan_leaves_its_findings_and_no_plan(tmp_path: Path) -> None:
+async def test_failed_planning_writes_findings_but_no_plan(tmp_path: Path) -> None:
     loaded = write_config(tmp_path, {"tags": []}, [TAGS])
     (tmp_path / "rows" / "tags.jsonl").write_bytes(b"{broken\n")
     with pytest.raises(SourceUnreadableError):
@@ -159,7 +161,7 @@ async def test_a_failed_plan_leaves_its_findings_and_no_plan(tmp_path: Path) -> 
     assert not list(run_dir.glob("*/*"))
 
 
-async def test_a_defect_does_not_hide_behind_a_refusal(tmp_path: Path) -> None:
+async def test_unexpected_exception_takes_precedence_over_source_error(tmp_path: Path) -> None:
     class Broken(FakeDestination):
         async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
             raise ZeroDivisionError(kinds)
@@ -171,20 +173,20 @@ async def test_a_defect_does_not_hide_behind_a_refusal(tmp_path: Path) -> None:
 
 
 @pytest.mark.rules("G11")
-async def test_several_objects_of_one_identity_at_the_destination_are_never_updated_by_guess(tmp_path: Path) -> None:
+async def test_ambiguous_destination_object_is_not_updated(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
-    twins: list[StoredObject] = [destination.add("BuiltinTag", name="twin") for _ in range(2)]
+    duplicates: list[StoredObject] = [destination.add("BuiltinTag", name="twin") for _ in range(2)]
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "twin"}]}, [TAGS])
     with pytest.raises(ApplyLedgerError) as caught:
         await plan(loaded, destination, tmp_path)
     assert [finding.name for finding in caught.value.findings] == ["AmbiguousDestinationObjectError"]
-    assert all(twin.id in str(caught.value) for twin in twins)
-    nobody = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
-    assert (nobody.counts["skip"], nobody.manifest.operations_count) == (2, 0)
+    assert all(duplicate.id in str(caught.value) for duplicate in duplicates)
+    empty_source_run = await plan(write_config(tmp_path, {"tags": []}, [TAGS]), destination, tmp_path)
+    assert (empty_source_run.counts["skip"], empty_source_run.manifest.operations_count) == (2, 0)
 
 
 @pytest.mark.rules("A20", "G11")
-async def test_ff19_text_at_the_destination_that_cannot_be_recorded_is_refused_by_object(tmp_path: Path) -> None:
+async def test_ff19_unserializable_destination_value_names_object(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     tag = destination.add("BuiltinTag", name="a\u0000b")
     with pytest.raises(UnserializablePayloadValueError) as caught:
@@ -192,7 +194,7 @@ async def test_ff19_text_at_the_destination_that_cannot_be_recorded_is_refused_b
     assert caught.value.checked == f"the value of BuiltinTag.name at the destination, id {tag.id}"
 
 
-async def test_an_object_without_an_identity_at_the_destination_is_a_skip(tmp_path: Path) -> None:
+async def test_destination_object_without_identity_is_skipped(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     destination.add("IpamVLAN", name="v", vlan_id=5)
     vlans = entry(

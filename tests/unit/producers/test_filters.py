@@ -1,4 +1,4 @@
-"""Filters mean exactly what they mean in infrahub-sync."""
+"""Filters behave as they do in infrahub-sync."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from producers.config.model import FilterTable
 from producers.errors import InvalidRowError
 
 
-def _holds(operation: str, field: Any, value: Any = None) -> bool:
+def _matches(operation: str, field: Any, value: Any = None) -> bool:
     table = FilterTable.model_validate({"field": "f", "operation": operation, "value": value})
     return compile_filter(table).matches({"f": field})
 
@@ -57,8 +57,8 @@ def _holds(operation: str, field: Any, value: Any = None) -> bool:
         ("is_ip_within", "10.0.0.0/24", "10.0.0.0/8", True),
     ],
 )
-def test_operation(operation: str, field: Any, value: Any, expected: bool) -> None:
-    assert _holds(operation, field, value) is expected
+def test_filter_operation_result(operation: str, field: Any, value: Any, expected: bool) -> None:
+    assert _matches(operation, field, value) is expected
 
 
 @pytest.mark.parametrize(
@@ -71,13 +71,13 @@ def test_operation(operation: str, field: Any, value: Any, expected: bool) -> No
         ("contains", 5, "a"),
     ],
 )
-def test_g11_a_question_without_an_answer_is_a_named_refusal(operation: str, field: Any, value: Any) -> None:
+def test_g11_incompatible_operand_raises_row_error(operation: str, field: Any, value: Any) -> None:
     with pytest.raises(InvalidRowError) as caught:
-        _holds(operation, field, value)
+        _matches(operation, field, value)
     assert operation in caught.value.checked
 
 
-def test_field_is_a_dotted_path_and_a_missing_step_is_none() -> None:
+def test_missing_path_segment_evaluates_to_none() -> None:
     condition = compile_filter(FilterTable(field="device.name", operation="is_not_empty"))
     assert condition.matches({"device": {"name": "sw1"}})
     assert not condition.matches({"device": {"name": None}})

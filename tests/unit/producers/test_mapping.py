@@ -1,4 +1,4 @@
-"""A mapping is checked against the schema before any row is read; all faults are named."""
+"""Validating a mapping against the destination schema."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from tests.support.plans.planning import entry, mapped, netbox, plan, write_conf
 
 def _with_attribute(kind: str, name: str, attribute_kind: str) -> DestinationSchema:
     schema = real_schema()
-    known = schema.kinds[kind]
+    kind_schema = schema.kinds[kind]
     attribute = replace(
-        next(iter(known.attributes.values())), name=name, kind=attribute_kind, optional=True, unique=False
+        next(iter(kind_schema.attributes.values())), name=name, kind=attribute_kind, optional=True, unique=False
     )
-    changed = replace(known, attributes={**known.attributes, name: attribute})
+    changed = replace(kind_schema, attributes={**kind_schema.attributes, name: attribute})
     return replace(schema, kinds={**schema.kinds, kind: changed})
 
 
 @pytest.mark.rules("G11")
-async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(tmp_path: Path) -> None:
+async def test_ff13_all_mapping_errors_are_reported_before_reading(tmp_path: Path) -> None:
     mapping = [
         entry("NoSuchKind", "a", ["name"], mapped("name")),
         entry("LocationHosting", "a", ["name"], mapped("name")),
@@ -45,8 +45,8 @@ async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(
     destination = FakeDestination()
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, {}, mapping), destination, tmp_path)
-    found = [(finding.checked, finding.found) for finding in caught.value.findings]
-    assert found == [
+    details = [(finding.checked, finding.found) for finding in caught.value.findings]
+    assert details == [
         ("schema_mapping.0.name", "NoSuchKind: no such kind"),
         ("schema_mapping.1.name", "LocationHosting: a generic"),
         ("schema_mapping.2.name", "BuiltinTags (did you mean BuiltinTag?): no such kind"),
@@ -66,7 +66,7 @@ async def test_ff13_every_fault_of_the_mapping_is_named_before_anything_is_read(
 
 @pytest.mark.rules("G12", "G11")
 @pytest.mark.parametrize("attribute_kind", ["Password", "HashedPassword"])
-async def test_g12_a_field_that_goes_to_a_password_kind_is_refused(tmp_path: Path, attribute_kind: str) -> None:
+async def test_g12_mapping_to_password_attribute_is_rejected(tmp_path: Path, attribute_kind: str) -> None:
     schema = _with_attribute("BuiltinTag", "door_code", attribute_kind)
     mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("door_code", "code"))]
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t", "code": "4711"}]}, mapping)
@@ -77,11 +77,13 @@ async def test_g12_a_field_that_goes_to_a_password_kind_is_refused(tmp_path: Pat
     assert all(b"4711" not in path.read_bytes() for path in run_dir.rglob("*") if path.is_file())
 
 
-async def test_g12_secret_attributes_are_not_even_read(tmp_path: Path) -> None:
+async def test_g12_secret_attributes_are_not_read(tmp_path: Path) -> None:
     schema = _with_attribute("BuiltinTag", "door_code", "Password")
-    known = schema.kinds["BuiltinTag"]
-    constraint = (parse_key_path("door_code__value", known.relationships),)
-    schema = replace(schema, kinds={**schema.kinds, "BuiltinTag": replace(known, uniqueness_constraints=(constraint,))})
+    kind_schema = schema.kinds["BuiltinTag"]
+    constraint = (parse_key_path("door_code__value", kind_schema.relationships),)
+    schema = replace(
+        schema, kinds={**schema.kinds, "BuiltinTag": replace(kind_schema, uniqueness_constraints=(constraint,))}
+    )
     config = write_config(tmp_path, {}, [entry("BuiltinTag", "tags", ["name"], mapped("name"))]).config
     assert compile_mapping(config, schema).select_fields("BuiltinTag").attributes == ("name",)
 
@@ -96,22 +98,24 @@ async def test_identifiers_come_from_the_first_entry_that_has_any(tmp_path: Path
     assert compile_mapping(config, real_schema()).kinds["BuiltinTag"].identifiers == ("name",)
 
 
-async def test_without_identifiers_the_unique_attributes_that_are_mapped_are_used(tmp_path: Path) -> None:
+async def test_identifiers_default_to_mapped_unique_attributes(tmp_path: Path) -> None:
     mapping = [entry("IpamRouteTarget", "a", [], mapped("name"), mapped("description"))]
     schema = real_schema()
-    known = schema.kinds["IpamRouteTarget"]
-    unique = replace(known, attributes={**known.attributes, "name": replace(known.attributes["name"], unique=True)})
+    kind_schema = schema.kinds["IpamRouteTarget"]
+    unique = replace(
+        kind_schema, attributes={**kind_schema.attributes, "name": replace(kind_schema.attributes["name"], unique=True)}
+    )
     schema = replace(schema, kinds={**schema.kinds, "IpamRouteTarget": unique})
     assert compile_mapping(write_config(tmp_path, {}, mapping).config, schema).kinds["IpamRouteTarget"].identifiers == (
         "name",
     )
-    neither = [entry("IpamRouteTarget", "a", [], mapped("description"))]
+    unkeyed = [entry("IpamRouteTarget", "a", [], mapped("description"))]
     with pytest.raises(PlanRefusedError, match="the identifiers of IpamRouteTarget"):
-        compile_mapping(write_config(tmp_path, {}, neither).config, schema)
+        compile_mapping(write_config(tmp_path, {}, unkeyed).config, schema)
 
 
 @pytest.mark.rules("A49")
-def test_candidates_of_a_reference_are_those_of_all_entries_of_the_kind() -> None:
+def test_reference_candidates_span_all_entries_of_kind() -> None:
     kinds = compile_mapping(netbox().config, real_schema()).kinds
     assert kinds["DcimDevice"].candidates["location"] == ("LocationRack", "LocationSite")
     assert kinds["IpamVLAN"].candidates["vlan_group"] == ("IpamVLANGroup", "LocationSite")
@@ -119,10 +123,10 @@ def test_candidates_of_a_reference_are_those_of_all_entries_of_the_kind() -> Non
 
 
 @pytest.mark.rules("P61")
-def test_key_parts_are_read_even_when_nobody_maps_them(tmp_path: Path) -> None:
+def test_unmapped_key_fields_are_read(tmp_path: Path) -> None:
     config = write_config(tmp_path, {}, [entry("DcimDeviceType", "types", ["slug"], mapped("slug"))]).config
     mapping = compile_mapping(config, real_schema())
     selection = mapping.select_fields("DcimDeviceType")
     assert (selection.attributes, selection.one) == (("name", "slug"), ("manufacturer",))
-    # of a kind that is only somebody's peer, what identifies it is enough
+    # Only the key is read for a kind that appears solely as a peer.
     assert mapping.select_fields("OrganizationManufacturer").attributes == ("name",)

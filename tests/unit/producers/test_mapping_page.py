@@ -1,4 +1,4 @@
-"""The example of docs/concepts/mapping.md makes the plan that the page describes."""
+"""The example in docs/concepts/mapping.md produces the documented plan."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ PAGE = ROOT / "docs/concepts/mapping.md"
 TEXT = PAGE.read_text(encoding="utf-8")
 
 
-def _written(folder: Path) -> dict[str, Any]:
-    """The page's files in a folder; the configuration is returned as it stands on the page."""
+def _write_example(folder: Path) -> dict[str, Any]:
+    """Write the example's files to a folder and return its configuration."""
     (folder / "data").mkdir()
     for name, lines in re.findall(r"^```jsonl (\w+)\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL):
         (folder / "data" / f"{name}.jsonl").write_text(lines, encoding="utf-8")
@@ -31,16 +31,16 @@ def _written(folder: Path) -> dict[str, Any]:
     return document
 
 
-async def _planned(folder: Path) -> PlannedRun:
+async def _plan_example(folder: Path) -> PlannedRun:
     return await plan(load_configuration(folder / "sync.yml"), FakeDestination(), folder)
 
 
-async def test_the_example_of_the_page_is_planned_as_it_says(tmp_path: Path) -> None:
-    _written(tmp_path)
-    run = await _planned(tmp_path)
-    made = {(operation.kind, operation.identity["name"]): operation for operation in operations(run)}
-    assert {name for kind, name in made if kind == "LocationSite"} == {"Berlin", "Paris"}
-    berlin, r1 = made["LocationSite", "Berlin"], made["LocationRack", "R1"]
+async def test_example_produces_documented_plan(tmp_path: Path) -> None:
+    _write_example(tmp_path)
+    run = await _plan_example(tmp_path)
+    by_name = {(operation.kind, operation.identity["name"]): operation for operation in operations(run)}
+    assert {name for kind, name in by_name if kind == "LocationSite"} == {"Berlin", "Paris"}
+    berlin, r1 = by_name["LocationSite", "Berlin"], by_name["LocationRack", "R1"]
     assert berlin.payload == {"facility": "Berlin", "name": "Berlin", "status": "active"}
     [tags] = berlin.relationships or []
     assert [peer["name"] for peer in tags.peers] == ["core", "edge"]
@@ -49,14 +49,14 @@ async def test_the_example_of_the_page_is_planned_as_it_says(tmp_path: Path) -> 
         "site": ["Berlin"],
         "tenant": ["acme"],
     }
-    assert [item.field for item in made["LocationRack", "R2"].relationships or ()] == ["site"]
+    assert [item.field for item in by_name["LocationRack", "R2"].relationships or ()] == ["site"]
     assert run.warnings == ()
     rows = run.source_rows["sites"]
     assert (rows.read, rows.left_out) == (3, 1)
 
 
-async def test_a_constant_peer_needs_no_entry(tmp_path: Path) -> None:
-    document = _written(tmp_path)
+async def test_static_peer_needs_no_mapping_entry(tmp_path: Path) -> None:
+    document = _write_example(tmp_path)
     (field,) = re.findall(r"`(\{name: tenant, static[^`]*)`", TEXT)
     document["schema_mapping"] = [item for item in document["schema_mapping"] if item["name"] != "OrganizationTenant"]
     document["schema_mapping"][1]["fields"][-1] = yaml.safe_load(field)
@@ -67,7 +67,7 @@ async def test_a_constant_peer_needs_no_entry(tmp_path: Path) -> None:
     assert run.counts["create"] == 6
 
 
-def test_every_operation_of_a_filter_is_on_the_page() -> None:
+def test_all_filter_operations_are_documented() -> None:
     table = TEXT[TEXT.index("| operation |") : TEXT.index("Rows that no entry selects")]
-    named = {name for row in table.splitlines()[2:] for name in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
-    assert named == set(get_args(FilterOperation))
+    documented = {name for row in table.splitlines()[2:] for name in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
+    assert documented == set(get_args(FilterOperation))

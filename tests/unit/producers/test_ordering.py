@@ -1,4 +1,4 @@
-"""The order of a plan's operations: parents first, cycles cut and said so, deletes after what let go of them."""
+"""Operation order: parents first, optional cycles deferred, and deletes after their referrers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ GROUPS = entry(
 
 
 @pytest.mark.rules("A30", "H1", "H23", "H24")
-async def test_ff11_parents_of_a_self_referencing_kind_come_before_their_children(tmp_path: Path) -> None:
+async def test_ff11_parents_precede_children_of_same_kind(tmp_path: Path) -> None:
     rows: Rows = {
         "regions": [
             {"id": 1, "slug": "c", "parent": {"id": 2}},
@@ -45,17 +45,17 @@ async def test_ff11_parents_of_a_self_referencing_kind_come_before_their_childre
 
 
 @pytest.mark.rules("P87")
-async def test_ff11_an_optional_cycle_is_cut_said_so_and_carried_by_the_next_plan(tmp_path: Path) -> None:
+async def test_ff11_optional_cycle_is_deferred_to_next_plan(tmp_path: Path) -> None:
     rows: Rows = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
     destination = FakeDestination(namespaces=())
     loaded = write_config(tmp_path, rows, [GROUPS])
     first = await plan(loaded, destination, tmp_path)
-    cut = [op for op in operations(first) if op.relationships is None]
-    assert len(cut) == 1
+    deferred = [op for op in operations(first) if op.relationships is None]
+    assert len(deferred) == 1
     lines = read_coverage((first.run_dir / "plan" / "coverage.jsonl").read_bytes())
     reasons = {line.operation_id: line.reason for line in lines if line.reason}
-    assert list(reasons) == [cut[0].operation_id]
-    assert "parent_group" in str(reasons[cut[0].operation_id])
+    assert list(reasons) == [deferred[0].operation_id]
+    assert "parent_group" in str(reasons[deferred[0].operation_id])
     destination.apply(operations(first))
     second = await plan(loaded, destination, tmp_path)
     assert second.counts == {"create": 0, "update": 1, "remove": 0, "skip": 0, "none": 1}
@@ -63,7 +63,7 @@ async def test_ff11_an_optional_cycle_is_cut_said_so_and_carried_by_the_next_pla
     assert (await plan(loaded, destination, tmp_path)).manifest.operations_count == 0
 
 
-async def test_an_object_that_is_its_own_peer_is_created_first_and_linked_by_the_next_plan(tmp_path: Path) -> None:
+async def test_self_reference_is_deferred_to_next_plan(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     loaded = write_config(tmp_path, {"groups": [{"id": 1, "name": "a", "parent": {"id": 1}}]}, [GROUPS])
     destination.apply(operations(await plan(loaded, destination, tmp_path)))
@@ -74,7 +74,7 @@ async def test_an_object_that_is_its_own_peer_is_created_first_and_linked_by_the
 
 
 @pytest.mark.rules("A31", "P87")
-async def test_an_explicit_order_is_the_tier_and_nothing_is_computed(tmp_path: Path) -> None:
+async def test_explicit_order_sets_tiers(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
     rows: Rows = {
@@ -93,7 +93,7 @@ async def test_an_explicit_order_is_the_tier_and_nothing_is_computed(tmp_path: P
 
 
 @pytest.mark.rules("G11", "H2")
-async def test_ff11_a_mandatory_cycle_fails_the_plan_naming_the_circle(tmp_path: Path) -> None:
+async def test_ff11_mandatory_cycle_fails_planning(tmp_path: Path) -> None:
     device_types = entry(
         "DcimDeviceType",
         "types",
@@ -101,7 +101,7 @@ async def test_ff11_a_mandatory_cycle_fails_the_plan_naming_the_circle(tmp_path:
         mapped("name"),
         mapped("manufacturer", "maker", "OrganizationManufacturer"),
     )
-    makers = entry("OrganizationManufacturer", "makers", ["name"], mapped("name"))
+    manufacturers = entry("OrganizationManufacturer", "makers", ["name"], mapped("name"))
     rows: Rows = {
         "makers": [{"id": 1, "name": "m"}],
         "types": [{"id": 1, "name": "t", "maker": {"id": 1}}],
@@ -120,20 +120,20 @@ async def test_ff11_a_mandatory_cycle_fails_the_plan_naming_the_circle(tmp_path:
         relationships={**manufacturer.relationships, "flagship": flagship},
     )
     circular = type(schema)(kinds={**schema.kinds, manufacturer.kind: changed})
-    makers["fields"].append(mapped("flagship", "flagship", "DcimDeviceType"))
+    manufacturers["fields"].append(mapped("flagship", "flagship", "DcimDeviceType"))
     rows["makers"][0]["flagship"] = {"id": 1}
-    loaded = write_config(tmp_path, rows, [makers, device_types])
+    loaded = write_config(tmp_path, rows, [manufacturers, device_types])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path)
     assert {finding.name for finding in caught.value.findings} == {"ReferenceCycleError"}
     assert len(caught.value.findings) == 2
     assert all("DcimDeviceType" in finding.found for finding in caught.value.findings)
-    left = await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path, continue_on_error=True)
-    assert left.counts["skip"] == 2
+    partial_run = await plan(loaded, FakeDestination(circular, namespaces=()), tmp_path, continue_on_error=True)
+    assert partial_run.counts["skip"] == 2
 
 
 @pytest.mark.rules("A30", "P145", "C35")
-async def test_a_recorded_delete_stands_after_the_update_that_lets_go_of_it(tmp_path: Path) -> None:
+async def test_delete_follows_update_that_removes_reference(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     tag = destination.add("BuiltinTag", name="gone")
     destination.add("LocationSite", name="s", tags=[tag])
@@ -146,13 +146,15 @@ async def test_a_recorded_delete_stands_after_the_update_that_lets_go_of_it(tmp_
 
 
 @pytest.mark.rules("H23", "H25", "A77")
-async def test_the_order_of_rows_and_entries_decides_nothing(tmp_path: Path) -> None:
+async def test_plan_is_independent_of_input_order(tmp_path: Path) -> None:
     rows: Rows = {
         "regions": [{"id": n, "slug": f"r{n}", "parent": {"id": n - 1} if n % 4 > 1 else None} for n in range(1, 20)],
         "groups": [{"id": n, "name": f"g{n}"} for n in range(9)],
     }
-    turned: Rows = {endpoint: list(reversed(items)) for endpoint, items in rows.items()}
+    reversed_rows: Rows = {endpoint: list(reversed(items)) for endpoint, items in rows.items()}
     first = await plan(write_config(tmp_path / "a", rows, [REGIONS, GROUPS]), FakeDestination(), tmp_path / "a")
-    second = await plan(write_config(tmp_path / "b", turned, [GROUPS, REGIONS]), FakeDestination(), tmp_path / "b")
+    second = await plan(
+        write_config(tmp_path / "b", reversed_rows, [GROUPS, REGIONS]), FakeDestination(), tmp_path / "b"
+    )
     plans = [(run.run_dir / "plan" / "operations.jsonl").read_bytes() for run in (first, second)]
     assert plans[0] == plans[1]

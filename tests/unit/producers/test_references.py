@@ -1,4 +1,4 @@
-"""References: by source key or unique id, probed over the candidate kinds, never guessed."""
+"""Resolving references by source key or unique id across candidate kinds."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SITES = entry("LocationSite", "sites", ["name"], mapped("name"))
 GROUPS = entry("IpamVLANGroup", "groups", ["name"], mapped("name"))
 
 
-def _vlans(*filters: dict[str, Any], reference: str, path: str) -> dict[str, Any]:
+def _make_vlan_entry(*filters: dict[str, Any], reference: str, path: str) -> dict[str, Any]:
     return entry(
         "IpamVLAN",
         "vlans",
@@ -30,8 +30,8 @@ def _vlans(*filters: dict[str, Any], reference: str, path: str) -> dict[str, Any
 
 
 VLANS = [
-    _vlans({"field": "group", "operation": "is_not_empty"}, reference="IpamVLANGroup", path="group"),
-    _vlans({"field": "group", "operation": "is_empty"}, reference="LocationSite", path="site"),
+    _make_vlan_entry({"field": "group", "operation": "is_not_empty"}, reference="IpamVLANGroup", path="group"),
+    _make_vlan_entry({"field": "group", "operation": "is_empty"}, reference="LocationSite", path="site"),
 ]
 
 
@@ -40,7 +40,7 @@ async def _plan(loaded: LoadedConfiguration, folder: Path) -> dict[tuple[str, st
     return {(item.kind, str(item.identity.get("name", item.payload))): item for item in operations(run)}
 
 
-async def _refused(loaded: LoadedConfiguration, folder: Path) -> list[str]:
+async def _plan_expecting_errors(loaded: LoadedConfiguration, folder: Path) -> list[str]:
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, FakeDestination(), folder)
     assert not list(folder.glob("*/*/plan"))
@@ -48,7 +48,7 @@ async def _refused(loaded: LoadedConfiguration, folder: Path) -> list[str]:
 
 
 @pytest.mark.rules("A40", "A47", "A49", "A52", "C17", "C19")
-async def test_one_field_of_two_entries_means_two_kinds_and_peers_are_nested_pairs(tmp_path: Path) -> None:
+async def test_field_can_reference_different_kind_per_entry(tmp_path: Path) -> None:
     rows: Rows = {
         "sites": [{"id": 1, "name": "s1"}],
         "groups": [{"id": 1, "name": "g1"}],
@@ -67,19 +67,19 @@ async def test_one_field_of_two_entries_means_two_kinds_and_peers_are_nested_pai
 
 
 @pytest.mark.rules("A49", "A50", "A51", "G11")
-async def test_an_identity_that_two_candidate_kinds_have_is_refused_with_all_four_names(tmp_path: Path) -> None:
+async def test_identity_shared_by_two_candidate_kinds_is_ambiguous(tmp_path: Path) -> None:
     rows: Rows = {
         "sites": [{"id": 1, "name": "same"}],
         "groups": [{"id": 1, "name": "same"}],
         "vlans": [{"id": 1, "vid": 10, "name": "a", "group": {"id": 1}}],
     }
-    findings = await _refused(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
+    findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 1
     for part in ("IpamVLAN", "vlan_group", "'1'", "IpamVLANGroup or LocationSite", 'LocationSite(name="same")'):
         assert part in findings[0]
 
 
-async def test_an_object_whose_row_cannot_be_planned_is_wanted_and_no_delete(tmp_path: Path) -> None:
+async def test_skipped_row_does_not_delete_its_object(tmp_path: Path) -> None:
     destination = FakeDestination()
     group = destination.add("IpamVLANGroup", name="same")
     destination.add("LocationSite", name="same")
@@ -95,31 +95,31 @@ async def test_an_object_whose_row_cannot_be_planned_is_wanted_and_no_delete(tmp
 
 
 @pytest.mark.rules("A50", "A51", "G11")
-async def test_references_that_resolve_to_nothing_are_all_listed(tmp_path: Path) -> None:
+async def test_all_unresolved_references_are_listed(tmp_path: Path) -> None:
     rows: Rows = {
         "sites": [{"id": 1, "name": "s1"}],
         "groups": [],
         "vlans": [{"id": n, "vid": n, "name": f"v{n}", "group": None, "site": {"id": n}} for n in range(1, 4)],
     }
-    findings = await _refused(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
+    findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 2
     assert all("UnresolvedReferenceError" in text and "vlan_group" in text for text in findings)
     assert all("Add the peer to the source" in text for text in findings)
 
 
 @pytest.mark.rules("G11")
-async def test_g11_a_peer_of_a_kind_that_this_configuration_does_not_map_is_told_as_that(tmp_path: Path) -> None:
+async def test_g11_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Path) -> None:
     rows: Rows = {"racks": [{"id": 1, "name": "r1", "site": {"id": 7}}, {"id": 2, "name": "r2", "site": "dc1"}]}
     racks = entry("LocationRack", "racks", ["name"], mapped("name"), mapped("site", "site", "LocationSite"))
-    found = await _refused(write_config(tmp_path, rows, [racks]), tmp_path)
-    findings = [text for text in found if "UnresolvedReferenceError" in text]
+    messages = await _plan_expecting_errors(write_config(tmp_path, rows, [racks]), tmp_path)
+    findings = [text for text in messages if "UnresolvedReferenceError" in text]
     assert len(findings) == 2
     assert all("no entry of this configuration is for LocationSite" in text for text in findings)
     assert all("Add an entry for LocationSite" in text for text in findings)
 
 
 @pytest.mark.rules("A48")
-async def test_ff09_a_unique_id_is_looked_up_whole_and_a_clash_of_joined_texts_is_refused(tmp_path: Path) -> None:
+async def test_ff09_unique_id_matches_whole_and_rejects_collisions(tmp_path: Path) -> None:
     racks = entry("LocationRack", "racks", ["site", "name"], mapped("name"), mapped("site", "site", "LocationSite"))
     types = entry(
         "DcimDeviceType",
@@ -128,7 +128,7 @@ async def test_ff09_a_unique_id_is_looked_up_whole_and_a_clash_of_joined_texts_i
         mapped("name"),
         mapped("manufacturer", "maker", "OrganizationManufacturer"),
     )
-    makers = entry("OrganizationManufacturer", "makers", ["name"], mapped("name"))
+    manufacturers = entry("OrganizationManufacturer", "makers", ["name"], mapped("name"))
     devices = entry(
         "DcimDevice",
         "devices",
@@ -147,30 +147,30 @@ async def test_ff09_a_unique_id_is_looked_up_whole_and_a_clash_of_joined_texts_i
             {"id": 2, "name": "d2", "rack": "x__r__1", "type": "m__t"},
         ],
     }
-    mapping = [SITES, racks, makers, types, devices]
-    found = await _plan(write_config(tmp_path, rows, mapping), tmp_path)
-    location = next(item for item in found["DcimDevice", "d1"].relationships or [] if item.field == "location")
+    mapping = [SITES, racks, manufacturers, types, devices]
+    planned = await _plan(write_config(tmp_path, rows, mapping), tmp_path)
+    location = next(item for item in planned["DcimDevice", "d1"].relationships or [] if item.field == "location")
     assert location.peers == [{"name": "z", "site": {"identity": {"name": "x__y"}, "peer_kind": "LocationSite"}}]
 
     rows["racks"].append({"id": 3, "name": "y__z", "site": "x"})
-    findings = await _refused(write_config(tmp_path / "clash", rows, mapping), tmp_path / "clash")
+    findings = await _plan_expecting_errors(write_config(tmp_path / "clash", rows, mapping), tmp_path / "clash")
     assert len(findings) == 1
     assert "'x__y__z'" in findings[0]
 
 
-async def test_ff16_source_keys_1_and_true_are_two_keys(tmp_path: Path) -> None:
+async def test_ff16_source_keys_1_and_true_are_distinct(tmp_path: Path) -> None:
     rows: Rows = {
         "sites": [{"id": 1, "name": "one"}, {"id": True, "name": "true"}, {"id": "a", "name": "text"}],
         "groups": [{"id": n, "name": f"g{n}", "scope": {"id": key}} for n, key in enumerate([1, True, "a"])],
     }
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
-    found = await _plan(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
-    scopes = [(found["IpamVLANGroup", f"g{n}"].relationships or [])[0].peers[0]["name"] for n in range(3)]
+    planned = await _plan(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
+    scopes = [(planned["IpamVLANGroup", f"g{n}"].relationships or [])[0].peers[0]["name"] for n in range(3)]
     assert scopes == ["one", "true", "text"]
 
 
 @pytest.mark.rules("A21", "A32")
-async def test_ff03_peer_lists_are_sorted_and_each_peer_stands_once(tmp_path: Path) -> None:
+async def test_ff03_peer_lists_are_sorted_and_deduplicated(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
     rows: Rows = {
@@ -182,8 +182,8 @@ async def test_ff03_peer_lists_are_sorted_and_each_peer_stands_once(tmp_path: Pa
             {"id": 4, "name": "s4", "tags": None},
         ],
     }
-    found = await _plan(write_config(tmp_path, rows, [tags, sites]), tmp_path)
-    peers = {name: found["LocationSite", name].relationships for name in ("s1", "s2", "s3", "s4")}
+    planned = await _plan(write_config(tmp_path, rows, [tags, sites]), tmp_path)
+    peers = {name: planned["LocationSite", name].relationships for name in ("s1", "s2", "s3", "s4")}
     assert (peers["s1"] or [])[0].peers == [{"name": "a"}, {"name": "b"}]
     assert [(item.cardinality, item.peer_kind, item.peers) for item in peers["s2"] or []] == [
         ("many", "BuiltinTag", [])
@@ -193,17 +193,17 @@ async def test_ff03_peer_lists_are_sorted_and_each_peer_stands_once(tmp_path: Pa
 
 
 @pytest.mark.parametrize("value", [5, {"name": "s1"}, {"id": None}, {"id": ""}, [{"id": 1}], True])
-async def test_g11_a_reference_of_another_shape_is_a_fault_of_its_row(tmp_path: Path, value: Any) -> None:
+async def test_g11_malformed_reference_is_row_error(tmp_path: Path, value: Any) -> None:
     groups = entry("IpamVLANGroup", "groups", ["name"], mapped("name"), mapped("scope", "scope", "LocationSite"))
     rows: Rows = {"sites": [{"id": 1, "name": "s1"}], "groups": [{"id": 1, "name": "g", "scope": value}]}
-    findings = await _refused(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
+    findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, groups]), tmp_path)
     assert len(findings) == 1
     assert "InvalidRowError" in findings[0]
     assert "scope" in findings[0]
 
 
 @pytest.mark.rules("A52")
-async def test_a_constant_peer_may_exist_at_the_destination_alone_and_is_no_delete(tmp_path: Path) -> None:
+async def test_static_peer_at_destination_is_not_deleted(tmp_path: Path) -> None:
     prefixes = entry(
         "IpamPrefix",
         "prefixes",
@@ -220,14 +220,13 @@ async def test_a_constant_peer_may_exist_at_the_destination_alone_and_is_no_dele
     assert [op.identity for op in operations(run) if op.action == "delete"] == [{"name": "old"}]
     unmapped = await plan(write_config(tmp_path / "u", rows, [prefixes]), FakeDestination(), tmp_path / "u")
     assert unmapped.counts["create"] == 1
-    findings = []
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path / "n", rows, [prefixes]), FakeDestination(namespaces=[]), tmp_path / "n")
     findings = [str(finding) for finding in caught.value.findings]
     assert "at the destination" in findings[0]
 
 
-async def test_g11_peers_of_several_kinds_in_one_relationship_are_refused(tmp_path: Path) -> None:
+async def test_g11_mixed_peer_kinds_are_rejected(tmp_path: Path) -> None:
     rows: Rows = {
         "devices": [{"id": 1, "name": "d", "type": "m__t", "site": {"id": 1}}],
         "makers": [{"id": 1, "name": "m"}],
@@ -266,12 +265,12 @@ async def test_g11_peers_of_several_kinds_in_one_relationship_are_refused(tmp_pa
             mapped("terminations", "interfaces", "DcimCableEnd"),
         ),
     ]
-    findings = await _refused(write_config(tmp_path, rows, mapping), tmp_path)
+    findings = await _plan_expecting_errors(write_config(tmp_path, rows, mapping), tmp_path)
     assert any("InvalidRowError" in text and "DcimConsolePort, InterfacePhysical" in text for text in findings)
 
 
 @pytest.mark.rules("G11")
-async def test_an_identity_that_needs_itself_is_refused(tmp_path: Path) -> None:
+async def test_circular_identity_is_rejected(tmp_path: Path) -> None:
     groups = entry(
         "OrganizationTenantGroup",
         "groups",
@@ -280,8 +279,9 @@ async def test_an_identity_that_needs_itself_is_refused(tmp_path: Path) -> None:
         mapped("parent_group", "parent", "OrganizationTenantGroup"),
     )
     by_key = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
-    findings = await _refused(write_config(tmp_path, by_key, [groups]), tmp_path)
+    findings = await _plan_expecting_errors(write_config(tmp_path, by_key, [groups]), tmp_path)
     assert ["depends on itself" in text for text in findings] == [True, True]
     by_text = {"groups": [{"id": 1, "name": "a", "parent": "nobody"}]}
-    findings = await _refused(write_config(tmp_path / "t", by_text, [groups]), tmp_path / "t")
-    assert [text.split(":")[0] for text in findings] == ["UnresolvedReferenceError"]
+    findings = await _plan_expecting_errors(write_config(tmp_path / "t", by_text, [groups]), tmp_path / "t")
+    (finding,) = findings
+    assert "(UnresolvedReferenceError: " in finding

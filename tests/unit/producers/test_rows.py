@@ -1,4 +1,4 @@
-"""Rows to records: absent, null and empty; values in normal form; every fault named."""
+"""Converting source rows to records: missing values, normalisation and row errors."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_absent_is_not_null(row: dict[str, Any], path: str, expected: Any) -> No
     )
 
 
-def test_g11_a_path_that_goes_on_below_a_text_is_refused() -> None:
+def test_g11_path_through_string_is_rejected() -> None:
     with pytest.raises(InvalidRowError, match=r"a\.b"):
         get_path_value({"a": "text"}, ("a", "b"))
 
@@ -51,7 +51,7 @@ SITES = entry(
 )
 
 
-async def test_ff12_a_null_is_planned_on_create_and_on_update_and_an_absent_field_on_neither(tmp_path: Path) -> None:
+async def test_ff12_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="cleared", description="old")
     destination.add("BuiltinTag", name="left", description="old")
@@ -71,11 +71,11 @@ async def test_ff12_a_null_is_planned_on_create_and_on_update_and_an_absent_fiel
         "bare": ("create", {"name": "bare"}),
     }
     destination.apply(operations(run))
-    again = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
-    assert again.manifest.operations_count == 0
+    second_run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
+    assert second_run.manifest.operations_count == 0
 
 
-async def test_null_and_empty_text_are_two_values(tmp_path: Path) -> None:
+async def test_null_differs_from_empty_string(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     for name, value in (("a", "x"), ("b", None), ("c", "")):
         destination.add("BuiltinTag", name=name, description=value)
@@ -86,7 +86,7 @@ async def test_null_and_empty_text_are_two_values(tmp_path: Path) -> None:
     assert (await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3
 
 
-async def test_null_under_a_default_is_the_default(tmp_path: Path) -> None:
+async def test_null_becomes_schema_default(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     rows: Rows = {"sites": [{"id": 1, "name": "s", "status": None, "facility": None, "description": None}]}
     run = await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)
@@ -96,10 +96,10 @@ async def test_null_under_a_default_is_the_default(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "stored"),
+    ("raw", "stored"),
     [("10.0.0.1", "10.0.0.1/32"), ("2001:DB8::1", "2001:db8::1/128"), ("10.0.0.1/255.255.255.0", "10.0.0.1/24")],
 )
-async def test_ff15_one_normal_form_in_identity_payload_and_comparison(tmp_path: Path, given: str, stored: str) -> None:
+async def test_ff15_identity_payload_and_comparison_use_normal_form(tmp_path: Path, raw: str, stored: str) -> None:
     addresses = entry(
         "IpamIPAddress",
         "addresses",
@@ -108,7 +108,7 @@ async def test_ff15_one_normal_form_in_identity_payload_and_comparison(tmp_path:
         {"name": "ip_namespace", "static": "default", "reference": "IpamNamespace"},
     )
     destination = FakeDestination()
-    rows: Rows = {"addresses": [{"id": 1, "address": given}]}
+    rows: Rows = {"addresses": [{"id": 1, "address": raw}]}
     run = await plan(write_config(tmp_path, rows, [addresses]), destination, tmp_path)
     create = operations(run)[0]
     assert (create.identity["address"], (create.payload or {})["address"]) == (stored, stored)
@@ -128,9 +128,7 @@ async def test_ff15_one_normal_form_in_identity_payload_and_comparison(tmp_path:
         ("x" * 5_000, ""),
     ],
 )
-async def test_a_value_that_cannot_be_planned_is_refused_by_kind_and_field(
-    tmp_path: Path, value: Any, found: str
-) -> None:
+async def test_invalid_value_error_names_kind_and_field(tmp_path: Path, value: Any, found: str) -> None:
     rows: Rows = {"tags": [{"id": 1, "name": "ok"}, {"id": 2, "name": "bad", "description": value}]}
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(namespaces=()), tmp_path)
@@ -142,7 +140,7 @@ async def test_a_value_that_cannot_be_planned_is_refused_by_kind_and_field(
 
 
 @pytest.mark.rules("G11")
-async def test_faults_of_filters_transforms_values_and_identities_are_listed_together(tmp_path: Path) -> None:
+async def test_row_errors_are_reported_together(tmp_path: Path) -> None:
     tags = entry(
         "BuiltinTag",
         "tags",
@@ -177,7 +175,7 @@ async def test_faults_of_filters_transforms_values_and_identities_are_listed_tog
     assert [f"id {number}" in str(finding) for number, finding in enumerate(caught.value.findings, 2)] == [True] * 6
 
 
-async def test_a_missing_identifier_that_is_no_part_of_the_key_makes_a_nameless_object(tmp_path: Path) -> None:
+async def test_missing_non_key_identifier_is_row_error(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name", "description"], mapped("name"), mapped("description"))
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(), tmp_path)
@@ -186,7 +184,7 @@ async def test_a_missing_identifier_that_is_no_part_of_the_key_makes_a_nameless_
 
 
 @pytest.mark.rules("H10", "H19", "C56")
-async def test_rows_that_cannot_be_planned_are_skipped_with_their_reason_on_demand(tmp_path: Path) -> None:
+async def test_continue_on_error_skips_invalid_rows(tmp_path: Path) -> None:
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
     rows: Rows = {
         "tags": [{"id": 1, "name": None}, {"id": 2, "name": "good"}, {"id": 3, "name": "NULL"}],
@@ -205,7 +203,7 @@ async def test_rows_that_cannot_be_planned_are_skipped_with_their_reason_on_dema
 
 
 @pytest.mark.rules("P61", "P62", "G11")
-async def test_ff07_a_create_that_lands_on_another_object_is_refused_and_can_be_left_out(tmp_path: Path) -> None:
+async def test_ff07_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> None:
     addresses = entry(
         "IpamIPAddress",
         "addresses",
@@ -234,7 +232,7 @@ async def test_ff07_a_create_that_lands_on_another_object_is_refused_and_can_be_
     assert run.counts == {"create": 1, "update": 0, "remove": 1, "skip": 3, "none": 0}
 
 
-async def test_a_skipped_row_whose_object_exists_keeps_its_dependants_and_is_no_delete(tmp_path: Path) -> None:
+async def test_skipped_row_keeps_existing_object_and_dependants(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="t", description="fine")
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("tags", "tags", "BuiltinTag"))
@@ -248,35 +246,35 @@ async def test_a_skipped_row_whose_object_exists_keeps_its_dependants_and_is_no_
 
 @pytest.mark.rules("H18")
 async def test_filtered_rows_are_counted_per_entry(tmp_path: Path) -> None:
-    kept = entry(
+    filtered_entry = entry(
         "BuiltinTag", "tags", ["name"], mapped("name"), filters=[{"field": "id", "operation": "<", "value": 3}]
     )
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(5)]}
-    run = await plan(write_config(tmp_path, rows, [kept]), FakeDestination(namespaces=()), tmp_path)
+    run = await plan(write_config(tmp_path, rows, [filtered_entry]), FakeDestination(namespaces=()), tmp_path)
     assert run.filtered_rows == {"0:tags": 2}
     assert run.manifest.source_snapshot[0].row_count == 3
 
 
 @pytest.mark.rules("C8", "H18")
-async def test_a_row_is_left_out_where_no_entry_of_its_endpoint_selects_it(tmp_path: Path) -> None:
-    def selecting(operation: str, value: int) -> dict[str, Any]:
+async def test_rows_selected_by_no_entry_are_counted(tmp_path: Path) -> None:
+    def make_entry(operation: str, value: int) -> dict[str, Any]:
         condition = {"field": "id", "operation": operation, "value": value}
         return entry("BuiltinTag", "tags", ["name"], mapped("name"), filters=[condition])
 
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(10)], "sites": [{"id": 1, "name": "s"}]}
-    mapping = [selecting("<", 3), selecting(">", 6), entry("LocationSite", "sites", ["name"], mapped("name"))]
+    mapping = [make_entry("<", 3), make_entry(">", 6), entry("LocationSite", "sites", ["name"], mapped("name"))]
     run = await plan(write_config(tmp_path, rows, mapping), FakeDestination(namespaces=()), tmp_path)
     assert run.filtered_rows == {"0:tags": 7, "1:tags": 7, "2:sites": 0}
     record = read_run_record(run.run_dir)
     assert record.source_rows == run.source_rows
-    assert {name: (it.read, it.left_out) for name, it in record.source_rows.items()} == {
+    assert {name: (counts.read, counts.left_out) for name, counts in record.source_rows.items()} == {
         "tags": (10, 4),
         "sites": (1, 0),
     }
     assert record.source_location == str(tmp_path / "rows")
 
 
-async def test_a_column_that_no_row_has_is_a_warning(tmp_path: Path) -> None:
+async def test_column_missing_from_all_rows_warns(tmp_path: Path) -> None:
     tags = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description", "descripton"))
     run = await plan(
         write_config(tmp_path, {"tags": [{"id": 1, "name": "t"}]}, [tags]), FakeDestination(namespaces=()), tmp_path

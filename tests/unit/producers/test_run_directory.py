@@ -1,4 +1,4 @@
-"""The folders of syncs and runs."""
+"""Sync and run directories."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from producers.runs.run_directory import (
     write_run_record,
 )
 
-NOON = datetime(2026, 7, 26, 18, 4, 30, tzinfo=UTC)
+NOW = datetime(2026, 7, 26, 18, 4, 30, tzinfo=UTC)
 
 
 @pytest.mark.rules("C1", "C9")
-def test_root_is_the_variable_or_the_default() -> None:
+def test_cache_root_comes_from_environment_or_default() -> None:
     assert get_cache_root({}) == DEFAULT_ROOT == Path(".infrahub-sync-cache")
     assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": ""}) == DEFAULT_ROOT
     assert get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "/shared/cache"}) == Path("/shared/cache")
@@ -37,15 +37,15 @@ def test_root_is_the_variable_or_the_default() -> None:
         get_cache_root({"INFRAHUB_SYNC_CACHE_DIR": "cache/../elsewhere"})
 
 
-def test_run_ids_are_in_utc_and_differ() -> None:
-    east = NOON.astimezone(timezone(timedelta(hours=2)))
-    ids = {generate_run_id(east) for _ in range(50)}
+def test_run_ids_are_unique_and_use_utc() -> None:
+    local_time = NOW.astimezone(timezone(timedelta(hours=2)))
+    ids = {generate_run_id(local_time) for _ in range(50)}
     assert len(ids) == 50
     assert all(re.fullmatch(r"20260726T1804-[0-9a-f]{8}", run_id) for run_id in ids)
 
 
 @pytest.mark.rules("C2")
-def test_one_run_of_a_sync_at_a_time(tmp_path: Path) -> None:
+def test_sync_directory_lock_is_exclusive(tmp_path: Path) -> None:
     with (
         lock_sync_directory(tmp_path / "sync"),
         pytest.raises(SyncBusyError) as caught,
@@ -57,16 +57,16 @@ def test_one_run_of_a_sync_at_a_time(tmp_path: Path) -> None:
         assert (tmp_path / "sync" / ".lock").exists()
 
 
-def test_a_run_directory_is_new_or_refused(tmp_path: Path) -> None:
-    assert create_run_directory(tmp_path, NOON).is_dir()
+def test_run_directory_requires_existing_parent(tmp_path: Path) -> None:
+    assert create_run_directory(tmp_path, NOW).is_dir()
     with pytest.raises(RunDirectoryError):
-        create_run_directory(tmp_path / "missing", NOON)
+        create_run_directory(tmp_path / "missing", NOW)
 
 
 @pytest.mark.rules("C8")
-def test_run_record_is_completed_after_the_apply(tmp_path: Path) -> None:
+def test_finish_run_updates_record(tmp_path: Path) -> None:
     write_run_record(tmp_path, RunRecord(status="planned", configuration="/c.yml", ledger_position=7))
-    finish_run(tmp_path, status="applied", summary={"applied": 3}, finished_at=NOON)
+    finish_run(tmp_path, status="applied", summary={"applied": 3}, finished_at=NOW)
     record = read_run_record(tmp_path)
     assert (record.status, record.mode, record.summary, record.ledger_position) == (
         "applied",
@@ -78,7 +78,7 @@ def test_run_record_is_completed_after_the_apply(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("data", [None, b"{", b"{}", b'{"status": 5}'])
-def test_g11_a_damaged_run_record_is_refused(tmp_path: Path, data: bytes | None) -> None:
+def test_g11_corrupt_run_record_is_rejected(tmp_path: Path, data: bytes | None) -> None:
     if data is not None:
         (tmp_path / "run.json").write_bytes(data)
     with pytest.raises(RunDirectoryError):
@@ -87,7 +87,7 @@ def test_g11_a_damaged_run_record_is_refused(tmp_path: Path, data: bytes | None)
 
 @pytest.mark.rules("G11")
 @pytest.mark.timeout(30)
-def test_g11_a_run_record_that_is_no_file_of_a_sensible_size_is_refused_and_never_waited_for(tmp_path: Path) -> None:
+def test_g11_fifo_oversized_or_deeply_nested_run_record_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "run.json"
     os.mkfifo(path)
     with pytest.raises(RunDirectoryError, match="regular file"):
