@@ -127,10 +127,10 @@ fuzz: $(BIN)/.installed ## fuzz plan artifacts and server responses (N=10000 SEE
 	@$(CLEAN) $(BIN)/python -m tests.security.fuzz.responses --count $(N) --seed $(SEED)
 
 mutants: $(BIN)/.installed ## remove each critical line and name the test that fails
-	@bash scripts/require_postgresql_15.sh
+	@bash scripts/require_kafka.sh
 	@$(CLEAN) $(BIN)/python -m scripts.mutants
 
-bench: $(BIN)/.installed ## run the benchmarks (about half an hour on an idle machine)
+bench: $(BIN)/.installed ## run the benchmarks (BENCH_ARGS="--only NAME")
 	@mkdir -p $(STATE)
 	@$(CLEAN) $(BIN)/python -m benchmarks --state $(STATE) $(BENCH_ARGS)
 

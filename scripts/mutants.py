@@ -1,7 +1,6 @@
-"""Takes each load-bearing line out, one at a time in a copy, and shows the named test that then fails.
+"""Mutation tests: disable each critical line in a copy of the project, and check that its test fails.
 
-``make mutants`` runs it; it prints a table and exits with 1 where a line could be taken out unnoticed. It is no part of
-``make test``: it runs tests that fail on purpose.
+Run ``make mutants``, or ``python -m scripts.mutants G2`` for the mutants whose label contains "G2".
 """
 
 from __future__ import annotations
@@ -16,271 +15,276 @@ from pathlib import Path
 
 from scripts.paths import ROOT
 
-PARTS = (
-    "ledger",
-    "producers",
-    "consumers",
-    "sql",
-    "tests",
-    "scripts",
-    "examples",
-    "benchmarks",
-    "docs",
-    "pyproject.toml",
-    "README.md",
-)
+COPIED = ("ledger", "producers", "consumers", "sql", "tests", "scripts")
+LINKED = ("tests/data", "scripts/servers", "examples", "docs", "pyproject.toml")
+"""Paths that are never mutated. Linking them avoids copying data sets and the Kafka jars."""
 
 
 @dataclass(frozen=True)
-class LoadBearing:
-    """One line: what it guards, where it is, what stands there instead, and which test must notice."""
+class Mutant:
+    """A text replacement in ``file`` that must make ``test`` fail."""
 
-    guards: str
+    label: str
     file: str
-    line: str
-    instead: str
+    original: str
+    replacement: str
     test: str
 
 
-LINES = (
-    LoadBearing(
-        "G2 epoch compare",
+MUTANTS = (
+    Mutant(
+        "G2 append checks the epoch",
         "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",
         "",
         "tests/integration/store/test_fence.py::test_g02_old_epoch_is_fenced_despite_same_owner",
     ),
-    LoadBearing(
-        "G1 checksum compare",
+    Mutant(
+        "G1 plan checksum is compared",
         "ledger/plan/artifact/verify.py",
         "if computed != recorded:",
         "if False:",
-        "tests/unit/plan/artifact/test_verify.py",
+        "tests/unit/plan/artifact/test_verify.py::test_g01_an_operation_edited_by_hand_is_refused",
     ),
-    LoadBearing(
-        "G1 artifact digest compare",
+    Mutant(
+        "G1 artifact digest is compared",
         "consumers/writer/admission/plan_checks.py",
         "if raw.artifact_digest == self.commit.artifact_digest:",
         "if True:",
-        "tests/unit/consumers/writer/admission/test_admit.py",
+        "tests/unit/consumers/writer/admission/test_admit.py::test_g01_reformatted_manifest_fails_digest_check",
     ),
-    LoadBearing(
-        "G1 read once",
+    Mutant(
+        "G1 plan is read once",
         "ledger/plan/artifact/reader.py",
         "operations=PrivateCopy() if operations is None else operations,",
-        "operations=private_copy(confined(run_dir, OPERATIONS_FILE)) or PrivateCopy(),",
-        "tests/unit/plan/artifact/test_g01_read_once.py",
+        "operations=private_copy(resolve_inside(run_dir, OPERATIONS_FILE)) or PrivateCopy(),",
+        "tests/unit/plan/artifact/test_g01_read_once.py::test_g01_each_plan_file_is_opened_once",
     ),
-    LoadBearing(
-        "G4 in-flight mark",
+    Mutant(
+        "G4 in-flight marker is stored",
         "consumers/writer/apply.py",
         "await self._recorder.commit(in_flight=marker, meanwhile=prepare)",
         "await self._recorder.commit(in_flight=None)",
-        "tests/unit/consumers/writer/test_apply.py",
+        "tests/unit/consumers/writer/test_apply.py::test_g04_marker_is_durable_before_request",
     ),
-    LoadBearing(
-        "C15 duplicate id refusal",
+    Mutant(
+        "C15 duplicate ids are refused",
         "ledger/plan/artifact/operations.py",
         "if numeric_id in seen and number not in self._reported_lines:",
         "if False:",
-        "tests/unit/plan",
+        "tests/unit/plan/artifact/test_read_lines.py::test_duplicate_across_tiers_is_reported",
     ),
-    LoadBearing(
-        "G6 ok check",
+    Mutant(
+        "G6 success requires ok: true",
         "consumers/infrahub/client/observation.py",
         'if result.get("ok") is not True:',
         "if False:",
-        "tests/unit/infrahub/client/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py::test_g05_row_matches_its_samples",
     ),
-    LoadBearing(
-        "G5 stale id: the status",
+    Mutant(
+        "G5 stale id requires status 404",
         "consumers/infrahub/client/observation.py",
         "and error.http_status == 404",
         "",
-        "tests/unit/infrahub/client/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
     ),
-    LoadBearing(
-        "G5 stale id: the identifier",
+    Mutant(
+        "G5 stale id must match the request",
         "consumers/infrahub/client/observation.py",
         'and error.data.get("identifier") == expected.node_id',
         "",
-        "tests/unit/infrahub/client/test_classification.py",
+        "tests/unit/infrahub/client/test_classification.py::test_g05_stale_id_needs_complete_proof_in_one_error",
     ),
-    LoadBearing(
-        "G8 trigger",
+    Mutant(
+        "G8 trigger blocks row changes",
         "sql/migrations/0002_event_log.sql",
         "execute format('alter table %s enable always trigger refuse_row_change', p_table);",
         "execute format('alter table %s disable trigger refuse_row_change', p_table);",
-        "tests/integration/store/test_append_only.py",
+        "tests/integration/store/test_append_only.py::test_g08_triggers_block_superuser_in_replica_mode",
     ),
-    LoadBearing(
-        "G8 chain check",
+    Mutant(
+        "G8 event hash is compared",
         "ledger/events/chain.py",
         "if computed == event.hash:",
         "if True:",
-        "tests/unit/events",
+        "tests/unit/events/test_chain.py::test_g08_edit_is_reported_at_its_position",
     ),
-    LoadBearing(
-        "G3 a delete is never dispatched",
+    Mutant(
+        "G3 deletes are not sent",
         "consumers/writer/apply.py",
         'if operation.action == "delete":',
         "if False:",
-        "tests/unit/consumers/writer/test_apply.py",
+        "tests/unit/consumers/writer/test_apply.py::test_g03_deletes_are_recorded_and_never_dispatched",
     ),
-    LoadBearing(
-        "G2 guard before the send",
+    Mutant(
+        "G2 lease is checked before sending",
         "consumers/infrahub/client/transport.py",
         "self._guard.before_send(write=_may_write(method, payload))",
         "pass",
-        "tests/unit/infrahub/client/test_transport.py",
+        "tests/unit/infrahub/client/test_transport.py::test_g02_guard_error_prevents_sending",
     ),
-    LoadBearing(
-        "G2 epoch compare of a success",
+    Mutant(
+        "G2 success append checks the epoch",
         "sql/migrations/0020_standard_terms.sql",
         "and b.writer_epoch = p_epoch",
         "",
-        "tests/integration/store/test_applied_and_next.py",
+        "tests/integration/store/test_applied_and_next.py::test_g02_old_epoch_is_fenced_despite_same_owner",
     ),
-    LoadBearing(
-        "G4 a request waits for its mark",
+    Mutant(
+        "G4 request waits for its marker",
         "consumers/infrahub/client/transport.py",
         "await self._guard.ready()",
         "pass",
-        "tests/unit/infrahub/client/test_transport.py",
+        "tests/unit/infrahub/client/test_transport.py::test_g04_request_waits_for_in_flight_marker",
     ),
-    LoadBearing(
-        "G7 inbox uniqueness: the commit",
+    Mutant(
+        "G7 commit ids are unique",
         "sql/migrations/0005_inbox.sql",
         "    unique (binding_id, commit_id),\n",
         "",
         "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
     ),
-    LoadBearing(
-        "G7 inbox uniqueness: the run",
+    Mutant(
+        "G7 a run has one commit",
         "sql/migrations/0005_inbox.sql",
         "create unique index inbox_one_commit_of_a_run",
         "create index inbox_one_commit_of_a_run",
         "tests/integration/store/queries/test_inbox.py::test_g07_unique_keys_reject_duplicate_commit_row",
     ),
-    LoadBearing(
-        "G10 explicit offset",
+    Mutant(
+        "G10 only handled offsets are committed",
         "consumers/intake/consumer.py",
         "await consumer.commit(tagged)",
         "await consumer.commit()",
         "tests/resilience/field_failures/broker/test_ff31_offsets.py::"
         "test_ff31_stop_mid_batch_commits_only_handled_messages",
     ),
-    LoadBearing(
-        "G8 relay cursor: where it goes on",
+    Mutant(
+        "G8 relay resumes from its cursor",
         "consumers/relay/relay.py",
         "position, head = claim.position, claim.hash",
         "position, head = 0, bytes(32)",
-        "tests/integration/kafka/test_relay.py",
+        "tests/integration/kafka/test_relay.py::test_g10_unacknowledged_batch_is_resent",
     ),
-    LoadBearing(
-        "G8 relay cursor: moved behind the acknowledgement",
+    Mutant(
+        "G8 relay cursor waits for the broker",
         "consumers/relay/relay.py",
         "                await self._sink.send(events)\n",
         "                await self._ledger.advance_relay(\n"
         "                    claim, position=events[-1].position, hash_=events[-1].hash, ttl=settings.claim_ttl\n"
         "                )\n"
         "                await self._sink.send(events)\n",
-        "tests/integration/kafka/test_relay.py",
+        "tests/integration/kafka/test_relay.py::test_g10_unacknowledged_batch_is_resent",
     ),
-    LoadBearing(
-        "G8 relay epoch compare",
+    Mutant(
+        "G8 relay checks the epoch",
         "sql/migrations/0014_relay.sql",
         "(v_relay.owner = p_owner and v_relay.epoch = p_epoch) is not true",
         "(v_relay.owner = p_owner) is not true",
-        "tests/security/roles/test_calls.py",
+        "tests/security/roles/test_calls.py::test_g08_invalid_calls_change_nothing",
     ),
-    LoadBearing(
-        "G8 state of an order",
+    Mutant(
+        "G8 command state is verified",
         "ledger/audit/verification/inbox.py",
         "if command.state not in expected:",
         "if False:",
-        "tests/integration/audit/verification/test_commands.py",
+        "tests/integration/audit/verification/test_commands.py::test_g08_changed_command_state_is_detected",
     ),
-    LoadBearing(
-        "G8 epoch of the last claim",
+    Mutant(
+        "G8 writer epoch is verified",
         "ledger/audit/verification/events.py",
         "if claimed not in (None, self.row.writer_epoch):",
         "if False:",
-        "tests/integration/audit/verification/test_commands.py",
+        "tests/integration/audit/verification/test_commands.py::test_g08_unclaimed_epoch_is_detected",
     ),
-    LoadBearing(
-        "G7 offsets of before a rebalance",
+    Mutant(
+        "G7 rebalance discards old offsets",
         "consumers/intake/consumer.py",
         "if next_offset is not None and self._rebalances.epoch == epoch:",
         "if next_offset is not None:",
-        "tests/resilience/faults/broker/test_zombie_member.py",
+        "tests/resilience/faults/broker/test_zombie_member.py::test_g07_thawed_member_neither_duplicates_nor_rewinds",
     ),
-    LoadBearing(
-        "a living process keeps its folder",
+    Mutant(
+        "Cleanup spares running processes",
         "ledger/plan/storage/private_folder.py",
         "fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # Raises if the owner is alive.",
         "pass",
-        "tests/unit/plan/storage/test_private_folder.py",
+        "tests/unit/plan/storage/test_private_folder.py::test_cleanup_removes_only_folders_of_dead_processes",
     ),
-    LoadBearing(
-        "an audit ends with its reader",
+    Mutant(
+        "Disconnect cancels an audit",
         "ledger/api/routes/audit_streams.py",
         "            if not result.done():\n                job.cancel()\n",
         "",
-        "tests/integration/api/test_audit_jobs.py",
+        "tests/integration/api/test_audit_jobs.py::test_disconnect_cancels_job_and_frees_resources",
     ),
-    LoadBearing(
-        "a broken answer is no whole one",
+    Mutant(
+        "Failed stream stays incomplete",
         "ledger/api/routes/audit_streams.py",
         '"more_body": True})\n            return\n',
         '"more_body": True})\n',
-        "tests/integration/api/test_audit_jobs.py",
+        "tests/integration/api/test_audit_jobs.py::test_failed_stream_ends_with_problem",
     ),
-    LoadBearing(
-        "G9 one outcome per attempt",
+    Mutant(
+        "G9 an attempt counts once",
         "ledger/projections/runs.py",
         "if all(attempt.attempt != number for attempt in attempts):",
         "if True:",
-        "tests/unit/projections",
+        "tests/unit/projections/test_run_summary.py::test_g09_duplicate_attempt_counts_once",
     ),
 )
 
 
-def main() -> int:
-    """Run the table; 0 when every line was missed by its test."""
-    survived = 0
-    for item in LINES:
-        with tempfile.TemporaryDirectory(prefix="apply-ledger-mutants-") as folder:
-            failed = _failing_test(Path(folder), item)
-        survived += failed is None
-        sys.stdout.write(f"{item.guards:34} {failed or 'SURVIVED'}\n")
-        sys.stdout.flush()
-    return 1 if survived else 0
+def main(filters: list[str]) -> int:
+    """Run all mutants, or those whose label contains one of ``filters``. Return 1 unless all are killed."""
+    mutants = [mutant for mutant in MUTANTS if not filters or any(text in mutant.label for text in filters)]
+    if not mutants:
+        raise SystemExit(f"No mutant's label matches {filters}.")
+    results = []
+    with tempfile.TemporaryDirectory(prefix="apply-ledger-mutants-") as folder:
+        _copy_project(Path(folder))
+        for mutant in mutants:
+            results.append(_run_mutant(Path(folder), mutant))
+            print(f"{results[-1]:8} {mutant.label:38} {mutant.test}", flush=True)
+    return 0 if set(results) == {"killed"} else 1
 
 
-def _failing_test(copy: Path, item: LoadBearing) -> str | None:
-    for part in PARTS:
-        source = ROOT / part
-        if source.is_dir():
-            shutil.copytree(source, copy / part, ignore=shutil.ignore_patterns("__pycache__"))
-        else:
-            shutil.copy(source, copy / part)
-    target = copy / item.file
+def _copy_project(copy: Path) -> None:
+    linked = {ROOT / path for path in LINKED}
+
+    def ignore(folder: str, names: list[str]) -> list[str]:
+        return [name for name in names if name == "__pycache__" or Path(folder, name) in linked]
+
+    for path in COPIED:
+        shutil.copytree(ROOT / path, copy / path, ignore=ignore)
+    for path in LINKED:
+        (copy / path).symlink_to(ROOT / path)
+
+
+def _run_mutant(copy: Path, mutant: Mutant) -> str:
+    """Run the test against the mutated file, restore the file, and return "killed", "SURVIVED" or "ERROR"."""
+    target = copy / mutant.file
     text = target.read_text(encoding="utf-8")
-    if text.count(item.line) != 1:
-        raise SystemExit(f"{item.file}: the line of {item.guards!r} occurs {text.count(item.line)} times")
-    target.write_text(text.replace(item.line, item.instead), encoding="utf-8")
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-x", "-q", "--no-header", "-p", "no:cacheprovider", item.test],
+    if (count := text.count(mutant.original)) != 1:
+        raise SystemExit(f"The text of mutant {mutant.label!r} occurs {count} times in {mutant.file}, instead of once.")
+    target.write_text(text.replace(mutant.original, mutant.replacement), encoding="utf-8")
+    result = subprocess.run(
+        [sys.executable, "-m", "pytest", "-xq", "-m", "not postgres15", mutant.test],
         cwd=copy,
         env={**os.environ, "PYTHONPATH": str(copy)},
         capture_output=True,
         text=True,
         check=False,
     )
-    failures = [line for line in done.stdout.splitlines() if line.startswith("FAILED ")]
-    return failures[0].removeprefix("FAILED ").split(" - ")[0] if done.returncode == 1 and failures else None
+    target.write_text(text, encoding="utf-8")
+    if result.returncode == 0:
+        return "SURVIVED"
+    # A NameError means that the replacement is outdated, not that the test detected it.
+    if "\nFAILED " in result.stdout and "NameError" not in result.stdout:
+        return "killed"
+    sys.stderr.write(result.stdout + result.stderr)
+    return "ERROR"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from benchmarks.__main__ import report_results, run_case
 from benchmarks.live import comparison, inventory
-from benchmarks.live.setup import OURS, SYNC, Setup
+from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
 from tests.e2e.live.infrahub import get_live_infrahub
@@ -18,13 +18,13 @@ RUNNER = "make bench-live BENCH_ARGS=--only="
 NAMES = ("sync-device-types", "sync-netbox")
 
 
-def build_cases(setup: Setup) -> list[Case]:
+def build_cases(config: LiveConfig) -> list[Case]:
     """Return the cases in execution order."""
     prefix = "infrahub-sync sync ÷ apply-ledger plan and apply:"
-    types, netbox = inventory.load_device_types(setup.sizes), inventory.load_netbox(setup.sizes)
+    types, netbox = inventory.load_device_types(config.sizes), inventory.load_netbox(config.sizes)
     return [
-        comparison.build_case(NAMES[0], f"{prefix} device types of the library", setup, types, RUNNER),
-        comparison.build_case(NAMES[1], f"{prefix} NetBox, sites to devices", setup, netbox, RUNNER),
+        comparison.build_case(NAMES[0], f"{prefix} device types of the library", config, types, RUNNER),
+        comparison.build_case(NAMES[1], f"{prefix} NetBox, sites to devices", config, netbox, RUNNER),
     ]
 
 
@@ -32,11 +32,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the selected cases. A missed target does not change the exit code."""
     options = _build_parser().parse_args(arguments)
     sizes = SIZES[options.sizes]
-    setup = Setup(get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute())
+    config = LiveConfig(get_live_infrahub(), sizes, options.sync.absolute(), options.ours.absolute())
     state: Path = options.state.absolute()  # The commands run in other directories.
     state.mkdir(parents=True, exist_ok=True)
     results = []
-    for case in build_cases(setup):
+    for case in build_cases(config):
         if options.only and case.name not in options.only:
             continue
         print(f"{case.name} …", file=sys.stderr, flush=True)

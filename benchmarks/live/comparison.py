@@ -12,27 +12,27 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from benchmarks.live.config import LiveConfig
 from benchmarks.live.contenders import ApplyLedger, Contender, InfrahubSync
 from benchmarks.live.content import Objects, differences, read_objects
 from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage
 from benchmarks.live.proxy import Traffic, count_traffic
-from benchmarks.live.setup import Setup
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
 from benchmarks.server import ledger_server
 
 
-def build_case(name: str, description: str, setup: Setup, inventory: Inventory, runner: str) -> Case:
+def build_case(name: str, description: str, config: LiveConfig, inventory: Inventory, runner: str) -> Case:
     """Return the benchmark case for an inventory."""
-    return Case(name, description, partial(_measure, setup, inventory), runner)
+    return Case(name, description, partial(_measure, config, inventory), runner)
 
 
-def _measure(setup: Setup, inventory: Inventory, options: RunOptions) -> Sequence[Figure]:
+def _measure(config: LiveConfig, inventory: Inventory, options: RunOptions) -> Sequence[Figure]:
     async def compare() -> Sequence[Figure]:
         async with ledger_server(options.scratch):
-            ours = ApplyLedger(options.scratch, options.scratch / "ledger", setup.ours)
-            theirs = InfrahubSync(options.scratch, setup.sync)
-            return await Comparison(setup, inventory, options.scratch, theirs, ours).run(options.rounds)
+            ours = ApplyLedger(options.scratch, options.scratch / "ledger", config.ours)
+            theirs = InfrahubSync(options.scratch, config.sync)
+            return await Comparison(config, inventory, options.scratch, theirs, ours).run(options.rounds)
 
     return asyncio.run(compare())
 
@@ -51,8 +51,10 @@ class _Side:
 class Comparison:
     """Runs two programs on the same rows, using a new branch each time."""
 
-    def __init__(self, setup: Setup, inventory: Inventory, folder: Path, theirs: Contender, ours: Contender) -> None:
-        self._setup = setup
+    def __init__(
+        self, config: LiveConfig, inventory: Inventory, folder: Path, theirs: Contender, ours: Contender
+    ) -> None:
+        self._config = config
         self._inventory = inventory
         self._folder = folder
         self._theirs, self._ours = _Side(theirs), _Side(ours)
@@ -74,7 +76,7 @@ class Comparison:
     async def _count(self, side: _Side) -> None:
         rows = self._prepare_rows(0)
         with ExitStack() as stack:
-            branch = stack.enter_context(self._setup.branch())
+            branch = stack.enter_context(self._config.branch())
             await side.program.prepare(self._inventory, rows, branch)
             async with count_traffic(branch.url) as side.traffic:
                 await side.program.sync(self._inventory, rows, branch, url=side.traffic.url)
@@ -83,7 +85,7 @@ class Comparison:
     async def _time(self, side: _Side) -> float:
         side.rounds += 1
         rows = self._prepare_rows(side.rounds)
-        with self._setup.branch() as branch:
+        with self._config.branch() as branch:
             side.usages.append(await side.program.sync(self._inventory, rows, branch, url=branch.url))
         return side.usages[-1].seconds
 

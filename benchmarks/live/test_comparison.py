@@ -13,11 +13,11 @@ import yaml
 from benchmarks.live import inventory
 from benchmarks.live.__main__ import build_cases
 from benchmarks.live.comparison import Comparison
+from benchmarks.live.config import SYNC, LiveConfig
 from benchmarks.live.content import Objects, differences
 from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
-from benchmarks.live.setup import SYNC, Setup
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import RunOptions
 from consumers.sandbox import RunningSandbox
@@ -31,16 +31,16 @@ _KIND = "OrganizationManufacturer"
 
 
 @pytest.fixture
-def setup() -> Iterator[Setup]:
+def config() -> Iterator[LiveConfig]:
     with RunningSandbox(REAL_SCHEMA, token=TOKEN) as sandbox:
-        yield Setup(LiveInfrahub(sandbox.url, TOKEN), SIZES["tiny"], SYNC)
+        yield LiveConfig(LiveInfrahub(sandbox.url, TOKEN), SIZES["tiny"], SYNC)
 
 
-async def test_comparison_reports_traffic_and_missing_objects(setup: Setup, folder: Path) -> None:
-    rows = inventory.load_device_types(setup.sizes)
+async def test_comparison_reports_traffic_and_missing_objects(config: LiveConfig, folder: Path) -> None:
+    rows = inventory.load_device_types(config.sizes)
     ours, theirs = _FakeContender("ours"), _FakeContender("theirs", omitted=1)
 
-    figures = await Comparison(setup, rows, folder, theirs, ours).run(1)
+    figures = await Comparison(config, rows, folder, theirs, ours).run(1)
 
     by_name = {figure.name.partition(":")[0]: figure for figure in figures}
     assert by_name["wall time"].value.values == (1.0,)
@@ -91,9 +91,9 @@ def test_programs_share_rows_and_rounds_use_new_names(tmp_path: Path) -> None:
     assert ours["source"]["settings"] == theirs["source"]["settings"] == {"directory": str(first)}
 
 
-async def test_proxy_fails_on_chunked_request(setup: Setup) -> None:
+async def test_proxy_fails_on_chunked_request(config: LiveConfig) -> None:
     async def send_chunked() -> None:
-        async with count_traffic(setup.infrahub.url) as traffic, httpx.AsyncClient(trust_env=False) as client:
+        async with count_traffic(config.infrahub.url) as traffic, httpx.AsyncClient(trust_env=False) as client:
 
             async def body() -> AsyncIterator[bytes]:
                 yield b"{}"
@@ -107,7 +107,7 @@ async def test_proxy_fails_on_chunked_request(setup: Setup) -> None:
 @pytest.mark.live
 @pytest.mark.timeout(600)
 def test_both_programs_write_the_same_objects(live_infrahub: LiveInfrahub, folder: Path) -> None:
-    (case, *_) = build_cases(Setup(live_infrahub, SIZES["tiny"], SYNC))
+    (case, *_) = build_cases(LiveConfig(live_infrahub, SIZES["tiny"], SYNC))
 
     figures = case.measure(RunOptions(rounds=1, scratch=folder, smoke=True))
 

@@ -1,14 +1,15 @@
-"""The lines that ``make mutants`` takes out are where it looks for them."""
+"""The mutants of ``make mutants`` match the current code and tests."""
 
 from __future__ import annotations
 
 import pytest
 
-from scripts.mutants import LINES, LoadBearing
+from scripts.mutants import MUTANTS, Mutant
 from scripts.paths import ROOT
 
 
-@pytest.mark.parametrize("line", LINES, ids=lambda line: line.guards)
-def test_a_load_bearing_line_stands_once_in_its_file_and_its_test_exists(line: LoadBearing) -> None:
-    assert (ROOT / line.file).read_text("utf-8").count(line.line) == 1
-    assert (ROOT / line.test.partition("::")[0]).exists()
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.label)
+def test_mutant_matches_once_and_names_existing_test(mutant: Mutant) -> None:
+    assert (ROOT / mutant.file).read_text("utf-8").count(mutant.original) == 1
+    path, name = mutant.test.split("::")
+    assert f"def {name}(" in (ROOT / path).read_text("utf-8")

@@ -18,7 +18,7 @@ OURS = Path(sys.executable).with_name("apply-ledger")
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class LiveConfig:
     """An Infrahub server and the paths of ``infrahub-sync`` (``sync``) and ``apply-ledger`` (``ours``)."""
 
     infrahub: LiveInfrahub
