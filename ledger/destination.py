@@ -73,7 +73,7 @@ class OutcomeUnknownError(ApplyLedgerError):
 
     def __init__(
         self,
-        message: str = "",
+        message: str,
         *,
         checked: str,
         expected: str,

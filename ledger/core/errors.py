@@ -75,7 +75,7 @@ class ApplyLedgerError(Exception):
         cls.code = vars(cls).get("code", cls.__name__)
         _DESCRIPTIONS[cls.code] = (cls.__doc__ or "").partition("\n")[0]
 
-    def __init__(self, message: str = "", *, checked: str, expected: str, found: str, next_action: str) -> None:
+    def __init__(self, message: str, *, checked: str, expected: str, found: str, next_action: str) -> None:
         self.message = sanitize_message(message)
         self.checked = sanitize_message(checked)
         self.expected = sanitize_message(expected)
@@ -108,7 +108,7 @@ class ErrorGroup(ApplyLedgerError):
     code = "RefusalGroup"
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
 
-    def __init__(self, message: str = "", *, checked: str, findings: Sequence[Finding], next_action: str) -> None:
+    def __init__(self, message: str, *, checked: str, findings: Sequence[Finding], next_action: str) -> None:
         if not findings:
             raise ValueError("an error group needs at least one finding")
         self._findings = tuple(findings)

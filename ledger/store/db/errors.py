@@ -19,7 +19,7 @@ class StoreError(ApplyLedgerError):
 
     def __init__(
         self,
-        message: str = "",
+        message: str,
         *,
         checked: str,
         expected: str,

@@ -190,7 +190,9 @@ async def test_shutdown_cancels_jobs(audit_dsns: dict[str, str], temporary: Path
 
 
 def _build_error() -> StoredPlanMissingError:
-    return StoredPlanMissingError(checked="the plan", expected="one", found="none", next_action="verify")
+    return StoredPlanMissingError(
+        "Simulated failure.", checked="the plan", expected="one", found="none", next_action="verify"
+    )
 
 
 async def _read_all(client: httpx.AsyncClient, url: str) -> tuple[int, bytes, bool]:

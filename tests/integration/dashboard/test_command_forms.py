@@ -175,7 +175,11 @@ async def test_g01_resume_form_defaults_to_commit_policy(operator: Visitor, reco
 
 def _make_outage_error() -> LedgerUnavailableError:
     return LedgerUnavailableError(
-        checked="the database", expected="an answer", found="none", next_action="look at the database"
+        "Simulated failure.",
+        checked="the database",
+        expected="an answer",
+        found="none",
+        next_action="look at the database",
     )
 
 

@@ -183,7 +183,11 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
 
         async def away(*_: object, **__: object) -> None:
             raise LedgerUnavailableError(
-                checked="the ledger's database", expected="an answer", found="none", next_action="start it"
+                "Simulated failure.",
+                checked="the ledger's database",
+                expected="an answer",
+                found="none",
+                next_action="start it",
             )
 
         monkeypatch.setattr(site.service.reader.ledger, "projections_are_behind", away)
@@ -215,7 +219,12 @@ async def test_g11_errors_are_rendered_as_pages(site: Served, monkeypatch: pytes
 )
 async def test_retry_link_stays_on_site(site: Served, monkeypatch: pytest.MonkeyPatch, path: str, again: str) -> None:
     failures = (
-        (503, LedgerUnavailableError(checked="the database", expected="an answer", found="none", next_action="wait")),
+        (
+            503,
+            LedgerUnavailableError(
+                "Simulated failure.", checked="the database", expected="an answer", found="none", next_action="wait"
+            ),
+        ),
         (
             429,
             TooManyRequestsError(

@@ -131,7 +131,9 @@ class LossySink:
         await self._sender.send(events)
         self._batches -= 1
         if self._batches < 0:
-            raise EventsNotSentError(checked="a batch", expected="an answer", found="none", next_action="again")
+            raise EventsNotSentError(
+                "Simulated failure.", checked="a batch", expected="an answer", found="none", next_action="again"
+            )
 
 
 async def test_g10_unacknowledged_batch_is_resent(settings: RelaySettings, inbox: Ledger) -> None:

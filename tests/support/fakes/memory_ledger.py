@@ -43,7 +43,14 @@ _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
 
 
 def _build_error(kind: type[StoreError], found: str, **facts: Any) -> StoreError:
-    return kind(checked="the memory ledger", expected="its rules", found=found, next_action="none", facts=facts)
+    return kind(
+        "Simulated failure.",
+        checked="the memory ledger",
+        expected="its rules",
+        found=found,
+        next_action="none",
+        facts=facts,
+    )
 
 
 class ManualClock:

@@ -45,13 +45,21 @@ SCHEMA = DestinationSchema(kinds={kind.kind: kind for kind in (TAG, PORT)})
 def unknown(*, sent: bool = True, found: str = "HTTP 500", **overrides: Any) -> OutcomeUnknownError:
     """Build an error with an unknown outcome."""
     return OutcomeUnknownError(
-        checked="the write", expected="ok: true", found=found, next_action="look", sent=sent, **overrides
+        "Simulated failure.",
+        checked="the write",
+        expected="ok: true",
+        found=found,
+        next_action="look",
+        sent=sent,
+        **overrides,
     )
 
 
 def refused() -> ProvenUnwrittenError:
     """Build an error that proves that nothing was written."""
-    return ProvenUnwrittenError(checked="the peer", expected="one object", found="none", next_action="create it")
+    return ProvenUnwrittenError(
+        "Simulated failure.", checked="the peer", expected="one object", found="none", next_action="create it"
+    )
 
 
 class RememberingResolver:

@@ -41,7 +41,9 @@ class Recorder:
 
 
 def unavailable_error() -> LedgerUnavailableError:
-    return LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
+    return LedgerUnavailableError(
+        "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
+    )
 
 
 async def runs(inbox: Ledger) -> list[str]:

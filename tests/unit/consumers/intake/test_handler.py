@@ -41,16 +41,18 @@ class _Inbox:
 
     async def submit_commit(self, binding_id: int, commit: PlanCommit) -> Receipt:
         if commit.run_id in self.conflicts:
-            raise CommitConflictError(checked="x", expected="x", found="x", next_action="x")
+            raise CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
         if binding_id != self.id:
-            raise UnknownBindingError(checked="id", expected="known", found="not", next_action="register")
+            raise UnknownBindingError(
+                "Simulated failure.", checked="id", expected="known", found="not", next_action="register"
+            )
         self.taken.append(commit.run_id)
         return Receipt(command_id=uuid.uuid4(), inbox_id=len(self.taken), first=True, position=1)
 
     async def submit_commits(self, binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
         self.together.append(len(commits))
         if any(commit.run_id in self.conflicts for commit in commits):
-            raise CommitConflictError(checked="x", expected="x", found="x", next_action="x")
+            raise CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
         return [await self.submit_commit(binding_id, commit) for commit in commits]
 
     async def refuse_message(self, place: MessageLocation, **_: Any) -> bool:
@@ -111,7 +113,7 @@ async def test_g10_unavailable_ledger_refuses_no_message() -> None:
     inbox = _Inbox()
 
     async def away(binding_id: int, commits: Sequence[PlanCommit]) -> list[Receipt]:
-        raise LedgerUnavailableError(checked="x", expected="x", found="x", next_action="x")
+        raise LedgerUnavailableError("Simulated failure.", checked="x", expected="x", found="x", next_action="x")
 
     inbox.submit_commits = away  # type: ignore[method-assign]
     with pytest.raises(LedgerUnavailableError):
@@ -149,7 +151,11 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
 @pytest.mark.parametrize(
     ("raised", "level", "expected"),
     [
-        (CommitConflictError(checked="x", expected="x", found="x", next_action="x"), "info", "was refused"),
+        (
+            CommitConflictError("Simulated failure.", checked="x", expected="x", found="x", next_action="x"),
+            "info",
+            "was refused",
+        ),
         (TypeError("a column too few"), "error", "internal error"),
     ],
 )

@@ -130,13 +130,17 @@ async def test_unavailable_ledger_only_suspends_balancing() -> None:
 
         async def send_heartbeat(self, worker_id: str, **_: object) -> list[OtherWorker]:
             self.beats += 1
-            raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
+            raise LedgerUnavailableError(
+                "Simulated failure.", checked="ledger", expected="an answer", found="none", next_action="wait"
+            )
 
         async def list_bindings(self) -> list[BindingRow]:
             raise AssertionError("nobody answers")
 
         async def remove_worker(self, worker_id: str) -> None:
-            raise LedgerUnavailableError(checked="ledger", expected="an answer", found="none", next_action="wait")
+            raise LedgerUnavailableError(
+                "Simulated failure.", checked="ledger", expected="an answer", found="none", next_action="wait"
+            )
 
     register, stop = UnavailableRegistry(), asyncio.Event()
     balancer = LoadBalancer(BINDINGS, TIMES.model_copy(update={"beat_interval": 0.001}))

@@ -18,7 +18,9 @@ from tests.support.plans.committed import tag
 
 
 def _error(kind: type[StoreError], **facts: Any) -> StoreError:
-    return kind(checked="the append", expected="an answer", found="none", next_action="wait", facts=facts)
+    return kind(
+        "Simulated failure.", checked="the append", expected="an answer", found="none", next_action="wait", facts=facts
+    )
 
 
 async def _guard(harness: WriterHarness) -> LeaseGuard:

@@ -260,7 +260,7 @@ async def test_g02_failed_renewal_blocks_request(harness: WriterHarness) -> None
     async def ledger_goes_away() -> None:
         harness.ledger.clock.now += 50
         harness.ledger.fail_renewals = LedgerUnavailableError(
-            checked="the ledger", expected="an answer", found="none", next_action="wait"
+            "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
         )
 
     harness.pauses.actions[Failpoint.BEFORE_DISPATCH] = ledger_goes_away
@@ -272,7 +272,9 @@ async def test_g02_failed_renewal_blocks_request(harness: WriterHarness) -> None
 @pytest.mark.rules("G4", "G5")
 async def test_g05_a_failed_append_leaves_the_operation_in_doubt_for_the_successor(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
-    gone = LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
+    gone = LedgerUnavailableError(
+        "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
+    )
 
     async def write_then_lose_the_ledger(operation: PlannedOperation) -> str:
         harness.ledger.fail_next_append = [gone]

@@ -95,7 +95,9 @@ async def test_g11_failed_runs_are_logged_as_warnings(harness: WriterHarness) ->
 @pytest.mark.rules("G4")
 async def test_g04_a_writer_that_lost_its_ledger_claims_again_and_resumes(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
-    gone = LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
+    gone = LedgerUnavailableError(
+        "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
+    )
 
     async def lose_the_ledger(operation: PlannedOperation) -> str:
         harness.ledger.fail_next_append = [gone]
@@ -160,7 +162,9 @@ async def test_an_idle_writer_that_lost_its_lease_claims_again(harness: WriterHa
 
 
 def _raise_configuration_error() -> None:
-    raise ConfigurationError(checked="the token", expected="one", found="no variable", next_action="export it")
+    raise ConfigurationError(
+        "Simulated failure.", checked="the token", expected="one", found="no variable", next_action="export it"
+    )
 
 
 @pytest.mark.rules("G10", "G11")

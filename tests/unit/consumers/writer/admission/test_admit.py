@@ -311,7 +311,9 @@ async def test_permanent_open_error_refuses_run(harness: WriterHarness) -> None:
 
     def fail() -> None:
         tries.append(1)
-        raise DestinationReadError(checked="schema", expected="a token", found="HTTP 401", next_action="give one")
+        raise DestinationReadError(
+            "Simulated failure.", checked="schema", expected="a token", found="HTTP 401", next_action="give one"
+        )
 
     harness.destination.before_open = fail
     assert _list_codes(await harness.drain()) == ["DestinationReadError"]
@@ -327,7 +329,7 @@ async def test_transient_open_error_is_retried(harness: WriterHarness) -> None:
         tries.append(1)
         if len(tries) == 1:
             raise DestinationUnavailableError(
-                checked="schema", expected="a server", found="none", next_action="start it"
+                "Simulated failure.", checked="schema", expected="a server", found="none", next_action="start it"
             )
 
     harness.destination.before_open = fail_once
@@ -344,7 +346,9 @@ async def test_g02_open_renews_short_lease(harness: WriterHarness) -> None:
         tries.append(1)
         if len(tries) == 1:
             harness.ledger.clock.now += 50
-            raise DispatchRefusedError(checked="lease", expected="time", found="none", next_action="renew")
+            raise DispatchRefusedError(
+                "Simulated failure.", checked="lease", expected="time", found="none", next_action="renew"
+            )
 
     harness.destination.before_open = use_up_lease
     assert (await harness.drain()).ending == "run.applied"

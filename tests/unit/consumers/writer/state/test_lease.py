@@ -22,7 +22,9 @@ async def _keeper(ledger: MemoryLedger, settings: WriterSettings) -> LeaseKeeper
 
 
 def _unavailable_error() -> LedgerUnavailableError:
-    return LedgerUnavailableError(checked="the ledger", expected="an answer", found="none", next_action="wait")
+    return LedgerUnavailableError(
+        "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
+    )
 
 
 @pytest.mark.rules("G2")
@@ -196,7 +198,11 @@ async def test_g02_any_store_error_is_retried_until_deadline(
     harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     keeper = await _keeper(harness.ledger, harness.settings)
     harness.ledger.fail_renewals = UnexpectedDatabaseError(
-        checked="the renewal", expected="an answer", found="out of memory [53200]", next_action="look"
+        "Simulated failure.",
+        checked="the renewal",
+        expected="an answer",
+        found="out of memory [53200]",
+        next_action="look",
     )
     async with keeper:
         await until(lambda: harness.ledger.renewals == 1)

@@ -31,7 +31,7 @@ async def test_failed_append_is_not_counted(harness: WriterHarness, monkeypatch:
     harness.commit([tag("a")])
 
     async def refuse(*_: object, **__: object) -> None:
-        raise LedgerUnavailableError(checked="x", expected="y", found="z", next_action="w")
+        raise LedgerUnavailableError("Simulated failure.", checked="x", expected="y", found="z", next_action="w")
 
     monkeypatch.setattr(harness.ledger, "append", refuse)
     with pytest.raises(LedgerUnavailableError):
