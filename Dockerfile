@@ -1,7 +1,7 @@
-# The program and what it needs at run time, run by a user of its own. See docker-compose.yml and docs/how-to/deployment.md.
+# Runs apply-ledger as an unprivileged user. See docker-compose.yml and docs/how-to/deployment.md.
 FROM python:3.13-slim AS packages
 COPY requirements.lock /
-# every file is checked against its digest in the lock; the next stage can install nothing else
+# Packages are checked against the lock file's hashes. The next stage installs only these.
 RUN pip download --quiet --require-hashes --requirement /requirements.lock --dest /packages
 
 FROM python:3.13-slim

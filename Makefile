@@ -13,7 +13,7 @@ CLEAN = env -u PYTHONDONTWRITEBYTECODE $$(env | grep -v '^APPLY_LEDGER_TEST_' | 
 	XDG_STATE_HOME="$(CURDIR)/$(STATE)/state" XDG_CACHE_HOME="$(CURDIR)/$(STATE)/cache"
 STATE = .state/$@
 
-.PHONY: help demo demo-kafka test test-heavy test-full live live-crash live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
+.PHONY: help demo dashboard docs demo-kafka test test-heavy test-full live live-crash live-start live-stop lint generate fuzz mutants bench bench-live faults soak tamper streams screenshots lock clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -28,11 +28,17 @@ $(BIN)/.installed: requirements.lock pyproject.toml
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $@
 
-demo: $(BIN)/.installed ## plan, commit, apply and verify real inventories (about four minutes after installation)
-	@rm -rf $(STATE) && mkdir -p $(STATE)
+demo: $(BIN)/.installed ## plan, apply and audit two real inventories (about a minute)
 	@$(CLEAN) $(BIN)/python -m examples.demo --state $(STATE)
 
-demo-kafka: $(BIN)/.installed ## three sources, two destinations, two workers, a real Kafka broker; one worker is killed (about two minutes)
+PORT = 8400
+dashboard: $(BIN)/.installed ## serve the demo's ledger (PORT=8400)
+	@$(CLEAN) $(BIN)/python -m examples.demo.dashboard --state .state/demo --port $(PORT)
+
+docs: $(BIN)/.installed ## build the documentation site in .state/site
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
+
+demo-kafka: $(BIN)/.installed ## commit through Kafka and kill one of two workers (about two minutes)
 	@rm -rf $(STATE) && mkdir -p $(STATE)
 	@bash scripts/require_kafka.sh
 	@$(CLEAN) $(BIN)/python -m examples.demo.kafka --state $(STATE)

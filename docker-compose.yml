@@ -1,24 +1,24 @@
-# The ledger as services: PostgreSQL, Kafka, a worker and the HTTP API. docs/how-to/deployment.md explains what is here.
+# PostgreSQL, Kafka, a worker and the HTTP API. See docs/how-to/deployment.md.
 #   export POSTGRES_PASSWORD=$(openssl rand -hex 24) LEDGER_PASSWORD=$(openssl rand -hex 24)
 #   export INFRAHUB_ADDRESS=https://infrahub.example.com INFRAHUB_API_TOKEN=...
 #   docker compose up --detach --build --wait
-#   docker compose run --rm worker token create NAME --role reader      # nobody may ask the API before this
+#   docker compose run --rm worker token create NAME --role reader      # the API requires a token
 #
-# From this host, with plans in the folder of RUNS (default ./.infrahub-sync-cache):
+# To commit from this host, keep plans in $RUNS (default ./.infrahub-sync-cache):
 #   export APPLY_LEDGER_KAFKA__BROKERS=127.0.0.1:19092
 #   apply-ledger commit RUN --expected-checksum ...
 #
 # PostgreSQL alone: docker compose up --detach postgres
 #
-# A real Infrahub to try things on, with the profile "infrahub" (docs/development/live-infrahub.md):
+# To start a real Infrahub for tests (see docs/development/live-infrahub.md):
 #   export INFRAHUB_TEST_TOKEN=$(uuidgen) INFRAHUB_TEST_PASSWORD=$(uuidgen)
 #   docker compose --profile infrahub up --detach --wait infrahub
 x-ledger: &ledger
   image: apply-ledger:local
   build: .
   environment:
-    # an empty password is no default: the database and the service "role" refuse it, and say which one is missing.
-    # the password is not part of the address, so it needs no encoding; the driver reads it from PGPASSWORD
+    # There is no default password: the "postgres" and "role" services reject an empty one.
+    # The driver reads PGPASSWORD, so the password needs no URL encoding.
     APPLY_LEDGER_DSN: postgresql://apply_ledger@postgres:5432/apply_ledger
     PGPASSWORD: ${LEDGER_PASSWORD:-}
     APPLY_LEDGER_KAFKA__BROKERS: kafka:9092
@@ -33,7 +33,7 @@ x-infrahub: &infrahub
   image: registry.opsmill.io/opsmill/infrahub:1.11.9
   profiles: [infrahub]
   environment: &infrahub-environment
-    # an empty value is no default: database and message queue refuse it, and the server says which one is missing
+    # There are no default credentials: the services reject empty values.
     INFRAHUB_DB_ADDRESS: infrahub-database
     INFRAHUB_DB_USERNAME: neo4j
     INFRAHUB_DB_PASSWORD: ${INFRAHUB_TEST_PASSWORD:-}
@@ -69,7 +69,7 @@ services:
       retries: 20
     restart: unless-stopped
 
-  # once, and again after each update: tables and functions, as the administrator
+  # Creates or upgrades the schema, as the administrator.
   migrate:
     <<: *ledger
     command: [migrate]
@@ -81,7 +81,7 @@ services:
       postgres: {condition: service_healthy}
     restart: "no"
 
-  # the role that the service logs in with: it may call the ledger's functions, and owns nothing
+  # Creates the service's login, which can call the ledger's functions but owns nothing.
   role:
     image: postgres:18
     command:
@@ -115,8 +115,8 @@ services:
       KAFKA_INTER_BROKER_LISTENER_NAME: INSIDE
       KAFKA_LOG_DIRS: /var/lib/kafka/data
       KAFKA_AUTO_CREATE_TOPICS_ENABLE: "false"
-      KAFKA_OFFSETS_RETENTION_MINUTES: "43200" # as long as commits are kept
-      # one broker: one copy. Three of them are in docs/how-to/deployment.md
+      KAFKA_OFFSETS_RETENTION_MINUTES: "43200" # matches the commit topic's retention
+      # One broker, so one replica. For three, see docs/how-to/deployment.md.
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
@@ -141,7 +141,7 @@ services:
       kafka: {condition: service_healthy}
     restart: "no"
 
-  # intake, writers and relay; `docker compose up --scale worker=3` shares the destinations among three
+  # Runs the intake, writers and relay. Add workers with `docker compose up --scale worker=3`.
   worker:
     <<: *ledger
     command: [work, --metrics-port, "9400", --metrics-host, 0.0.0.0]
@@ -155,10 +155,10 @@ services:
       timeout: 10s
       retries: 6
       start_period: 30s
-    # longer than writer.request_timeout: the operation in flight is finished and recorded before the end
+    # Must exceed writer.request_timeout, so that the operation in flight is recorded.
     stop_grace_period: 60s
 
-  # it listens on this host alone and without TLS; whoever asks needs a token (`token create`), see docs/reference/api.md
+  # Published on loopback without TLS. Requests need a token; see docs/reference/api.md.
   api:
     <<: *ledger
     command: [serve, --host, 0.0.0.0, --port, "8400"]

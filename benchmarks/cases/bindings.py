@@ -16,7 +16,7 @@ from benchmarks.destination import run_sandbox
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
 from benchmarks.server import ledger_server
 from benchmarks.writer_runs import WriterRuns
-from examples.demo.workplace import CREATE_BRANCH
+from examples.demo.environment import CREATE_BRANCH
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import TOKEN
 

@@ -1,1 +1,1 @@
-"""The main job on real inventories, as a newcomer would do it: ``make demo``."""
+"""Demos on real inventories: ``make demo``, ``make dashboard`` and ``make demo-kafka``."""

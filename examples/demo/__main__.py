@@ -1,151 +1,142 @@
-"""Four runs of two real inventories into one Infrahub, then both at once on a branch; at the end, the proof.
-
-python -m examples.demo --state FOLDER
-"""
+"""Plan, apply and audit two real inventories with the Python API, and check every step."""
 
 from __future__ import annotations
 
-import argparse
-import sys
+import asyncio
+import logging
 import time
-from pathlib import Path
-from typing import Any
 
-from rich.table import Table
-from rich.text import Text
-
-from examples.demo.workplace import DATA, INVENTORY, TWO_SOURCES, DemoFailed, Workplace, console, workplace
-
-LIBRARY = "devicetype-library.config.yml"
-NETBOX = "netbox-demo.config.yml"
-RUNS = (
-    ("device-type library", LIBRARY, "../devicetype-library/day1"),
-    ("NetBox demo, day 0", NETBOX, "../netbox-demo-data/day0"),
-    ("NetBox demo, day 1", NETBOX, "../netbox-demo-data/day1"),
-    ("NetBox demo, day 1 again", NETBOX, "../netbox-demo-data/day1"),
+from examples.demo.environment import (
+    CONFIGS,
+    Sandbox,
+    console,
+    create_parser,
+    print_line,
+    print_step,
+    require,
+    start_installation,
 )
-DAY_1 = 3
+from ledger.app import Application, ApplyLedgerError
+from ledger.app.plans import Plan
+
+NETBOX = CONFIGS / "netbox-demo.config.yml"
+NETBOX_DEVICE_TYPES = CONFIGS / "overlap-netbox-demo.config.yml"
+LIBRARY = CONFIGS / "overlap-devicetype-library.config.yml"
 
 
-def main() -> int:
-    """Run the demo; 0 when everything it promises was seen."""
-    parser = argparse.ArgumentParser(prog="python -m examples.demo")
-    parser.add_argument("--state", type=Path, required=True, help="an empty folder for everything the demo makes")
-    state: Path = parser.parse_args().state
-    state.mkdir(parents=True, exist_ok=True)
-    began = time.monotonic()
+def print_plan(plan: Plan) -> None:
+    counts = "{create:,} to create, {update:,} to update, {remove:,} not in the source, {none:,} unchanged"
+    print_line(f"Plan {plan.plan_checksum[:12]}: {counts.format_map(plan.counts)}")
+
+
+async def print_changes(app: Application, plan: Plan, action: str, kind: str) -> None:
+    """Print the first two creates or updates of a kind."""
+    review = await app.plans.review(plan.run)
+    require(not review.plan.problems, "the saved plan does not match its checksum.")
+    changes = [item.line for item in review.plan.resources(kind) if item.line and item.action == action]
+    require(changes, f"the plan has no {action} of {kind}.")
+    for change in changes[:2]:
+        label = f"{kind} {change.identity['name']}"
+        if action == "create":
+            print_line(f"  + {label}", "green")
+        else:
+            field, values = min(change.differences.items(), key=lambda item: len(str(item)))
+            print_line(f"  ~ {label}: {field} {values.observed!r} -> {values.desired!r}", "yellow")
+    print_line("  ...")
+
+
+async def apply(app: Application, plan: Plan, actor: str, reason: str) -> None:
+    run = await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum, actor=actor, reason=reason)
+    require(run.state == "applied", f"run {run.run_id} is {run.state}: {run.failure or run.findings}")
+    planned = (plan.counts["create"] + plan.counts["update"], plan.counts["remove"])
+    require((run.applied, run.skipped) == planned, f"the outcomes of run {run.run_id} differ from its plan.")
+    deletes = f", {run.skipped} deletes recorded but not executed" if run.skipped else ""
+    print_line(f"Applied by {actor}: {run.applied:,} writes{deletes}", "green")
+
+
+async def sync_inventories(app: Application, sandbox: Sandbox) -> None:
+    print_step("1. Plan and review the import of NetBox's demo inventory")
+    plan = await app.plans.create(NETBOX, source_settings={"directory": "../netbox-demo-data/day0"})
+    print_plan(plan)
+    await print_changes(app, plan, "create", "DcimDevice")
+    require(sandbox.count_writes() == 0, "planning wrote to Infrahub.")
+
+    print_step("2. Apply exactly that plan")
+    await apply(app, plan, "ada", "CHG-1001 Import NetBox")
+    require(sandbox.count_writes() == plan.counts["create"], "Infrahub did not receive one write per object.")
+
+    print_step("3. NetBox has changed: apply its next export")
+    # Nine of the fourteen AS numbers are gone. A drop of that size must be allowed explicitly.
+    plan = await app.plans.create(NETBOX, allow_rowcount_drop_of=["IpamASN"])
+    print_plan(plan)
+    await print_changes(app, plan, "update", "DcimDeviceType")
+    await apply(app, plan, "ada", "CHG-1002 Sync NetBox")
+
+    print_step("4. Add a second source: the community's device-type library")
+    plan = await app.plans.create(LIBRARY)
+    print_plan(plan)
+    await print_changes(app, plan, "update", "DcimDeviceType")
+    await apply(app, plan, "grace", "CHG-1003 Add device types")
+
+    print_step("5. Plan the library again: nothing is left to write")
+    plan = await app.plans.create(LIBRARY)
+    print_plan(plan)
+    require(plan.counts["create"] == plan.counts["update"] == 0, "the repeated plan contains writes.")
+
+
+async def blame(app: Application) -> None:
+    print_step("6. Blame: who set the slug of the Juniper MX480, and why?")
+    juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
+    fields = await app.audit.blame("DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
+    slug = next(field for field in fields if field.name == "slug")
+    writes = [write for write in (slug.last, *slug.earlier) if write]
+    require([write.provenance["actor"] for write in writes] == ["grace", "ada"], "blame names the wrong actors.")
+    for label, write in zip(("now", "before"), writes, strict=True):
+        origin = "event {position:<5} {actor:<6} {reason}".format_map(write.provenance)
+        print_line(f"{label:<7} {write.fields['slug']:<14} {origin}")
+
+
+async def apply_modified_plan(app: Application, sandbox: Sandbox) -> None:
+    print_step("7. Change one byte of a reviewed plan and try to apply it")
+    plan = await app.plans.create(NETBOX_DEVICE_TYPES)
+    operations = plan.run_dir / "plan/operations.jsonl"
+    operations.write_bytes(operations.read_bytes().replace(b'"mx480"', b'"mx490"', 1))
+    writes_before = sandbox.count_writes()
     try:
-        with workplace(state) as place:
-            _four_runs(place)
-            _two_at_once(place)
-            _proof(place)
-    except DemoFailed as exc:
-        console.print(Text(f"the demo failed: {exc}", style="bold red"))
-        return 1
-    console.print(f"\neverything above took {time.monotonic() - began:.0f} s; artifacts are in {state}", style="dim")
-    return 0
+        await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)
+    except ApplyLedgerError as error:
+        require("checksum" in str(error), f"unexpected error: {error}")
+        print_line(f"Refused: {error.findings[0].message}", "yellow")
+    else:
+        require(False, "the modified plan was committed.")
+    require(sandbox.count_writes() == writes_before, "the modified plan wrote to Infrahub.")
+    print_line("Infrahub received no writes.")
 
 
-def _title(text: str) -> None:
-    console.print(Text(f"\n{text}", style="bold"))
+async def verify(app: Application) -> None:
+    print_step("8. Verify the ledger")
+    verification = await app.audit.verify()
+    require(verification.is_intact, "the ledger failed verification.")
+    print_line(f"{verification.reports[0].events:,} events: hash chain, plans and outcomes are intact.", "green")
 
 
-def _plan(place: Workplace, config: str, *options: str) -> dict[str, Any]:
-    planned: dict[str, Any] = place.run("plan", "--config-file", str(DATA / "configs" / config), *options)
-    counts = planned["counts"]
-    order = (("create", "create"), ("update", "update"), ("remove", "remove"), ("skip", "skip"), ("none", "none"))
-    console.print("  " + " · ".join(f"{counts[key]:,} {word}" for key, word in order))
-    return planned
+async def run_demo(sandbox: Sandbox) -> None:
+    async with Application.open() as app:
+        await sync_inventories(app, sandbox)
+        await blame(app)
+        await apply_modified_plan(app, sandbox)
+        await verify(app)
 
 
-def _apply(place: Workplace, planned: dict[str, Any], reason: str) -> dict[str, Any]:
-    summary: dict[str, Any] = place.run(
-        "apply", planned["run"], "--expected-checksum", planned["plan_checksum"], "--reason", reason
-    )
-    if summary["state"] != "applied" or summary["applied"] + summary["skipped"] != summary["planned"]:
-        raise DemoFailed(f"run {summary['run_id']} ended {summary['state']}")
-    return summary
-
-
-def _four_runs(place: Workplace) -> None:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in ("run", "planned", "applied", "skipped", "failed", "operations/s", "ledger positions"):
-        table.add_column(column, justify="left" if column == "run" else "right")
-    for number, (title, config, directory) in enumerate(RUNS, start=1):
-        _title(f"{number}. {title}")
-        options = ["--source-setting", f"directory={directory}", "--branch", INVENTORY]
-        if number == DAY_1:
-            _require_guarded(place, config, *options)
-            options.append("--allow-rowcount-drop")
-        planned = _plan(place, config, *options)
-        if number == len(RUNS):
-            _require_nothing_to_write(planned)
-            _show_recorded_deletes(place, planned)
-        summary = _apply(place, planned, title)
-        rate = summary["operations_per_second"]
-        table.add_row(
-            title,
-            *(f"{summary[name]:,}" for name in ("planned", "applied", "skipped", "failed")),
-            f"{rate:,.0f}" if rate else "–",
-            f"{summary['committed_position']:,} to {summary['position']:,}",
-        )
-    _title(f"Four runs of two sources into {place.url} [{INVENTORY}]")
-    console.print(table)
-
-
-def _require_guarded(place: Workplace, config: str, *options: str) -> None:
-    """On day 1 nine of fourteen AS numbers are gone: the guard wants a person to say by name that this is right."""
-    place.run("plan", "--config-file", str(DATA / "configs" / config), *options, expect=3)
-    console.print("  refused: a kind lost more than half of its rows; said by name, it is planned", style="yellow")
-
-
-def _require_nothing_to_write(planned: dict[str, Any]) -> None:
-    counts = planned["counts"]
-    if counts["create"] or counts["update"]:
-        raise DemoFailed(f"the repeated plan is not empty: {counts}")
-    console.print("  the second plan of an unchanged world holds no create and no update", style="green")
-
-
-def _show_recorded_deletes(place: Workplace, planned: dict[str, Any]) -> None:
-    """Objects that only the other source has: recorded in the plan, named by who wrote them last, never executed."""
-    review = place.run("show", planned["run"])
-    by_writer: dict[str, int] = {}
-    for resource in review["resources"]:
-        if resource["action"] == "remove":
-            by_writer[str(resource["last_writer"])] = by_writer.get(str(resource["last_writer"]), 0) + 1
-    for writer, number in sorted(by_writer.items()):
-        console.print(f"  recorded deletes, not executed: {number:,} objects last written by {writer}")
-
-
-def _two_at_once(place: Workplace) -> None:
-    _title(f"5. Both sources plan from one observation and commit at once, on the branch {TWO_SOURCES}")
-    plans = [_plan(place, f"overlap-{config}", "--branch", TWO_SOURCES) for config in (LIBRARY, NETBOX)]
-    for planned in plans:
-        place.run("commit", planned["run"], "--expected-checksum", planned["plan_checksum"], "--reason", "at once")
-    for planned in plans:
-        _apply(place, planned, "at once")
-    second = place.run("runs", "show", plans[1]["run_id"], quiet=True)
-    if not second["overlaps_total"]:
-        raise DemoFailed("the second run does not say what it overwrites")
-    place.show("runs", "show", plans[1]["run_id"])
-
-
-def _proof(place: Workplace) -> None:
-    _title("6. The proof")
-    reports = place.run("verify")
-    for report in reports:
-        levels = ", ".join(f"{level['level']} {level['status']}" for level in report["levels"])
-        console.print(f"  {report['url']} [{report['branch']}]: {report['events']:,} events; {levels}")
-        if not report["holds"]:
-            raise DemoFailed("the ledger does not hold")
-    for rebuilt in place.run("rebuild"):
-        console.print(
-            f"  projection {rebuilt['projection']} of {rebuilt['binding']}: {rebuilt['position']:,} events,"
-            f" {rebuilt['documents']:,} documents, rebuilt {'equal' if rebuilt['equal'] else 'DIFFERENT'}"
-        )
-        if not rebuilt["equal"]:
-            raise DemoFailed("a rebuilt projection differs from the live one")
+def main() -> None:
+    state = create_parser(__doc__).parse_args().state
+    started_at = time.monotonic()
+    console.print("Starting a sandbox Infrahub and an embedded PostgreSQL.")
+    with start_installation(state) as sandbox:
+        logging.basicConfig(filename=state / "demo.log", filemode="w")
+        asyncio.run(run_demo(sandbox))
+    print_step(f"Done in {time.monotonic() - started_at:.0f} s. Run `make dashboard` to browse this ledger.")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

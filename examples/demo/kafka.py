@@ -1,221 +1,183 @@
-"""Three sources, two destinations, two workers and a real broker; one worker is killed: ``make demo-kafka``.
-
-python -m examples.demo.kafka --state FOLDER
-"""
+"""Commit three sources to two branches through Kafka, kill one of two workers, and check the result."""
 
 from __future__ import annotations
 
-import argparse
 import json
-import sys
+import os
+import subprocess
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import httpx
-from rich.table import Table
-from rich.text import Text
 
-from examples.demo.killed_worker import Worker, kill_the_writer_of, working
-from examples.demo.workplace import DATA, DemoFailed, Workplace, console, workplace
-from ledger.plan.format.layout import OPERATIONS_FILE
-from scripts.servers.kafka_broker import KafkaCluster, KafkaStartError, broker_jars
-
-EAST, WEST = "east", "west"
-LIBRARY, OVERLAP, NETBOX = (
-    "overlap-devicetype-library.config.yml",
-    "overlap-netbox-demo.config.yml",
-    "netbox-demo.config.yml",
+from examples.demo.environment import (
+    CLI,
+    CONFIGS,
+    Sandbox,
+    create_parser,
+    print_line,
+    print_step,
+    require,
+    run_cli,
+    start_installation,
 )
-PLANS = ((LIBRARY, EAST), (OVERLAP, EAST), (OVERLAP, WEST), (NETBOX, WEST))
-"""Which source plans for which branch; the two sources of a branch share objects."""
-TIMES = {
-    "LEASE_TTL": "15",
-    "REQUEST_TIMEOUT": "10",
-    "MARGIN": "2",
-    "SETTLE_SECONDS": "1",
-}
-"""Shorter than the defaults, so that nobody has to wait long for the end of a dead worker's lease."""
-KILL_AFTER = 300
-ALL_WITHIN = 600.0
+from scripts.servers.kafka_broker import KafkaCluster, broker_jars, free_ports
+
+Document = dict[str, Any]
+
+BRANCHES = ("east", "west")
+SYNCS = (
+    ("overlap-devicetype-library", "east"),
+    ("overlap-netbox-demo", "east"),
+    ("overlap-netbox-demo", "west"),
+    ("netbox-demo", "west"),
+)
+# Shorter than the defaults, so that the takeover happens quickly.
+WRITER_SETTINGS = {"LEASE_TTL": "15", "REQUEST_TIMEOUT": "10", "MARGIN": "2", "SETTLE_SECONDS": "1"}
+WRITES_BEFORE_KILL = 300
+TIMEOUT_SECONDS = 600
 
 
-def main() -> int:
-    """Run the demo; 0 when everything it promises was seen."""
-    parser = argparse.ArgumentParser(prog="python -m examples.demo.kafka")
-    parser.add_argument("--state", type=Path, required=True, help="an empty folder for everything the demo makes")
-    state: Path = parser.parse_args().state.resolve()
-    state.mkdir(parents=True, exist_ok=True)
-    began = time.monotonic()
-    try:
-        with _broker(state) as kafka, workplace(state, branches=(EAST, WEST), variables=_variables(kafka)) as place:
-            _demo(place)
-    except (DemoFailed, KafkaStartError) as exc:
-        console.print(Text(f"the demo failed: {exc}", style="bold red"))
-        return 1
-    console.print(f"\neverything above took {time.monotonic() - began:.0f} s; artifacts are in {state}", style="dim")
-    return 0
+def run_json(*arguments: str) -> Any:
+    return json.loads(run_cli(*arguments, "--output", "json"))
+
+
+def wait_until(condition: Callable[[], object], description: str, interval: float = 0.3) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        require(time.monotonic() < deadline, f"timed out waiting for {description}.")
+        time.sleep(interval)
+
+
+@dataclass(frozen=True)
+class Worker:
+    """An ``apply-ledger work`` process."""
+
+    name: str
+    url: str
+    process: subprocess.Popen[bytes]
+
+    def is_ready(self) -> bool:
+        require(self.process.poll() is None, f"{self.name} exited. See {self.name}.log.")
+        try:
+            return httpx.get(f"{self.url}/readyz").is_success
+        except httpx.TransportError:
+            return False
+
+    def read_gauge(self, name: str, branch: str) -> float:
+        lines = httpx.get(f"{self.url}/metrics", timeout=60).text.splitlines()
+        prefix = f'apply_ledger_{name}{{branch="{branch}"'
+        return next((float(line.split()[-1]) for line in lines if line.startswith(prefix)), 0)
 
 
 @contextmanager
-def _broker(state: Path) -> Iterator[KafkaCluster]:
-    _title("1. A real Kafka broker, and its two topics")
-    with KafkaCluster(broker_jars(), state / "kafka") as running:
-        console.print(f"  Apache Kafka answers at {running.bootstrap()}")
-        yield running
+def start_worker(state: Path, name: str) -> Iterator[Worker]:
+    (port,) = free_ports(1)
+    with (state / f"{name}.log").open("wb") as log:
+        process = subprocess.Popen([*CLI, "work", "--metrics-port", str(port)], stdout=log, stderr=log)
+    try:
+        worker = Worker(name, f"http://127.0.0.1:{port}", process)
+        wait_until(worker.is_ready, name)
+        yield worker
+    finally:
+        process.terminate()
+        process.wait(timeout=60)
 
 
-def _variables(kafka: KafkaCluster) -> dict[str, str]:
-    return {
-        "APPLY_LEDGER_KAFKA__BROKERS": kafka.bootstrap(),
-        **{f"APPLY_LEDGER_WRITER__{name}": value for name, value in TIMES.items()},
-    }
+def create_plan(config: str, branch: str) -> Document:
+    plan = run_json("plan", "--config-file", str(CONFIGS / f"{config}.config.yml"), "--branch", branch)
+    print_line(f"{branch}: {config} has {plan['counts']['create']:,} creates and {plan['counts']['update']:,} updates")
+    return {**plan, "config": config, "branch": branch}
 
 
-def _demo(place: Workplace) -> None:
-    for topic in place.run("kafka", "init"):
-        console.print(f"  topic {topic['topic']}: {topic['state']}")
-    _title("2. Three sources plan for two destinations")
-    plans = [_plan(place, config, branch) for config, branch in PLANS]
-    with ExitStack() as stack:
-        _title("3. Two workers: each takes commits, writes one destination and relays events")
-        workers = [stack.enter_context(working(place, name)) for name in ("worker-1", "worker-2")]
-        _title("4. All of them commit at once, through the broker")
-        _commit_at_once(place, plans)
-        killed = _until_killed(place, workers)
-        runs = _until_all_are_over(place, plans)
-        _show_runs(place, runs)
-        heads = _proof(place, [worker for worker in workers if worker is not killed])
-    _end_state(place, runs, heads)
+def commit(plan: Document) -> None:
+    receipt = run_json("commit", plan["run"], "--expected-checksum", plan["plan_checksum"])
+    print_line(f"{plan['branch']}: {plan['config']} is message {receipt['message']}")
 
 
-def _title(text: str) -> None:
-    console.print(Text(f"\n{text}", style="bold"))
+def kill_writer(sandbox: Sandbox, first: Worker, second: Worker) -> Worker:
+    """Kill the writer of the west branch during a run, and return the other worker."""
+    wait_until(lambda: sandbox.count_writes("west") >= WRITES_BEFORE_KILL, "the first writes")
+    writer, survivor = (first, second) if first.read_gauge("lease_held", "west") else (second, first)
+    require(writer.read_gauge("lease_held", "west"), "no worker holds the lease.")
+    writer.process.kill()
+    print_line(f"Killed {writer.name}. When its lease expires, {survivor.name} takes over.", "yellow")
+    return survivor
 
 
-def _plan(place: Workplace, config: str, branch: str) -> dict[str, Any]:
-    planned: dict[str, Any] = place.run("plan", "--config-file", str(DATA / "configs" / config), "--branch", branch)
-    counts = planned["counts"]
-    console.print(f"  {counts['create']:,} create · {counts['update']:,} update for [{branch}]")
-    return planned | {"branch": branch, "config": config}
+def all_runs_applied() -> bool:
+    states = [run["state"] for run in run_json("runs")]
+    require(set(states) <= {"open", "applied", "interrupted"}, f"the runs are {states}.")
+    return states.count("applied") == len(SYNCS)
 
 
-def _commit_at_once(place: Workplace, plans: Sequence[dict[str, Any]]) -> None:
-    commits = [
-        place.start("commit", plan["run"], "--expected-checksum", plan["plan_checksum"], "--output", "json")
-        for plan in plans
-    ]
-    for plan, process in zip(plans, commits, strict=True):
-        said, _ = process.communicate(timeout=60)
-        if process.returncode != 0:
-            raise DemoFailed(f"the commit of {plan['run']} ended with {process.returncode}")
-        console.print(f"  {plan['run']} for [{plan['branch']}] is message {json.loads(said)['message']}")
-
-
-def _until_killed(place: Workplace, workers: Sequence[Worker]) -> Worker:
-    _title(f"5. kill -9 of the worker that writes [{WEST}], after {KILL_AFTER} requests of it")
-    killed = kill_the_writer_of(place, WEST, workers, after=KILL_AFTER)
-    console.print(f"  {killed.name} is dead; its lease runs out, and the other one goes on", style="yellow")
-    return killed
-
-
-def _until_all_are_over(place: Workplace, plans: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The runs in the order of their commits, each with its plan's branch and configuration."""
-    deadline, states = time.monotonic() + ALL_WITHIN, {}
-    while time.monotonic() < deadline:
-        states = {run["run"]: run["state"] for run in place.run("runs", quiet=True)}
-        if all(states.get(plan["run_id"]) == "applied" for plan in plans):
-            runs = [plan | place.run("runs", "show", plan["run_id"], quiet=True) for plan in plans]
-            return sorted(runs, key=lambda run: (run["branch"], run["committed_position"]))
-        if "refused" in states.values() or "failed" in states.values():
-            break
-        time.sleep(1.0)
-    raise DemoFailed(f"not all runs were applied within {ALL_WITHIN:.0f} s: {states}")
-
-
-def _show_runs(place: Workplace, runs: Sequence[dict[str, Any]]) -> None:
-    requests = Counter(str(entry["branch"]) for entry in place.journal())
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in ("run", "branch", "state", "planned", "applied", "skipped", "unknown"):
-        table.add_column(column, justify="left" if column in ("run", "branch", "state") else "right")
-    for run in runs:
-        counts = (f"{run[name] or 0:,}" for name in ("planned", "applied", "skipped", "unknown"))
-        table.add_row(f"{run['source']}", run["branch"], run["state"], *counts)
-    console.print(table)
-    for branch in (EAST, WEST):
-        applied = sum(run["applied"] for run in runs if run["branch"] == branch)
-        again = requests[branch] - applied
-        console.print(
-            f"  [{branch}] was sent {requests[branch]:,} writes for {applied:,} operations: {again} sent again"
-        )
-        if not 0 <= again <= (1 if branch == WEST else 0):
-            raise DemoFailed("more was sent again than the operation that the dead worker had in flight")
-
-
-def _proof(place: Workplace, alive: Sequence[Worker]) -> dict[str, dict[str, Any]]:
-    """The ledger verified, and the same heads found by a reader of the topic alone."""
-    _title("6. The proof, from the ledger and from the topic alone")
-    reports = {report["branch"]: report for report in place.run("verify")}
-    for report in reports.values():
-        levels = ", ".join(f"{level['level']} {level['status']}" for level in report["levels"])
-        console.print(f"  [{report['branch']}]: {report['events']:,} events; {levels}")
-        if not report["holds"]:
-            raise DemoFailed("the ledger does not hold")
-    for worker in alive:
-        worker.until_relayed({branch: report["head_position"] for branch, report in reports.items()})
-    for found in place.run("verify", "--from-kafka")["bindings"]:
-        report = reports[found["branch"]]
-        same = (found["head_position"], found["head_hash"]) == (report["head_position"], report["head_hash"])
-        console.print(
-            f"  [{found['branch']}] on topic ledger-events: {found['events']:,} events, {found['repeats']} repeats,"
-            f" the head {'is the ledger’s' if same else 'DIFFERS'}"
-        )
-        if not (found["holds"] and same):
-            raise DemoFailed("the topic does not prove the ledger")
-    return reports
-
-
-def _end_state(place: Workplace, runs: Sequence[dict[str, Any]], heads: dict[str, dict[str, Any]]) -> None:
-    """As many objects as the plans name, once each; and who wrote last finds nothing left to write."""
-    _title("7. The end state of both destinations")
-    if set(heads) != {EAST, WEST}:
-        raise DemoFailed(f"the ledger knows {sorted(heads)}")
-    for branch in (EAST, WEST):
-        of_branch = [run for run in runs if run["branch"] == branch]
-        wanted = Counter(kind for kind, _ in _planned_objects(place, of_branch))
-        found = {kind: _count(place, branch, kind) for kind in wanted}
-        console.print(f"  [{branch}] holds {sum(found.values()):,} objects of {len(found)} kinds")
-        if found != wanted:
-            raise DemoFailed(f"[{branch}] holds {found}, planned were {dict(wanted)}")
-        again = _plan(place, of_branch[-1]["config"], branch)["counts"]
-        if again["create"] or again["update"]:
-            raise DemoFailed(f"the last source of [{branch}] still finds {again}")
-    console.print("  the sources that wrote last find nothing left to write", style="green")
-
-
-def _planned_objects(place: Workplace, plans: Sequence[dict[str, Any]]) -> set[tuple[str, str]]:
-    found = set()
-    for plan in plans:
-        lines = (place.state / "runs" / plan["run"] / OPERATIONS_FILE).read_text(encoding="utf-8").splitlines()
-        for line in map(json.loads, lines):
-            if line["action"] == "create":
-                found.add((line["kind"], json.dumps(line["identity"], sort_keys=True)))
-    return found
-
-
-def _count(place: Workplace, branch: str, kind: str) -> int:
-    answer = httpx.post(
-        f"{place.url}/graphql/{branch}",
-        headers={"X-INFRAHUB-KEY": place.token},
-        json={"query": f"query {{ {kind} {{ count }} }}"},
-        trust_env=False,
+def verify(relay: Worker) -> None:
+    """Verify the ledger and the event topic, and compare their heads."""
+    reports = {report["branch"]: report for report in run_json("verify")}
+    wait_until(
+        lambda: all(relay.read_gauge("relay_position", name) >= reports[name]["head_position"] for name in BRANCHES),
+        "the relay",
     )
-    count: int = answer.json()["data"][kind]["count"]
-    return count
+    topic = {report["branch"]: report for report in run_json("verify", "--from-kafka")["bindings"]}
+    for branch in BRANCHES:
+        require(topic[branch]["head_hash"] == reports[branch]["head_hash"], f"the heads of {branch} differ.")
+        print_line(f"{branch}: {reports[branch]['events']:,} events, intact and identical in both", "green")
+
+
+def check_destination(sandbox: Sandbox, branch: str, plans: Sequence[Document]) -> None:
+    """Check that each planned object exists once, and that at most the write in flight was repeated."""
+    runs = [run_json("runs", "show", plan["run_id"]) | plan for plan in plans]
+    repeats = sandbox.count_writes(branch) - sum(run["applied"] for run in runs)
+    require(0 <= repeats <= (1 if branch == "west" else 0), f"{repeats} writes to {branch} were repeated.")
+    objects = {
+        (operation["kind"], json.dumps(operation["identity"], sort_keys=True))
+        for plan in plans
+        for operation in map(json.loads, Path(plan["run_dir"], "plan/operations.jsonl").read_bytes().splitlines())
+        if operation["action"] == "create"
+    }
+    for kind, expected in Counter(kind for kind, _ in objects).items():
+        require(sandbox.count_objects(kind, branch) == expected, f"{branch} should have {expected} of {kind}.")
+    print_line(f"{branch}: {len(objects):,} objects, no duplicates; repeated writes: {repeats}", "green")
+    last_run = max(runs, key=lambda run: run["committed_position"])
+    counts = create_plan(last_run["config"], branch)["counts"]
+    require(counts["create"] == counts["update"] == 0, "the repeated plan contains writes.")
+
+
+def main() -> None:
+    state = create_parser(__doc__).parse_args().state.resolve()
+    state.mkdir(parents=True, exist_ok=True)
+    started_at = time.monotonic()
+    print_step("1. Start Kafka and plan three sources for two branches")
+    with KafkaCluster(broker_jars(), state / "kafka") as kafka, start_installation(state, BRANCHES) as sandbox:
+        os.environ["APPLY_LEDGER_KAFKA__BROKERS"] = kafka.bootstrap()
+        os.environ.update({f"APPLY_LEDGER_WRITER__{name}": value for name, value in WRITER_SETTINGS.items()})
+        run_cli("kafka", "init")
+        plans = [create_plan(config, branch) for config, branch in SYNCS]
+
+        print_step("2. Start two workers and commit all plans at once")
+        with start_worker(state, "worker-1") as first, start_worker(state, "worker-2") as second:
+            with ThreadPoolExecutor() as pool:
+                list(pool.map(commit, plans))
+
+            print_step("3. Kill the writer of west in the middle of a run")
+            survivor = kill_writer(sandbox, first, second)
+            wait_until(all_runs_applied, "the runs", interval=5)
+            print_line(f"All {len(plans)} runs are applied.", "green")
+
+            print_step("4. Verify the ledger and the event topic")
+            verify(survivor)
+
+        print_step("5. Check both branches and plan again")
+        for branch in BRANCHES:
+            check_destination(sandbox, branch, [plan for plan in plans if plan["branch"] == branch])
+    print_step(f"Done in {time.monotonic() - started_at:.0f} s.")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

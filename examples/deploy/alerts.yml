@@ -8,7 +8,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No process of apply-ledger is scraped.
+          summary: No apply-ledger process is being scraped.
           description: Nothing is applied or relayed while no worker runs. Start one; commands wait in the database.
 
       - alert: ApplyLedgerDatabaseUnreachable
@@ -16,7 +16,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The ledger's database does not answer {{ $labels.instance }}.
+          summary: The ledger's database is unreachable from {{ $labels.instance }}.
           description: Nothing is written to a destination without it. Run `apply-ledger doctor` on that host.
 
       - alert: ApplyLedgerPartDown
@@ -24,15 +24,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The part {{ $labels.part }} of {{ $labels.instance }} does not run.
-          description: /readyz of that process names the cause. It is started again by itself once the cause is gone.
+          summary: Component {{ $labels.part }} of {{ $labels.instance }} is not running.
+          description: /readyz of that process names the cause. It restarts automatically once that is fixed.
 
       - alert: ApplyLedgerPartRestarts
         expr: increase(apply_ledger_part_restarts_total[30m]) > 20
         labels: {severity: warning}
         annotations:
-          summary: The part {{ $labels.part }} of {{ $labels.instance }} is restarted again and again.
-          description: The database or the brokers are reachable only some of the time; the log names the error.
+          summary: Component {{ $labels.part }} of {{ $labels.instance }} keeps restarting.
+          description: The database or the brokers are intermittently unreachable; the log names the error.
 
       - alert: ApplyLedgerCommandsWaiting
         expr: max by (url, branch) (apply_ledger_oldest_open_command_age_seconds) > 1800
@@ -40,7 +40,7 @@ groups:
         annotations:
           summary: A command for {{ $labels.url }} [{{ $labels.branch }}] has been open for half an hour.
           description: >-
-            Either its run takes that long (`apply-ledger runs show RUN`), or it waits: the worker logs
+            Its run is either slow (`apply-ledger runs show RUN`) or blocked. If blocked, the worker logs
             "command postponed" with the reason.
 
       - alert: ApplyLedgerNoWriter
@@ -51,14 +51,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Commands for {{ $labels.url }} [{{ $labels.branch }}] are open, and no scraped worker is its writer.
-          description: Start a worker that declares this destination. The page Workers of the dashboard shows who holds its lease.
+          description: Start a worker that declares this destination. The Workers page shows who holds its lease.
 
       - alert: ApplyLedgerRunInterrupted
         expr: increase(apply_ledger_runs_total{ending="interrupted"}[15m]) > 0
         labels: {severity: critical}
         annotations:
           summary: A run on {{ $labels.url }} [{{ $labels.branch }}] was interrupted; one operation may have written.
-          description: Look at that one object, then resume the run (docs/concepts/writer.md#outcomes, how to go on).
+          description: Check that object, then resume the run (docs/concepts/writer.md#recovering-a-run).
 
       - alert: ApplyLedgerRunNotApplied
         expr: increase(apply_ledger_runs_total{ending=~"failed|refused"}[15m]) > 0
@@ -72,7 +72,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A message on the commit topic was refused.
-          description: The reason is recorded with the place of the message; the dashboard lists it under Refused.
+          description: The Refused page of the dashboard shows its offset and the reason.
 
       - alert: ApplyLedgerRelayBehind
         expr: >-
@@ -80,7 +80,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The topic of events is {{ $value }} events behind the log of {{ $labels.url }} [{{ $labels.branch }}].
+          summary: The event topic is {{ $value }} events behind the log of {{ $labels.url }} [{{ $labels.branch }}].
           description: /readyz of the worker that relays names the cause. The log itself is complete.
 
       - alert: ApplyLedgerCheckpointOld
@@ -114,12 +114,12 @@ groups:
         expr: sum(increase(apply_ledger_authentication_failures_total[15m])) > 100
         labels: {severity: warning}
         annotations:
-          summary: Many requests came with a token that does not work.
-          description: A client uses an expired or revoked token, or somebody guesses. api.failed_logins_per_minute limits each address.
+          summary: Many requests have invalid tokens.
+          description: A client uses an expired or revoked token, or is guessing tokens. api.failed_logins_per_minute limits each address.
 
       - alert: ApplyLedgerApiErrors
         expr: sum by (address) (increase(apply_ledger_http_requests_total{status=~"5.."}[15m])) > 10
         labels: {severity: warning}
         annotations:
-          summary: The API answers {{ $labels.address }} with errors of its own.
+          summary: The API returns server errors for {{ $labels.address }}.
           description: The log of `serve` names the error of each request.

@@ -1,4 +1,4 @@
--- Size of each table of the ledger with its indexes and long values, largest first. Any role that may read may run it.
+-- Total size of each ledger table, including indexes, largest first. Needs only ledger_reader.
 select c.relname as "table",
        pg_size_pretty(pg_total_relation_size(c.oid)) as size,
        pg_total_relation_size(c.oid) as bytes,

@@ -33,7 +33,7 @@ async def exported(scenario_dsns: dict[str, str], tmp_path: Path) -> Path:
     async with await Ledger.open(scenario_dsns["writer"], allow_unsafe_fsync=True) as ledger:
         await publish_checkpoint(ledger, (await ledger.list_bindings())[0], [KEY])
         await export_binding(ledger, (await ledger.list_bindings())[0], tmp_path / "export", program="tests")
-    [program] = re.findall(r"```python check-log\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
+    [program] = re.findall(r'```python title="check-log"\n(.*?)```', PAGE.read_text(encoding="utf-8"), re.DOTALL)
     (tmp_path / "check_log.py").write_text(program, encoding="utf-8")
     shutil.copy(tmp_path / "export" / "checkpoint.note", tmp_path / "mailed.note")
     return tmp_path

@@ -127,7 +127,7 @@ def test_pandas_opens_every_table_unchanged(exported: Path) -> None:
 
 
 def _read_query(name: str) -> str:
-    blocks = dict(re.findall(r"```sql ([a-z-]+)\n(.*?)```", DOCUMENT.read_text(encoding="utf-8"), re.DOTALL))
+    blocks = dict(re.findall(r'```sql title="([a-z-]+)"\n(.*?)```', DOCUMENT.read_text(encoding="utf-8"), re.DOTALL))
     assert len(blocks) == 5
     return str(blocks[name])
 

@@ -22,7 +22,7 @@ TEXT = PAGE.read_text(encoding="utf-8")
 def _write_example(folder: Path) -> dict[str, Any]:
     """Write the example's files to a folder and return its configuration."""
     (folder / "data").mkdir()
-    for name, lines in re.findall(r"^```jsonl (\w+)\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL):
+    for name, lines in re.findall(r'^```json title="(\w+)\.jsonl"\n(.*?)^```$', TEXT, re.MULTILINE | re.DOTALL):
         (folder / "data" / f"{name}.jsonl").write_text(lines, encoding="utf-8")
     (configuration,) = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
     document: dict[str, Any] = yaml.safe_load(configuration)

@@ -1,0 +1,86 @@
+site_name: apply-ledger
+site_dir: .state/site
+use_directory_urls: false # The site can then be opened without a server.
+
+theme:
+  name: material
+  font: false
+  features: [navigation.sections, content.code.copy]
+
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+hooks: [scripts/mkdocs_hooks.py]
+
+markdown_extensions:
+  - pymdownx.superfences
+  - toc: {permalink: true}
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          options:
+            filters: ["!^_", "!^model_config$"]
+            heading_level: 3
+            inherited_members: true
+            members_order: source
+            show_bases: false
+            show_if_no_docstring: true
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+
+not_in_nav: /development/adr/0*.md
+
+nav:
+  - Home: index.md
+  - Tutorials:
+      - tutorials/first-ten-minutes.md
+      - tutorials/python-api.md
+      - tutorials/source-plugin.md
+  - How-to guides:
+      - how-to/deployment.md
+      - how-to/upgrading.md
+      - how-to/backup.md
+      - how-to/dashboard.md
+      - how-to/audit.md
+  - Concepts:
+      - concepts/plans.md
+      - concepts/mapping.md
+      - concepts/writer.md
+      - concepts/several-sources.md
+      - concepts/ledger.md
+      - concepts/service.md
+      - concepts/kafka.md
+  - Reference:
+      - reference/guarantees.md
+      - reference/cli.md
+      - reference/output.md
+      - reference/exit-codes.md
+      - reference/errors.md
+      - reference/settings.md
+      - reference/python-api.md
+      - reference/api.md
+      - reference/messages/README.md
+      - reference/chain.md
+      - reference/metrics.md
+      - reference/logging.md
+      - reference/roles.md
+      - reference/resources.md
+      - reference/support.md
+      - reference/glossary.md
+      - SECURITY.md
+  - Development:
+      - CONTRIBUTING.md
+      - development/architecture.md
+      - development/adr/README.md
+      - development/benchmarks.md
+      - development/live-infrahub.md
+      - development/generated/rules.md
+      - development/generated/field-failures.md
+      - development/generated/contract.md
+      - development/generated/classification.md
