@@ -162,7 +162,7 @@ MUTANTS = (
     Mutant(
         "G8 relay resumes from its cursor",
         "consumers/relay/relay.py",
-        "position, head = claim.position, claim.hash",
+        "position, head = await self._ledger.set_relay_topic(claim, topic_id)",
         "position, head = 0, bytes(32)",
         "tests/integration/kafka/test_relay.py::test_g10_unacknowledged_batch_is_resent",
     ),
