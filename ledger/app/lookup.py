@@ -14,7 +14,6 @@ from ledger.plan.format.layout import PLAN_DIRECTORY, require_run_id
 from ledger.plan.storage.files import unreadable_error
 from ledger.review.origin import EndpointCount, PlanOrigin
 from producers.errors import RunDirectoryError
-from producers.runs.run_directory import read_run_record
 
 if TYPE_CHECKING:
     from ledger.store.ledger import ApiLedger
@@ -85,6 +84,8 @@ def _build_not_found_error(root: Path, name: str) -> RunNotFoundError:
 
 def read_plan_origin(run_dir: Path) -> PlanOrigin:
     """Return the configuration, overrides and row counts of a plan, or an empty origin if ``run.json`` is unusable."""
+    from producers.runs.run_directory import read_run_record  # Loads pyarrow, which would slow down --help.
+
     try:
         record = read_run_record(run_dir)
     except RunDirectoryError:

@@ -113,5 +113,5 @@ def test_documented_fields_match_output(here: InProcessCli) -> None:
 
 def test_every_stream_is_documented() -> None:
     source = "".join(path.read_text(encoding="utf-8") for path in sorted(CLI.rglob("*.py")))
-    named = set(re.findall(r'(?:stream=|_Shape\(|^STREAM = )"([a-z-]+)"', source, re.MULTILINE))
+    named = set(re.findall(r'(?:stream=|write_stream(?:_header)?\()"([a-z-]+)"', source, re.MULTILINE))
     assert {row["stream"] for row in read_documented_rows().values()} == named

@@ -33,7 +33,7 @@ from ledger.cli.main import main
         (["replay", "--identity", "name=red"], "--identity"),
         (["apply", "run-1", "--dry-run", "--reason", "test"], "--reason"),
         (["apply", "run-1", "--dry-run", "--on-unknown", "stop"], "--on-unknown"),
-        (["apply", "run-1", "--dry-run", "--allow-destination-change"], "--allow-destination-change"),
+        (["apply", "run-1", "--dry-run", "--allow-stale"], "--allow-stale"),
         (["apply", "run-1", "--dry-run", "--wait-timeout", "0"], "--wait-timeout"),
         (["apply", "run-1", "--schema", "schema.json"], "--schema"),
         (["apply", "run-1", "--kind", "BuiltinTag"], "--kind"),
