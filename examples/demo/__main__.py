@@ -89,9 +89,10 @@ async def blame(app: Application) -> None:
     juniper = {"peer_kind": "OrganizationManufacturer", "identity": {"name": "Juniper"}}
     fields = await app.audit.blame("DcimDeviceType", {"manufacturer": juniper, "name": "MX480"})
     slug = next(field for field in fields if field.name == "slug")
-    writes = [write for write in (slug.last, *slug.earlier) if write]
+    first = min(slug.earlier, key=lambda write: write.provenance["position"], default=None)
+    writes = [write for write in (slug.last, first) if write]
     require([write.provenance["actor"] for write in writes] == ["grace", "ada"], "blame names the wrong actors.")
-    for label, write in zip(("now", "before"), writes, strict=True):
+    for label, write in zip(("now", "first"), writes, strict=True):
         origin = "event {position:<5} {actor:<6} {reason}".format_map(write.provenance)
         print_line(f"{label:<7} {write.fields['slug']:<14} {origin}")
 

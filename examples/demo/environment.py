@@ -104,7 +104,8 @@ def start_installation(state: Path, branches: Sequence[str] = ("main",)) -> Iter
     settings_file = state / "apply-ledger.toml"
     settings_file.write_text("", encoding="utf-8")
     if (ledger := get_ledger_directory(state)).exists():
-        run_cli("down", "--force")
+        # This fails harmlessly if an earlier demo was interrupted while it created the database.
+        subprocess.run([*CLI, "down", "--force"], capture_output=True, check=False)
         shutil.rmtree(ledger)
     shutil.rmtree(state / "runs", ignore_errors=True)
 
