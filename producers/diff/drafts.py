@@ -159,8 +159,8 @@ def warn_about_ineffective_updates(drafts: Iterable[Draft]) -> list[str]:
         "mapping 1, 1.0 and true are one value to the destination; clear the field there, or give the source its type"
         for (kind, name), count in sorted(ignored.items())
     ] + [
-        f"{kind}.{name}: {count:,} objects are to be their own peer; the destination takes that, reads it as no peer, "
-        "and the update will be planned again"
+        f"{kind}.{name}: {count:,} objects refer to themselves. Infrahub accepts this but stores no peer, "
+        "so the update will be planned again"
         for (kind, name), count in sorted(self_references.items())
     ]
 

@@ -180,7 +180,7 @@ def read_run_record(run_dir: Path) -> RunRecord:
     except PlanArtifactUnreadableError as exc:
         found = exc.found
     except ValidationError as exc:
-        found = f"{exc.error_count()} faults in the file"
+        found = f"{exc.error_count()} invalid value(s)"
     raise RunDirectoryError(
         f"Cannot read {path}: {found}.",
         checked=str(path),

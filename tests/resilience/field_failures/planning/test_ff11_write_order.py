@@ -86,7 +86,7 @@ async def test_ff11_self_reference_warns_on_every_plan(lab: Pipeline) -> None:
     for _ in range(2):
         run = await lab.plan(rows, [GROUPS])
         assert [operation.action for operation in operations(run)] == ["update"]
-        assert any("LabGroup.parent: 1 objects are to be their own peer" in warning for warning in run.warnings)
+        assert any("LabGroup.parent: 1 objects refer to themselves" in warning for warning in run.warnings)
         assert (await lab.apply(run)).exit_code is ExitCode.DONE
 
 

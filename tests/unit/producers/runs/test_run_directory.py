@@ -98,5 +98,5 @@ def test_g11_fifo_oversized_or_deeply_nested_run_record_is_rejected(tmp_path: Pa
     with pytest.raises(RunDirectoryError, match="more than"):
         read_run_record(tmp_path)
     path.write_bytes(b'{"status": ' + b"[" * 100_000)
-    with pytest.raises(RunDirectoryError, match="1 faults"):
+    with pytest.raises(RunDirectoryError, match="1 invalid"):
         read_run_record(tmp_path)
