@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -15,13 +15,16 @@ from platformdirs.unix import Unix
 from pydantic import SecretStr
 
 from consumers.infrahub.client.settings import InfrahubSettings
+from ledger.core.binding import normalise_url
 from ledger.core.errors import ConfigurationError
+from ledger.destination import DestinationReader
 from ledger.settings.installation import DestinationSettings, Settings
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:
     from consumers.infrahub.adapter.schema import SchemaCache
+    from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
 
 ProgressCallback = Callable[[str, int, int | None], None]
 """Receives the phase, the number of items done, and the total if it is known."""
@@ -204,3 +207,37 @@ def get_schema_cache() -> SchemaCache:
     folders = Unix("apply-ledger")
     system_wide = os.geteuid() == 0 and not os.environ.get("XDG_CACHE_HOME")
     return SchemaCache((folders.site_cache_path if system_wide else folders.user_cache_path) / "schemas")
+
+
+@asynccontextmanager
+async def open_infrahub_connector(destination: InfrahubSettings | None) -> AsyncIterator[InfrahubConnector]:
+    """Yield the ``infrahub`` source's access to the Infrahub client, which producers cannot import."""
+    # Most commands need neither the Infrahub SDK nor the sources, which are slow to import.
+    from consumers.infrahub.adapter.connection import open_reader
+    from producers.sources.context import InfrahubConnector
+
+    async with AsyncExitStack() as stack:
+
+        async def connect(source: InfrahubSourceSettings) -> DestinationReader:
+            return await stack.enter_async_context(open_reader(_build_source_settings(source, destination)))
+
+        yield InfrahubConnector("" if destination is None else destination.url, connect)
+
+
+def _build_source_settings(source: InfrahubSourceSettings, destination: InfrahubSettings | None) -> InfrahubSettings:
+    """Return a source's client settings. The destination's token and TLS settings apply to its own server only."""
+    token, ca_file, verify_tls = source.token, source.ca_file, source.verify_ssl
+    if destination is not None and normalise_url(source.url) == destination.binding.url:
+        token, ca_file = token or destination.token, ca_file or destination.ca_file
+        if "verify_ssl" not in source.model_fields_set:
+            verify_tls = destination.verify_tls
+    return InfrahubSettings(
+        url=source.url,
+        branch=source.branch,
+        token=token,
+        ca_file=ca_file,
+        verify_tls=verify_tls,
+        read_timeout=source.timeout,
+        attempts=source.attempts,
+        page_size=source.page_size,
+    )

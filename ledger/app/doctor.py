@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import ExitStack, aclosing, suppress
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from ledger.app.context import (
     get_embedded_server,
     is_occupied,
     ledger_exists,
+    open_infrahub_connector,
     require_ledger,
 )
 from ledger.core.diagnostics import Check, CheckResult, Diagnosis, failure, good, run_checks, warning
@@ -28,7 +29,8 @@ from producers.config.binding import resolve_binding, resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.settings import expand_variables
 from producers.extract.mapping import compile_mapping
-from producers.sources import Source, get_location, open_source
+from producers.sources import Source, close_source, get_location, open_source
+from producers.sources.context import SourceContext
 
 Results = AsyncGenerator[CheckResult, None]
 
@@ -58,7 +60,7 @@ class Doctor:
             destinations = []
         groups = [self._check_destination(destination, loaded) for destination in destinations]
         if loaded is not None:
-            groups.append(_SourceChecks(loaded).run())
+            groups.append(self._check_source(loaded, destinations))
         for group in (*groups, self._check_ledger(), self._check_kafka(), self._check_artifact_store()):
             async with aclosing(group) as results:
                 async for result in results:
@@ -95,6 +97,18 @@ class Doctor:
         ):
             async for result in results:
                 yield result
+
+    async def _check_source(self, loaded: LoadedConfiguration, destinations: Sequence[DestinationSettings]) -> Results:
+        infrahub = None
+        if destinations:
+            with suppress(ApplyLedgerError):  # The checks of the destination report this.
+                token = resolve_file_token(loaded.config, environ=os.environ)
+                infrahub = build_infrahub_settings(self._settings, destinations[0], fallback=token)
+        async with open_infrahub_connector(infrahub) as connector:
+            checks = _SourceChecks(loaded, SourceContext(os.environ, loaded.config.schema_mapping, connector))
+            async with aclosing(checks.run()) as results:
+                async for result in results:
+                    yield result
 
     async def _check_ledger(self) -> Results:
         subject = "the ledger"
@@ -152,23 +166,32 @@ class Doctor:
 class _SourceChecks:
     """Checks that a source accepts its settings and has every mapped endpoint. Rows are counted but not read."""
 
-    def __init__(self, loaded: LoadedConfiguration) -> None:
+    def __init__(self, loaded: LoadedConfiguration, context: SourceContext) -> None:
+        self._context = context
+        self._cleanup = ExitStack()
         self._config = loaded.config
         self._base_directory = loaded.base_directory
 
-    def run(self) -> Results:
+    async def run(self) -> Results:
         checks = [
-            Check("settings", lambda: asyncio.to_thread(self._check_settings)),
+            Check("settings", self._check_settings),
             Check("endpoints", lambda: asyncio.to_thread(self._check_endpoints), needs=("settings",)),
         ]
-        return run_checks(f"the source of {self._config.name}", checks)
+        with self._cleanup:
+            async with aclosing(run_checks(f"the source of {self._config.name}", checks)) as results:
+                async for result in results:
+                    yield result
 
     @cached_property
     def _source(self) -> Source:
         settings = expand_variables(self._config.source.settings, os.environ)
-        return open_source(self._config.source.name, settings=settings, base_directory=self._base_directory)
+        source = open_source(
+            self._config.source.name, settings=settings, base_directory=self._base_directory, context=self._context
+        )
+        self._cleanup.callback(close_source, source)
+        return source
 
-    def _check_settings(self) -> Diagnosis:
+    async def _check_settings(self) -> Diagnosis:
         return good(get_location(self._source) or f"accepted by {self._config.source.name}")
 
     def _check_endpoints(self) -> Diagnosis:

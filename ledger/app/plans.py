@@ -22,6 +22,7 @@ from ledger.app.context import (
     get_schema_cache,
     is_occupied,
     ledger_exists,
+    open_infrahub_connector,
 )
 from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
 from ledger.core.binding import DestinationBinding, normalise_url
@@ -156,7 +157,10 @@ class Plans:
         destination = self._settings.get_destination(self._resolve_binding(loaded, branch))
         token = resolve_file_token(loaded.config, environ=os.environ)
         infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
-        async with open_reader(infrahub, schema_cache=get_schema_cache()) as reader:
+        async with (
+            open_reader(infrahub, schema_cache=get_schema_cache()) as reader,
+            open_infrahub_connector(infrahub) as connector,
+        ):
             # Take the position first, so that writes during the read count as newer than the plan.
             position, baseline = await self._read_baseline(reader.binding, loaded.config.name)
             options = PlanOptions(
@@ -176,6 +180,7 @@ class Plans:
                     clock=lambda: datetime.now(UTC),
                     progress=lambda state: report(state.phase, state.done, state.total),
                     explain=partial(self._explain_incomplete_read, reader.binding, position),
+                    infrahub=connector,
                 )
         for warning in planned.warnings[len(loaded.warnings) :]:
             self._reporter.warning(warning)

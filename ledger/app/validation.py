@@ -19,7 +19,7 @@ from ledger.app.tokens import TOKEN_PATTERN
 from ledger.core.errors import ApplyLedgerError, SecretInTextError, UsageError
 from ledger.settings.installation import Settings
 from producers.config.loader import load_configuration
-from producers.config.settings import expand_variables
+from producers.config.settings import expand_variables, list_secrets
 
 _MIN_SUBSTRING_LENGTH = 8
 """Shorter secrets match only as whole words, because they can occur inside ordinary ones."""
@@ -107,7 +107,10 @@ def _find_secrets(settings: Settings, config_file: Path | None) -> Iterator[str]
             config = load_configuration(config_file).config
             for name, value in (*config.source.settings.items(), *config.destination.settings.items()):
                 with suppress(ApplyLedgerError):
-                    yield from _extract_secrets(expand_variables({name: value}, os.environ))
+                    setting = expand_variables({name: value}, os.environ)
+                    yield from (*_extract_secrets(setting), *list_secrets(setting))
+                if name in ("token_env_vars", "password_env_vars") and isinstance(value, list):
+                    yield from list_secrets({"token": [os.environ.get(str(variable)) for variable in value]})
 
 
 def _extract_secrets(values: Mapping[str, object]) -> Iterator[str]:
@@ -117,7 +120,7 @@ def _extract_secrets(values: Mapping[str, object]) -> Iterator[str]:
         if not isinstance(text, str):
             continue
         if _SECRET_NAME.search(name) and text.lower() not in ("true", "false"):
-            yield text
+            yield from list_secrets({"token": text})
         for in_user_info, in_query in _URL_PASSWORD.findall(text):
             yield from (in_user_info, unquote(in_user_info), in_query, unquote_plus(in_query))
         for path in re.findall(r"[?&]passfile=([^&]+)", text):

@@ -13,6 +13,8 @@ from typing import Any, Literal
 
 from ledger.core.errors import ConfigurationError
 
+NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
+BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 """Attribute kinds whose values are never stored or shown (G12)."""
 

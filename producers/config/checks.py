@@ -22,7 +22,7 @@ from producers.config.model import (
     SyncConfiguration,
     TransformTable,
 )
-from producers.config.settings import find_secret_settings
+from producers.config.settings import find_secret_settings, has_literal_secret
 from producers.config.transforms import compile_transform
 from producers.errors import UnsupportedConfigurationKeyError
 
@@ -216,7 +216,7 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
             f"destination.settings.{name} holds a credential: it is used for planning alone and never stored or shown; "
             f"set {TOKEN_VARIABLE}, which apply needs as well"
         )
-    for name in sorted(find_secret_settings(config.source.settings)):
+    for name in sorted(name for name, value in config.source.settings.items() if has_literal_secret(value)):
         yield (
             f"source.settings.{name} holds a credential: it is accepted and never stored or shown; "
             "use a ${NAME} reference to the environment instead"

@@ -31,13 +31,15 @@ class CompiledFilter:
     value: Any
     _predicate: _Predicate
 
-    def matches(self, row: Mapping[str, Any]) -> bool:
-        """Return whether the row passes the filter.
+    def matches(self, row: Mapping[str, Any], convert: Callable[[str, CompiledFilter], Any] | None = None) -> bool:
+        """Return whether the row passes the filter. ``convert`` is applied to a text value first.
 
         Raises:
             InvalidRowError: The operation does not apply to the row's value.
         """
         value = _get_value(row, self.path)
+        if convert is not None and isinstance(value, str):
+            value = convert(value, self)
         try:
             return bool(self._predicate(value, self.value))
         except (TypeError, ValueError, OverflowError) as exc:

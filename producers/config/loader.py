@@ -6,6 +6,7 @@ are errors, because ignoring them would change the plan.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -171,7 +172,8 @@ def _read_documents(directory: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]
 
 
 def _require_no_secret_override(overrides: Mapping[str, str]) -> None:
-    secrets = sorted(find_secret_settings(overrides))
+    urls = {name for name, value in overrides.items() if re.search(r"://([^/]*@|.*\?)", value)}  # User info or a query.
+    secrets = sorted(find_secret_settings(overrides) | urls)
     if secrets:
         raise ConfigurationError(
             f"The credential {', '.join(secrets)} cannot be passed with --source-setting.",

@@ -3,28 +3,58 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from pydantic import SecretStr
 
 from ledger.core.errors import ConfigurationError
 
-SECRET_SETTINGS = frozenset({"token", "password", "api_token", "api_key", "secret"})
+_SECRET_NAME = re.compile(r"auth|authorization|headers|.*(token|password|secret|api[-_]?key)", re.IGNORECASE)
 """Names under which credentials occur in settings; their values are never stored or shown (G12)."""
 
+_PUBLIC_PREFIX = re.compile(r"^((Bearer|Token|Basic|Api-Key|Key) +)?(nbt_\w+\.)?", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 
 def find_secret_settings(settings: Mapping[str, Any]) -> set[str]:
     """Return the names of the settings that are credentials."""
-    return {name for name in settings if str(name).lower() in SECRET_SETTINGS}
+    return {name for name in settings if _SECRET_NAME.fullmatch(str(name))}
 
 
 def protect_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings with each credential wrapped in ``SecretStr``."""
+    """Return the settings with each credential wrapped in ``SecretStr``, also inside tables and lists."""
     secrets = find_secret_settings(settings)
-    return {name: SecretStr(str(value)) if name in secrets else value for name, value in settings.items()}
+    return {name: _protect(value, is_secret=name in secrets) for name, value in settings.items()}
+
+
+def _protect(value: Any, *, is_secret: bool) -> Any:
+    if isinstance(value, Mapping):
+        if not is_secret:
+            return protect_settings(value)
+        return {name: _protect(item, is_secret=True) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_protect(item, is_secret=is_secret) for item in value]
+    return SecretStr(str(value)) if is_secret and not isinstance(value, SecretStr | None) else value
+
+
+def list_secrets(settings: Mapping[str, Any]) -> set[str]:
+    """Return the credentials in settings as text, also without a scheme such as ``Bearer`` or a NetBox key prefix."""
+    secrets = {secret.strip() for secret in _reveal_secrets(protect_settings(settings))}
+    return (secrets | {_PUBLIC_PREFIX.sub("", secret) for secret in secrets}) - {""}
+
+
+def has_literal_secret(value: Any) -> bool:
+    """Return whether a protected setting holds a credential itself, rather than a ``${NAME}`` reference."""
+    return any(not _VARIABLE.search(secret) for secret in _reveal_secrets(value))
+
+
+def _reveal_secrets(value: Any) -> Iterator[str]:
+    if isinstance(value, SecretStr):
+        yield value.get_secret_value()
+    elif isinstance(value, Mapping | list):
+        for item in value.values() if isinstance(value, Mapping) else value:
+            yield from _reveal_secrets(item)
 
 
 def expand_variables(settings: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
@@ -39,6 +69,10 @@ def expand_variables(settings: Mapping[str, Any], environ: Mapping[str, str]) ->
 def _expand(name: str, value: Any, environ: Mapping[str, str]) -> Any:
     if isinstance(value, SecretStr):
         return SecretStr(_expand(name, value.get_secret_value(), environ))
+    if isinstance(value, Mapping):
+        return {key: _expand(f"{name}.{key}", item, environ) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_expand(name, item, environ) for item in value]
     if not isinstance(value, str):
         return value
 

@@ -1,16 +1,19 @@
 """Transforms of a mapping entry: Jinja2 expressions that return Python values.
 
 Expressions run in Jinja's immutable sandbox. A missing column is an error, and a result of None leaves the field
-unchanged.
+unchanged. Plug-ins add filters through the entry-point group ``apply_ledger.jinja_filters``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cache
+from importlib.metadata import entry_points
 from typing import Any
 
-from jinja2 import StrictUndefined, Template, TemplateError, Undefined
+from jinja2 import StrictUndefined, Template, TemplateError, Undefined, nodes
+from jinja2.filters import FILTERS
 from jinja2.nativetypes import NativeEnvironment
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
@@ -18,12 +21,31 @@ from ledger.core.errors import ConfigurationError
 from producers.config.model import TransformTable
 from producers.errors import InvalidRowError
 
+FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
+
 
 class _SandboxedNativeEnvironment(ImmutableSandboxedEnvironment, NativeEnvironment):
     """A sandboxed environment that returns Python values instead of strings."""
 
 
-_ENVIRONMENT = _SandboxedNativeEnvironment(undefined=StrictUndefined)
+@cache
+def _load_environment() -> _SandboxedNativeEnvironment:
+    """Return the Jinja environment with the filters of all plug-ins."""
+    environment = _SandboxedNativeEnvironment(undefined=StrictUndefined)
+    for point in entry_points(group=FILTER_ENTRY_POINT_GROUP):
+        try:
+            function = point.load()
+            if environment.filters.setdefault(point.name, function) is not function:
+                raise ValueError("another filter has the same name")
+        except Exception as exc:  # Importing a plug-in can raise anything.
+            raise ConfigurationError(
+                f"Cannot load the Jinja filter {point.name!r} from {point.value}: {exc}.",
+                checked=f"the entry-point group {FILTER_ENTRY_POINT_GROUP}",
+                expected="an importable filter with a unique name",
+                found=f"{type(exc).__name__}: {exc}",
+                next_action="repair or uninstall the package that provides it",
+            ) from exc
+    return environment
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +86,7 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
         ConfigurationError: The expression is not valid Jinja2.
     """
     try:
-        template = _ENVIRONMENT.from_string(transform.expression)
+        template = _load_environment().from_string(transform.expression)
     except TemplateError as exc:
         raise ConfigurationError(
             f"The transform of {transform.field!r} is not a valid Jinja2 expression.",
@@ -74,6 +96,30 @@ def compile_transform(transform: TransformTable) -> CompiledTransform:
             next_action="correct the expression",
         ) from exc
     return CompiledTransform(field=transform.field, text=transform.expression, _template=template)
+
+
+def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]] | None:
+    """Return the paths that a valid expression may read, or None if it passes the whole row to a plug-in's filter."""
+    environment = _load_environment()
+    for name, function in environment.filters.items():
+        if name not in FILTERS and name in transform.expression and hasattr(function, "jinja_pass_arg"):
+            return None
+    tree = environment.parse(transform.expression)
+    methods = [call.node for call in tree.find_all(nodes.Call)]
+    lookups = tree.find_all((nodes.Name, nodes.Getattr, nodes.Getitem))
+    return {path for node in lookups if node not in methods and (path := _get_path(node))}
+
+
+def _get_path(node: nodes.Node) -> tuple[str, ...]:
+    """Return the path of a lookup such as ``site.name``, or an empty tuple for any other expression."""
+    match node:
+        case nodes.Name(name=name):
+            return (name,)
+        case nodes.Getattr(node=parent, attr=key) | nodes.Getitem(node=parent, arg=nodes.Const(value=str(key))):
+            path = _get_path(parent)
+            return (*path, key) if path else ()
+        case _:
+            return ()
 
 
 def apply_transforms(transforms: tuple[CompiledTransform, ...], row: Mapping[str, Any]) -> dict[str, Any]:

@@ -112,7 +112,8 @@ class PeerIndex:
             row = self._find_row(record, field, token)
             if row.identity is None:
                 raise build_skipped_peer_error(record, field.name, row)
-            groups = [self.find_by_identity(kind, row.identity_text) for kind in candidates]
+            kinds = [row.kind] if token.object_type else candidates
+            groups = [self.find_by_identity(kind, row.identity_text) for kind in kinds]
         else:
             groups = [group for kind in candidates for group in self._group_by_identity(kind, token.text)]
         hits = [group for group in groups if group]
@@ -150,13 +151,13 @@ class PeerIndex:
                     index.setdefault(self.format_unique_id(kind, item.identity), []).append(item)
         return index.get(text, [])
 
-    def _find_row(self, record: SourceRecord, field: FieldMapping, token: PeerToken) -> SourceRecord:
-        """Return the row with the given source id among the kinds that the field may refer to."""
+    def _find_row(self, record: SourceRecord, field: FieldMapping, token: LocalId) -> SourceRecord:
+        """Return the row with the given source id and type among the kinds that the field may refer to."""
         reference = field.reference or ""
         kinds = self._concrete_kinds.get(reference)
         if kinds is None:
             kinds = self._concrete_kinds[reference] = self.mapping.schema.concrete_kinds(reference) or (reference,)
-        hits = [hit for kind in kinds for hit in self._by_local_id.get((kind, token.text), ())]
+        hits = [hit for kind in kinds for hit in self._by_local_id.get((kind, token.text), ()) if token.accepts(hit)]
         if len(hits) != 1:
             raise self.build_unresolved_error(
                 record, field, self.get_candidates(record.kind, field), token, [hit.label for hit in hits]
@@ -186,8 +187,13 @@ class PeerIndex:
             found = f"none: no entry of this configuration is for {kinds}"
             next_action = f"add an entry for {kinds} to this configuration, and the peer's row to its endpoint"
         problem = "is ambiguous" if hits else f"does not exist in {scope}"
+        target = repr(token.text)
+        if isinstance(token, LocalId) and token.object_type and not hits:
+            target += f" of type {token.object_type}"
+            problem = f"is not among the rows mapped to {field.reference}"
+            next_action = "map the peer to that kind, or exclude this reference with a filter or a transform"
         return UnresolvedReferenceError(
-            f"{record.label} refers to {field.name} {token.text!r}, which {problem}.",
+            f"{record.label} refers to {field.name} {target}, which {problem}.",
             checked=f"the reference {field.name} of {record.label}",
             expected=f"exactly one object of {kinds} with {key_type} {token.text!r} in {scope}",
             found=found,

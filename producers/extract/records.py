@@ -13,13 +13,32 @@ from ledger.plan.format.canonical import Identity, canonical_json_text
 from ledger.plan.format.describe import format_object, format_value
 from producers.errors import InvalidRowError
 from producers.extract.mapping import EntryMapping
+from producers.extract.object_types import is_same_type, parse_type_name, parse_url_type
 
 
 @dataclass(frozen=True, slots=True)
 class LocalId:
-    """A reference to a peer by its row id in the source."""
+    """A reference to a peer by its row id in the source, with the types that its URL and its content type give."""
 
     text: str
+    url_type: str | None = None
+    content_type: str | None = None
+
+    @property
+    def object_type(self) -> str | None:
+        """The peer's type, if the source gives it."""
+        return self.content_type or self.url_type
+
+    def accepts(self, record: SourceRecord) -> bool:
+        """Return whether a row with this id also has the right type."""
+        if self.object_type is None or not self.text.isdecimal():  # A UUID is unique across types.
+            return True
+        if self.url_type and record.url_type:
+            return self.url_type == record.url_type
+        row_type = record.url_type or record.entry.endpoint
+        if self.content_type is None and parse_type_name(row_type) is None:
+            return True  # An ordinary relation, into a file whose name need not be a type.
+        return is_same_type(self.object_type, row_type)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +95,7 @@ def _parse_token(item: Any, field: str) -> PeerToken:
     if isinstance(item, str):
         return UniqueId(item)
     if isinstance(item, Mapping) and (text := format_local_id(item.get("id"))) is not None:
-        return LocalId(text)
+        return LocalId(text, parse_url_type(item), parse_type_name(item.get("object_type")))
     raise _shape_error(field, _ONE_REFERENCE, item)
 
 
@@ -117,6 +136,7 @@ class SourceRecord:
     """A source row selected by a mapping entry.
 
     Attributes:
+        url_type: The object type in the row's own URL.
         values: Attributes in normal form. Fields that the row lacks are omitted.
         tokens: Unresolved references. Null references are in ``null_references`` instead.
         original_values: Descriptions of the values that normalisation changed.
@@ -129,6 +149,7 @@ class SourceRecord:
     entry: EntryMapping
     row: int
     local_id: str | None
+    url_type: str | None = None
     values: dict[str, Any] = field(default_factory=dict)
     tokens: dict[str, tuple[PeerToken, ...]] = field(default_factory=dict)
     null_references: set[str] = field(default_factory=set)

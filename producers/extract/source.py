@@ -15,7 +15,9 @@ from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
+from producers.extract.cells import convert_for_field, convert_for_filter
 from producers.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
+from producers.extract.object_types import parse_type_name, parse_url_type
 from producers.extract.records import (
     SourceRecord,
     describe_typed_value,
@@ -93,24 +95,31 @@ def load_source(
     counts = {endpoint: source.count(endpoint) for endpoint in endpoints}
     known = [count for count in counts.values() if count is not None]
     total = sum(known) if len(known) == len(counts) else None
+    is_text = getattr(source, "YIELDS_TEXT", False)
     done = 0
     for endpoint, entries in endpoints.items():
         read = selected = 0
-        for number, row in _read_rows(source, endpoint, counts[endpoint]):
-            records = [record for entry in entries if (record := _build_record(entry, number, row, side)) is not None]
+        for number, row in _read_rows(source, endpoint):
+            records = [
+                record
+                for entry in entries
+                if (record := _build_record(entry, number, row, side, is_text=is_text)) is not None
+            ]
             for record in records:
                 side.records.append(record)
                 snapshots.add_source_record(record)
             read += 1
             selected += bool(records)
-            progress(done + read, total)
+            progress(done + read, total and max(total, done + read))
         done += read
         side.rows[endpoint] = EndpointRows(read=read, left_out=read - selected)
     return side
 
 
-def _read_rows(source: Source, endpoint: str, expected: int | None) -> Iterator[tuple[int, Mapping[str, Any]]]:
+def _read_rows(source: Source, endpoint: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
     """Yield an endpoint's rows, numbered from 1, checking for repeated ids and a wrong total."""
+    # Count again, because the source may have changed while other endpoints were read.
+    expected = None if getattr(source, "VERIFIES_READS", False) else source.count(endpoint)
     seen: set[str] = set()
     number = 0
     for number, row in enumerate(source.rows(endpoint), start=1):
@@ -134,12 +143,14 @@ def _incomplete_error(endpoint: str, expected: str, found: str) -> IncompleteExt
     )
 
 
-def _build_record(entry: EntryMapping, number: int, row: Mapping[str, Any], side: SourceSide) -> SourceRecord | None:
+def _build_record(
+    entry: EntryMapping, number: int, row: Mapping[str, Any], side: SourceSide, *, is_text: bool
+) -> SourceRecord | None:
     """Return the record of a row, or None if a filter excludes the row."""
-    record = SourceRecord(entry=entry, row=number, local_id=None)
+    record = SourceRecord(entry=entry, row=number, local_id=None, url_type=parse_url_type(row))
     _set_local_id(row.get("id"), record)
     try:
-        if not all(condition.matches(row) for condition in entry.filters):
+        if not all(condition.matches(row, convert_for_filter if is_text else None) for condition in entry.filters):
             side.filtered[entry.index] += 1
             return None
         # Transforms work on a copy, so other entries of this endpoint see the original row.
@@ -150,7 +161,7 @@ def _build_record(entry: EntryMapping, number: int, row: Mapping[str, Any], side
         return record
     for mapped in entry.fields:
         try:
-            if _extract(mapped, changed, record):
+            if _extract(mapped, changed, record, is_text=is_text):
                 side.seen_fields.add((entry.index, mapped.name))
         except ApplyLedgerError as exc:
             record.errors.append(_add_row_context(exc, record))
@@ -169,16 +180,20 @@ def _set_local_id(value: Any, record: SourceRecord) -> None:
         record.errors.append(_add_row_context(exc, record))
 
 
-def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord) -> bool:
+def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord, *, is_text: bool) -> bool:
     """Copy a field's value to the record, and return whether the row has the field."""
     value = mapped.static if mapped.is_static else get_path_value(row, mapped.path)
     if isinstance(value, _Absent):
         return False
+    if is_text and isinstance(value, str) and not mapped.is_static:
+        value = convert_for_field(value, mapped)
     if mapped.attribute is not None:
         normal = record.values[mapped.name] = normal_form(mapped.attribute, value, kind=record.kind)
         if value is not normal and not isinstance(value, list | tuple | Mapping) and not same_bytes(value, normal):
             record.original_values[mapped.name] = describe_typed_value(value)
     elif mapped.relationship is not None:
+        if isinstance(value, Mapping) and not mapped.is_static:
+            value = _add_content_type(value, row, mapped.path)
         parse = parse_constant_tokens if mapped.is_static else parse_tokens
         tokens = parse(value, many=mapped.relationship.cardinality == "many", field=mapped.name)
         if tokens is None:
@@ -188,6 +203,12 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord)
             canonical_value(token.text, kind=record.kind, field=mapped.name)
         record.tokens[mapped.name] = tokens
     return True
+
+
+def _add_content_type(peer: Mapping[str, Any], row: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+    """Return a peer with the type that a generic relation keeps beside it, such as ``scope_type`` for ``scope``."""
+    content_type = parse_type_name(get_path_value(row, (*path[:-1], f"{path[-1]}_type")))
+    return peer if content_type is None else {**peer, "object_type": content_type}
 
 
 def get_path_value(row: Mapping[str, Any], path: tuple[str, ...]) -> Any:

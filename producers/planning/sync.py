@@ -46,7 +46,8 @@ from producers.runs.run_directory import (
     write_json,
     write_run_record,
 )
-from producers.sources import Source, get_location, open_source
+from producers.sources import Source, close_source, get_location, open_source
+from producers.sources.context import InfrahubConnector, SourceContext
 
 _GC_THRESHOLDS = (200_000, 20, 100)
 
@@ -124,6 +125,7 @@ async def make_plan(
     progress: Callable[[PlanProgress], None] | None = None,
     environ: Mapping[str, str] | None = None,
     explain: Explainer | None = None,
+    infrahub: InfrahubConnector | None = None,
 ) -> PlannedRun:
     """Plan one source against one destination and write the run directory.
 
@@ -136,6 +138,7 @@ async def make_plan(
         progress: Called in the event loop's thread.
         environ: Values for ``${NAME}`` in settings. Defaults to ``os.environ``.
         explain: Improves the error for an incomplete read of the destination.
+        infrahub: Needed if the source is ``infrahub``.
 
     Raises:
         SyncBusyError: Another process is planning this sync.
@@ -143,6 +146,8 @@ async def make_plan(
         PlanRefusedError: The mapping or some rows are invalid, or row counts dropped. The findings are also
             written to ``errors.parquet``.
     """
+    environ = os.environ if environ is None else environ
+    source = None
     sync_directory = root / loaded.config.name
     with reduce_gc_frequency(), lock_sync_directory(sync_directory):
         run_dir = create_run_directory(sync_directory, clock())
@@ -150,10 +155,11 @@ async def make_plan(
         try:
             source = open_source(
                 loaded.config.source.name,
-                settings=expand_variables(loaded.config.source.settings, os.environ if environ is None else environ),
+                settings=expand_variables(loaded.config.source.settings, environ),
                 base_directory=loaded.base_directory,
                 overridden=loaded.source_settings,
                 warn=run.warnings.append,
+                context=SourceContext(environ, loaded.config.schema_mapping, infrahub),
             )
             return await run.execute(source, explain)
         except ApplyLedgerError as exc:
@@ -162,6 +168,8 @@ async def make_plan(
             except ApplyLedgerError as write_error:  # For example a full disk. Raise the original error.
                 _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
             raise
+        finally:
+            close_source(source)
 
 
 class _Run:

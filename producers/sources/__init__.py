@@ -1,14 +1,18 @@
-"""Source plug-ins, found through the entry-point group ``apply_ledger.sources``.
+"""The built-in sources, and plug-ins found through the entry-point group ``apply_ledger.sources``.
 
 A plug-in is a class or function that takes ``settings`` and ``base_directory`` and returns a :class:`Source`.
-``source.name`` in the configuration selects it. Two attributes are optional:
+``source.name`` in the configuration selects it. These attributes are optional:
 
 - ``KNOWN_SETTINGS`` on the plug-in lists the settings that it reads. Any other setting is then an error.
 - ``location`` on the source shows reviewers where the data came from. It must not contain credentials.
+- ``VERIFIES_READS = True`` declares that ``rows`` detects missing rows itself, so ``count`` only drives progress.
+- ``YIELDS_TEXT = True`` has text converted to the types of the mapped fields, as for CSV.
+- ``close()`` is called after the last read.
 """
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
@@ -17,8 +21,23 @@ from typing import Any, Protocol
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
 from producers.errors import UnsupportedConfigurationKeyError
+from producers.sources.context import SourceContext
+from producers.sources.csv import CsvSource
+from producers.sources.infrahub import InfrahubSource
+from producers.sources.jsonl import JsonLinesSource
+from producers.sources.rest import NautobotSource, NetBoxSource, PeeringManagerSource, RestSource
 
 ENTRY_POINT_GROUP = "apply_ledger.sources"
+
+BUILT_IN_SOURCES: Mapping[str, Callable[..., Source]] = {
+    "csv": CsvSource,
+    "genericrestapi": RestSource,
+    "infrahub": InfrahubSource,
+    "jsonl": JsonLinesSource,
+    "nautobot": NautobotSource,
+    "netbox": NetBoxSource,
+    "peeringmanager": PeeringManagerSource,
+}
 
 
 class Source(Protocol):
@@ -60,6 +79,7 @@ def open_source(
     base_directory: Path,
     overridden: Collection[str] = (),
     warn: Callable[[str], None] | None = None,
+    context: SourceContext | None = None,
 ) -> Source:
     """Open the source that a configuration names.
 
@@ -69,18 +89,27 @@ def open_source(
         base_directory: The directory of the configuration file.
         overridden: The names of the settings that came from the command line.
         warn: Receives a warning if the overrides cannot be checked.
+        context: Passed, like ``overridden``, to a source that has a parameter of that name.
 
     Raises:
         ConfigurationError: The plug-in is missing or ambiguous, or a setting is unknown or invalid.
     """
-    factory = _load_factory(name)
+    factory: Callable[..., Source] = BUILT_IN_SOURCES.get(name) or _load_factory(name)
     known: Collection[str] | None = getattr(factory, "KNOWN_SETTINGS", None)
     if known is not None:
         _require_known(name, settings, known, overridden)
     elif overridden and warn is not None:
         given = ", ".join(sorted(overridden))
         warn(f"the source {name} does not say which settings it knows: whether {given} has an effect was not checked")
-    return factory(settings=settings, base_directory=base_directory)
+    optional = {"context": context or SourceContext(), "overridden": overridden}
+    accepted = {key: value for key, value in optional.items() if key in inspect.signature(factory).parameters}
+    return factory(settings=settings, base_directory=base_directory, **accepted)
+
+
+def close_source(source: Source | None) -> None:
+    """Call the source's ``close``, if it has one."""
+    if close := getattr(source, "close", None):
+        close()
 
 
 def get_location(source: Source) -> str | None:
@@ -94,11 +123,11 @@ def _load_factory(name: str) -> SourceFactory:
     # one distribution may be seen twice on the path; two different targets are a real conflict
     targets = {point.value for point in matches}
     if len(targets) != 1:
-        installed = sorted({point.name for point in entry_points(group=ENTRY_POINT_GROUP)})
+        installed = sorted({point.name for point in entry_points(group=ENTRY_POINT_GROUP)}.union(BUILT_IN_SOURCES))
         raise ConfigurationError(
             f"{'More than one' if targets else 'No'} source named {name!r} is installed.",
             checked="source.name",
-            expected=f"exactly one installed source plug-in of that name (there are: {', '.join(installed) or 'none'})",
+            expected=f"exactly one installed source plug-in of that name (there are: {', '.join(installed)})",
             found=f"{name!r}, provided by {', '.join(sorted(targets)) or 'nothing'}",
             next_action=f"install a package that provides {name!r} in the entry-point group {ENTRY_POINT_GROUP}",
         )

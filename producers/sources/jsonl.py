@@ -7,13 +7,12 @@ infinities are passed on, so that the planner can report their kind and field.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from pathlib import Path
-from typing import IO, Any, ClassVar
+from typing import IO, Any
 
-from ledger.core.errors import ConfigurationError
 from ledger.plan.format.decode import MAX_LINE_BYTES, decode_json
 from ledger.plan.format.errors import JsonDocumentError
 from producers.errors import SourceUnreadableError
+from producers.sources.files import FileSource
 
 MAX_LISTED_LINES = 100
 """Number of invalid lines that one error lists."""
@@ -22,35 +21,10 @@ _CHUNK_SIZE = 1 << 20
 _EXPECTED = "one JSON object in UTF-8"
 
 
-class JsonLinesSource:
-    """Rows from files. Setting: ``directory``, absolute or relative to the configuration file."""
+class JsonLinesSource(FileSource):
+    """Rows from JSON Lines files."""
 
-    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset({"directory"})
-
-    def __init__(self, *, settings: Mapping[str, Any], base_directory: Path) -> None:
-        directory = settings.get("directory")
-        if not isinstance(directory, str) or not directory:
-            raise ConfigurationError(
-                "The source needs the setting 'directory'.",
-                checked="source.settings.directory",
-                expected="the path of a directory of .jsonl files",
-                found="none" if directory is None else f"a {type(directory).__name__}",
-                next_action="set it in the file or with --source-setting directory=...",
-            )
-        self._directory = (base_directory / directory).resolve()
-        if not self._directory.is_dir():
-            raise ConfigurationError(
-                f"The source directory {self._directory} does not exist.",
-                checked="source.settings.directory",
-                expected=f"a directory, relative to {base_directory}",
-                found=f"none at {self._directory}",
-                next_action="correct the path",
-            )
-
-    @property
-    def location(self) -> str:
-        """The absolute path of the directory."""
-        return str(self._directory)
+    SUFFIX = ".jsonl"
 
     def count(self, endpoint: str) -> int:
         """Return the number of lines in the endpoint's file."""
@@ -86,36 +60,6 @@ class JsonLinesSource:
         except OSError as exc:
             raise self._unreadable_error(endpoint, exc) from exc
         errors.raise_if_any()
-
-    def _resolve_path(self, endpoint: str) -> Path:
-        path = (self._directory / f"{endpoint}.jsonl").resolve()
-        if not path.is_relative_to(self._directory):
-            raise ConfigurationError(
-                f"The endpoint {endpoint!r} points outside the source directory.",
-                checked=f"the endpoint {endpoint!r}",
-                expected="a file below the source directory",
-                found="a path that leads out of it",
-                next_action="correct the mapping",
-            )
-        if not path.is_file():
-            raise SourceUnreadableError(
-                f"The source file {path} does not exist.",
-                checked=f"the endpoint {endpoint!r} of the source",
-                expected=f"a file {path.name} in {self._directory}",
-                found="no such file: a missing endpoint is not an empty one",
-                next_action="correct the mapping or the directory, or put an empty file there",
-            )
-        return path
-
-    @staticmethod
-    def _unreadable_error(endpoint: str, exc: OSError) -> SourceUnreadableError:
-        return SourceUnreadableError(
-            f"Cannot read the source file of endpoint {endpoint!r}.",
-            checked=f"the endpoint {endpoint!r} of the source",
-            expected="a readable file",
-            found=exc.strerror or type(exc).__name__,
-            next_action="check the file's permissions",
-        )
 
 
 class _LineErrors:

@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from ledger.core.schema import Attribute
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.describe import format_value
 from ledger.plan.validation.keying import is_pool_request
@@ -31,9 +31,6 @@ _FORMATTED_TEXT_KINDS = frozenset({"DateTime", "Email", "URL", "MacAddress", "IP
 _TEXT_KINDS = _FORMATTED_TEXT_KINDS | {"ID", "Text", "TextArea", "Dropdown", "Color", "File", "String"}
 UNINDEXED_KINDS = frozenset({"TextArea", "List", "JSON"})
 """Attribute kinds without a size limit."""
-
-_NUMBER_KINDS = frozenset({"Number", "NumberPool", "Bandwidth", "Integer"})
-_BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 
 
 class ValueProblem(NamedTuple):
@@ -61,9 +58,9 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
 def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
     """Return the problem with the type of a non-null canonical value, if any."""
     kind = attribute.kind
-    if kind in _NUMBER_KINDS:
+    if kind in NUMBER_KINDS:
         valid, description = isinstance(value, int) and not isinstance(value, bool), "a whole number"
-    elif kind in _BOOLEAN_KINDS:
+    elif kind in BOOLEAN_KINDS:
         valid, description = isinstance(value, bool), "true or false"
     elif kind in _TEXT_KINDS:
         valid, description = isinstance(value, str), "text"
@@ -116,7 +113,7 @@ def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:
 
 
 def _check_number(attribute: Attribute, value: Any) -> list[ValueProblem]:
-    if attribute.kind not in _NUMBER_KINDS:
+    if attribute.kind not in NUMBER_KINDS:
         return []
     low, high = NUMBER_RANGE
     problems = []

@@ -5,8 +5,9 @@ Values from both sides are normalised once, on extraction, so that equal values 
 * IPHost and IPNetwork get a prefix length. IPHost drops an IPv6 zone such as ``%eth0``.
 * IPv6 is lower case and compressed. IPv4-mapped addresses use hexadecimal on every Python version.
 * MacAddress is six upper-case pairs separated by colons.
+* A whole float in a number attribute becomes an integer, unless it is too large to be exact.
 * Null becomes the attribute's default, if it has one. Empty text is distinct from null.
-* Everything else is unchanged, including case, whitespace, time zones, number types and list order.
+* Everything else is unchanged, including case, whitespace, time zones and list order.
 
 An invalid value is returned unchanged, so that validation can report it.
 """
@@ -18,9 +19,11 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ledger.core.schema import Attribute, DestinationSchema
+from ledger.core.schema import NUMBER_KINDS, Attribute, DestinationSchema
 from ledger.plan.format.canonical import Identity, canonical_identity, canonical_value
 from ledger.plan.format.describe import is_reference
+
+_MAX_EXACT_FLOAT = 2**53
 
 _MAC_FORMATS = (
     (re.compile(r"[0-9A-Fa-f]{1,2}(?:(?::[0-9A-Fa-f]{1,2}){5}|(?:-[0-9A-Fa-f]{1,2}){5})"), 2),
@@ -40,6 +43,8 @@ def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
     if value is None:
         value = attribute.default
     canonical = canonical_value(value, kind=kind, field=attribute.name)
+    if isinstance(canonical, float) and attribute.kind in NUMBER_KINDS:
+        return int(canonical) if canonical.is_integer() and abs(canonical) < _MAX_EXACT_FLOAT else canonical
     if not isinstance(canonical, str):
         return canonical
     normalised = normalise_text(attribute, canonical)

@@ -21,7 +21,7 @@ SENT = [(field, label) for field, values in VALUES.items() for label in values i
 
 STRICTER = {
     "a value that is no text of its own": {
-        "amount/text", "amount/text-of-a-fraction", "amount/fraction", "amount/whole-fraction", "amount/true",
+        "amount/text", "amount/text-of-a-fraction", "amount/fraction", "amount/true",
         "amount/false", "amount/blank-text", "amount/underscored-text", "amount/exponent", "flag/one", "flag/zero",
         "flag/fraction", "level/text", "level/true", "speed/text", "bounded/text",
     },

@@ -1,0 +1,44 @@
+"""The object types of NetBox-style rows and references.
+
+Ids are unique only within a type, and a generic relation such as ``scope`` can point to several types. A type is
+spelt as an endpoint (``dcim.sites``) or as a content type (``dcim.site``).
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any
+
+_OBJECT_URL = re.compile(r"/api/(?:plugins/)?([a-z_-]+)/([a-z0-9_-]+)/[0-9a-f-]+/?$")
+_QUALIFIED_NAME = re.compile(r"[a-z_-]+\.[a-z0-9_-]+")
+_IRREGULAR_TYPES = {"virtualization.vminterface": "virtualization.interfaces"}
+
+
+def parse_url_type(row: Mapping[str, Any]) -> str | None:
+    """Return the type in the ``url`` of a row or a nested peer, if it has one."""
+    url = row.get("url")
+    match = _OBJECT_URL.search(url) if isinstance(url, str) else None
+    return sys.intern(f"{match[1]}.{match[2]}") if match else None
+
+
+def parse_type_name(value: Any) -> str | None:
+    """Return a value if it has the form ``app.model``."""
+    return value if isinstance(value, str) and _QUALIFIED_NAME.fullmatch(value) else None
+
+
+@lru_cache(maxsize=1024)
+def is_same_type(first: str, second: str) -> bool:
+    """Return whether two names denote one type. A name without an app, such as ``sites``, fits any app."""
+    (first_app, first_model), (second_app, second_model) = _split_type(first), _split_type(second)
+    if first_app and second_app:
+        return _split_type(_IRREGULAR_TYPES.get(first, first)) == _split_type(_IRREGULAR_TYPES.get(second, second))
+    return first_model == second_model
+
+
+def _split_type(name: str) -> tuple[str, str]:
+    """Return the app, and the stem that the model's singular and plural share."""
+    app, _, model = re.sub("[-_]", "", name.lower()).replace("/", ".").rpartition(".")
+    return app, model.rstrip("eisy")

@@ -1,0 +1,116 @@
+"""Settings and context of the built-in sources."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+import httpx
+from pydantic import BaseModel, ConfigDict, Field, SecretStr, ValidationError, field_validator
+
+from ledger.core.errors import ConfigurationError
+from ledger.destination import DestinationReader
+from producers.config.model import EntryTable
+from producers.config.transforms import find_transform_paths
+
+
+class SourceSettings(BaseModel):
+    """Base class of ``source.settings``. Text is coerced, because overrides and variables are always text."""
+
+    model_config = ConfigDict(frozen=True, hide_input_in_errors=True, coerce_numbers_to_str=True)
+
+    @classmethod
+    def parse(cls, settings: Mapping[str, Any]) -> Self:
+        """Validate settings, treating null as not set.
+
+        Raises:
+            ConfigurationError: A setting is invalid. Its value is not shown.
+        """
+        try:
+            return cls.model_validate({name: value for name, value in settings.items() if value is not None})
+        except ValidationError as exc:
+            error = exc.errors()[0]
+        reason = error["msg"].removeprefix("Value error, ")
+        raise build_setting_error(str(error["loc"][0]), f"is invalid: {reason[0].lower()}{reason[1:]}")
+
+
+class ServerSettings(SourceSettings):
+    """The settings of every source that reads from a server. ``timeout`` is in seconds."""
+
+    url: str = ""
+    token: SecretStr | None = None
+    verify_ssl: bool = True
+    ca_file: Path | None = None
+    timeout: float = Field(default=60, gt=0)
+    attempts: int = Field(default=4, ge=1, le=20)
+    page_size: int = Field(default=500, ge=2, le=1000)
+
+    @field_validator("url")
+    @classmethod
+    def _validate_url(cls, text: str) -> str:
+        try:
+            url = httpx.URL(text.strip())
+        except httpx.InvalidURL:
+            url = httpx.URL()
+        if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
+            raise ValueError("it must be an HTTP or HTTPS address without credentials or a query")
+        return str(url).rstrip("/")
+
+
+class InfrahubSourceSettings(ServerSettings):
+    """The settings of the ``infrahub`` source."""
+
+    branch: str = Field(default="main", min_length=1)
+    page_size: int = Field(default=200, ge=2, le=1000)
+
+
+@dataclass(frozen=True, slots=True)
+class InfrahubConnector:
+    """Access to Infrahub for the ``infrahub`` source.
+
+    Attributes:
+        default_url: The destination's address.
+        connect: Opens a reader, which the provider of this connector closes.
+    """
+
+    default_url: str
+    connect: Callable[[InfrahubSourceSettings], Awaitable[DestinationReader]]
+
+
+@dataclass(frozen=True, slots=True)
+class SourceContext:
+    """The environment, mapping entries and connections that built-in sources use besides their settings."""
+
+    environ: Mapping[str, str] = field(default_factory=dict, repr=False)
+    entries: Collection[EntryTable] = ()
+    infrahub: InfrahubConnector | None = None
+
+    def find_paths(self, endpoint: str) -> set[tuple[str, ...]] | None:
+        """Return the paths that the mapping reads from an endpoint's rows, or None if they cannot be determined."""
+        paths: set[tuple[str, ...]] = set()
+        for entry in self.entries:
+            if entry.mapping != endpoint:
+                continue
+            paths.update(tuple(mapped.mapping.split(".")) for mapped in entry.fields if mapped.mapping)
+            paths.update(tuple(condition.field.split(".")) for condition in entry.filters)
+            for transform in entry.transforms:
+                inputs = find_transform_paths(transform)
+                if inputs is None:
+                    return None
+                paths |= inputs
+        return paths or None
+
+
+def build_setting_error(
+    name: str, problem: str, next_action: str = "correct it in the configuration file or the environment"
+) -> ConfigurationError:
+    """Return the error for a source setting. ``problem`` continues the sentence, as in "is missing"."""
+    return ConfigurationError(
+        f"The source setting {name!r} {problem}.",
+        checked=f"source.settings.{name}",
+        expected="a valid setting",
+        found=f"a setting that {problem}",
+        next_action=next_action,
+    )

@@ -1,0 +1,108 @@
+"""A source that reads another Infrahub instance or branch."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Iterator, Mapping
+from functools import cached_property
+from pathlib import Path
+from typing import Any, ClassVar, TypeVar
+
+from ledger.core.errors import ApplyLedgerError
+from ledger.core.schema import Kind
+from ledger.core.text import with_close_match
+from ledger.destination import DestinationReader, FieldSelection, PeerPointer
+from producers.errors import SourceUnreadableError
+from producers.sources.context import InfrahubSourceSettings, SourceContext
+
+_Result = TypeVar("_Result")
+_Paths = frozenset[tuple[str, ...]]
+
+
+class InfrahubSource:
+    """Rows from Infrahub. An endpoint is a kind, attributes are plain values, and peers are nested rows.
+
+    Create it in the event loop, and call its methods from another thread.
+    """
+
+    KNOWN_SETTINGS: ClassVar[frozenset[str]] = frozenset(InfrahubSourceSettings.model_fields)
+    VERIFIES_READS: ClassVar[bool] = True
+
+    def __init__(self, *, settings: Mapping[str, Any], base_directory: Path, context: SourceContext) -> None:
+        if context.infrahub is None:
+            raise ValueError("the infrahub source needs a connector")
+        parsed = InfrahubSourceSettings.parse({**settings, "url": settings.get("url") or context.infrahub.default_url})
+        self._settings = parsed.model_copy(update={"ca_file": parsed.ca_file and base_directory / parsed.ca_file})
+        self._connect = context.infrahub.connect
+        self._context = context
+        self._loop = asyncio.get_running_loop()
+        self._peers: dict[tuple[str, _Paths], dict[str, dict[str, Any]]] = {}
+        self.location = f"{parsed.url}, branch {parsed.branch}"
+
+    def count(self, endpoint: str) -> int:
+        """Return the current number of objects of a kind."""
+        return self._wait(self._reader.counts([self._get_kind(endpoint).kind]))[endpoint]
+
+    def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
+        """Yield all objects of a kind, with the fields that the mapping reads."""
+        kind = self._get_kind(endpoint)
+        paths = self._context.find_paths(endpoint) or {(name,) for name in (*kind.attributes, *kind.relationships)}
+        return self._read(kind, frozenset(paths))
+
+    @cached_property
+    def _reader(self) -> DestinationReader:
+        return self._wait(self._connect(self._settings))
+
+    def _read(self, kind: Kind, paths: _Paths) -> Iterator[dict[str, Any]]:
+        nested = {name: frozenset(path[1:] for path in paths if path[0] == name and path[1:]) for name, *_ in paths}
+        objects = self._reader.read(kind.kind, _select_fields(kind, nested))
+        while (node := self._wait(anext(objects, None))) is not None:
+            one = {name: peer and self._expand(peer, nested[name]) for name, peer in node.one.items()}
+            many = {name: [self._expand(peer, nested[name]) for peer in peers] for name, peers in node.many.items()}
+            yield {"id": node.id, "__typename": node.kind, **node.attributes, **one, **many}
+
+    def _expand(self, peer: PeerPointer, paths: _Paths) -> dict[str, Any]:
+        """Return a peer with the given paths, reading its kind once if they need more than its id and kind."""
+        if paths <= {("id",), ("__typename",)}:
+            return {"id": peer.id, "__typename": peer.kind}
+        key = (peer.kind, paths)
+        if peer.id not in self._peers.get(key, ()):
+            self._peers[key] = {row["id"]: row for row in self._read(self._get_kind(peer.kind), paths)}
+        if peer.id not in self._peers[key]:
+            raise self._build_error(f"{peer.kind} {peer.id} was deleted during the read", "plan again")
+        return self._peers[key][peer.id]
+
+    def _get_kind(self, name: str) -> Kind:
+        schema = self._wait(self._reader.schema())
+        kind = schema.node(name)
+        if kind is None:
+            hint = with_close_match(name, [known for known in schema.kinds if schema.node(known)])
+            raise self._build_error(f"it has no node kind {hint}", "set 'mapping' to a kind of the source's schema")
+        return kind
+
+    def _wait(self, awaitable: Awaitable[_Result]) -> _Result:
+        """Run a step of the reader in the event loop, and attribute its errors to the source."""
+        try:
+            return asyncio.run_coroutine_threadsafe(asyncio.wait_for(awaitable, None), self._loop).result()
+        except ApplyLedgerError as exc:
+            advice = "check url, branch and token in source.settings, and plan again when the source is idle"
+            raise self._build_error(exc.found, advice) from exc
+
+    def _build_error(self, reason: str, next_action: str) -> SourceUnreadableError:
+        return SourceUnreadableError(
+            f"Cannot read the source Infrahub at {self.location}: {reason.rstrip('.')}.",
+            checked=self.location,
+            expected="all objects of the mapped kinds",
+            found=reason,
+            next_action=next_action,
+        )
+
+
+def _select_fields(kind: Kind, names: Collection[str]) -> FieldSelection:
+    """Return the fields of a kind that have one of the names. Passwords are never read (G12)."""
+    relationships = [field for name, field in kind.relationships.items() if name in names]
+    return FieldSelection(
+        attributes=[name for name, field in kind.attributes.items() if name in names and not field.is_secret],
+        one=[field.name for field in relationships if field.cardinality == "one"],
+        many=[field.name for field in relationships if field.cardinality == "many"],
+    )

@@ -1,0 +1,194 @@
+"""Strict paging of a REST endpoint (FF01).
+
+A read yields every row that exists from its start to its end, or raises. Rows that are created or deleted in the
+meantime may or may not be included. Only the query of a ``next`` link is used, because a proxy can change its host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any
+from urllib.parse import parse_qs
+
+from ledger.destination import IncompleteExtractionError
+from producers.sources.http import RestClient
+
+Row = dict[str, Any]
+
+_MAX_REREADS = 3
+_MAX_STEPS_BACK = 20
+_TOTAL_KEYS = ("total_count", "total", "count")
+_CONTINUATION_KEYS = ("next", "has_more", "next_cursor", "next_page", "next_page_token", "nextPageToken")
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """The rows of one response, the total that the server reports, and the query of the next page, if any."""
+
+    rows: list[Row]
+    total: int | None
+    next_query: Mapping[str, Any] | None
+
+    @property
+    def has_ids(self) -> bool:
+        """Whether every row has an id."""
+        return all(isinstance(row.get("id"), str | int) for row in self.rows)
+
+
+class Pager:
+    """Reads one endpoint once. Reads raise ``IncompleteExtractionError`` if a row may be missing.
+
+    Args:
+        client: The server.
+        path: The endpoint's path below the API's root.
+        params: Query parameters for every request.
+        keys: The keys under which a response may hold its rows, in order of preference.
+    """
+
+    def __init__(self, client: RestClient, path: str, params: Mapping[str, Any], keys: Sequence[str]) -> None:
+        self._client = client
+        self._path = path
+        self._params = params
+        self._keys = keys
+        self._seen: set[str | int] = set()
+
+    def fetch(self, query: Mapping[str, Any]) -> Page:
+        """Return one page.
+
+        Raises:
+            SourceUnreadableError: The request failed, or the response holds no list of rows.
+        """
+        response = self._client.get(self._path, {**self._params, **query})
+        try:
+            body = response.json()
+        except ValueError:
+            content = "HTML instead of JSON" if response.text.lstrip().startswith("<") else "invalid JSON"
+            advice = "check the source's url, and that no login page or proxy responds in its place"
+            raise self._client.build_error(self._path, f"the server sent {content}", advice) from None
+        rows, metadata = self._extract_rows(body), _extract_metadata(body)
+        totals = (*(str(metadata.get(key)) for key in _TOTAL_KEYS), response.headers.get("x-total-count", ""))
+        total = next((int(text) for text in totals if text.isdecimal()), None)
+        link, offset = response.links.get("next", {}).get("url") or metadata.get("next"), metadata.get("offset")
+        if isinstance(link, str) and "?" in link:
+            return Page(rows, total, parse_qs(link.partition("?")[2]))
+        if isinstance(offset, int) and total is not None and offset + len(rows) < total:
+            return Page(rows, total, {"offset": offset + len(rows)})
+        if link or any(metadata.get(key) for key in _CONTINUATION_KEYS):
+            advice = "ask for all rows at once with the source's params, or write a source plug-in"
+            raise self._client.build_error(self._path, "the server uses an unsupported kind of paging", advice)
+        return Page(rows, total, None)
+
+    def read_by_id(self) -> Iterator[Row]:
+        """Yield all rows by asking for the ids above the last one, which concurrent changes cannot shift."""
+        cursor: dict[str, int] = {}
+        while True:
+            page = self._fetch_consistent(cursor)
+            ids = [*cursor.values(), *(row["id"] for row in page.rows)]
+            if any(before >= after for before, after in pairwise(ids)):
+                # NetBox ignores filters that an endpoint lacks, as those of plug-ins may.
+                yield from self.read_by_offset()
+                return
+            yield from self._take_unseen(page)
+            if page.next_query is None:
+                return
+            cursor = {"id__gt": ids[-1]}
+
+    def read_by_offset(self) -> Iterator[Row]:
+        """Yield all rows from overlapping pages, scanning again if there are fewer than the server counted."""
+        for _ in range(_MAX_REREADS):
+            total = yield from self._scan_offsets()
+            if len(self._seen) >= total:
+                return
+        raise self._build_incomplete_error(f"only {len(self._seen)} of {total} rows arrived")
+
+    def read_by_link(self, page: Page) -> Iterator[Row]:
+        """Yield the rows of a first page and of all that follow it, requiring the total to stay the same."""
+        # Some APIs count only the rows of the current page.
+        total = None if page.total == len(page.rows) else page.total
+        queries: list[Mapping[str, Any]] = []
+        count = len(page.rows)
+        yield from page.rows
+        while page.next_query is not None:
+            if page.next_query in queries:
+                raise self._build_incomplete_error("its pages repeat")
+            queries.append(page.next_query)
+            page = self.fetch(page.next_query)
+            if total is not None and page.total not in (None, total):
+                raise self._build_incomplete_error(f"its total changed from {total} to {page.total} rows")
+            count += len(page.rows)
+            yield from page.rows
+        if total is not None and count != total:
+            raise self._build_incomplete_error(f"{count} of {total} rows arrived")
+
+    def _scan_offsets(self) -> Generator[Row, None, int]:
+        """Yield the unseen rows of one scan, and return the lowest total that the server reported."""
+        offset = step = progress = steps_back = 0
+        scanned: set[str | int] = set()
+        totals = []
+        while steps_back <= _MAX_STEPS_BACK:
+            page = self._fetch_consistent({"offset": offset})
+            totals.append(page.total or 0)
+            ids = {row["id"] for row in page.rows}
+            if offset and scanned.isdisjoint(ids):
+                # Deletions have moved unread rows in front of this page.
+                offset, steps_back = max(offset - step, 0), steps_back + 1
+                continue
+            scanned |= ids
+            yield from self._take_unseen(page)
+            if page.next_query is None:
+                return min(totals)
+            step = len(page.rows) - 1
+            offset += step
+            if len(scanned) > progress:
+                progress, steps_back = len(scanned), 0
+            elif not step or offset >= totals[-1]:
+                break
+        raise self._build_incomplete_error("its pages do not continue each other")
+
+    def _fetch_consistent(self, query: Mapping[str, int]) -> Page:
+        """Return a page that agrees with its own total. A write between the server's two queries can break that."""
+        for _ in range(_MAX_REREADS):
+            page = self.fetch(query)
+            if not page.has_ids:
+                raise self._client.build_error(self._path, "its rows have no id", "check the endpoint in the mapping")
+            remaining = (page.total or 0) - query.get("offset", 0)
+            is_short = len(page.rows) < remaining if page.next_query is None else not page.rows
+            if not is_short:
+                return page
+        raise self._build_incomplete_error(f"only {len(page.rows)} of the remaining {remaining} rows arrived")
+
+    def _take_unseen(self, page: Page) -> list[Row]:
+        rows = [row for row in page.rows if row["id"] not in self._seen]
+        self._seen.update(row["id"] for row in rows)
+        return rows
+
+    def _extract_rows(self, body: Any) -> list[Row]:
+        rows = next((body[key] for key in self._keys if key in body), None) if isinstance(body, dict) else body
+        if isinstance(rows, dict):  # Observium, for example, keys its rows by id.
+            rows = list(rows.values())
+        if isinstance(rows, list) and all(isinstance(row, dict) for row in rows):
+            return rows
+        reason = f"the response has no list of objects under {self._keys[0]!r}"
+        if isinstance(body, dict):
+            reason += f" (its keys are {', '.join(list(body)[:10]) or 'none'})"
+        raise self._client.build_error(self._path, reason, "check the endpoint and the source's response_key_pattern")
+
+    def _build_incomplete_error(self, reason: str) -> IncompleteExtractionError:
+        endpoint = self._path.partition("?")[0]
+        return IncompleteExtractionError(
+            f"The source endpoint {endpoint} could not be read completely: {reason}.",
+            checked=f"the source side, endpoint {endpoint}",
+            expected="every row",
+            found=reason,
+            next_action="plan again; if the error persists, check the server and any proxy in front of it",
+        )
+
+
+def _extract_metadata(body: Any) -> dict[str, Any]:
+    """Return the top-level keys of a response together with those of its paging sections."""
+    if not isinstance(body, dict):
+        return {}
+    sections = (body, body.get("meta"), body.get("pagination"), body.get("links"))
+    return {key: value for section in sections if isinstance(section, dict) for key, value in section.items()}
