@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from ledger.app.runs import Runs
     from ledger.app.service import ServiceRunner
     from ledger.app.simulation import Simulation
+    from ledger.app.sync import Syncs
     from ledger.app.tokens import Tokens
 
 
@@ -52,6 +53,13 @@ class Application:
             structlog.configure(processors, logger_factory=structlog.stdlib.LoggerFactory())
         async with aclosing(Context(settings or load_settings(), reporter)) as context:
             yield cls(context)
+
+    @cached_property
+    def syncs(self) -> Syncs:
+        """Set up a sync, or plan and apply it in one step."""
+        from ledger.app.sync import Syncs
+
+        return Syncs(self.context)
 
     @cached_property
     def plans(self) -> Plans:

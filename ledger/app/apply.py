@@ -142,11 +142,11 @@ def create_writer(
         dsn,
         binding,
         InfrahubOpener(
-            lambda target: build_infrahub_settings(settings, settings.get_destination(target)),
+            lambda target: build_infrahub_settings(settings, context.get_destination(target)),
             schema_cache=get_schema_cache(),
         ),
         WriterSettings(artifact_root=settings.artifact_root, **settings.writer.model_dump()),
-        aliases=settings.get_destination(binding).alias_bindings,
+        aliases=context.get_destination(binding).alias_bindings,
         observe=report,
         on_append=on_append,
         balancer=balancer,

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -15,15 +15,16 @@ from platformdirs.unix import Unix
 from pydantic import SecretStr
 
 from consumers.infrahub.client.settings import InfrahubSettings
-from ledger.core.binding import normalise_url
-from ledger.core.errors import ConfigurationError
+from ledger.core.binding import DestinationBinding, normalise_url
+from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.destination import DestinationReader
-from ledger.settings.installation import DestinationSettings, Settings
+from ledger.settings.installation import DestinationSettings, ImplicitDestination, Settings
 from ledger.store.embedded.server import Dsns, EmbeddedPostgres, get_default_data_dir
 from ledger.store.ledger import ApiLedger
 
 if TYPE_CHECKING:
     from consumers.infrahub.adapter.schema import SchemaCache
+    from producers.config.model import SyncConfiguration
     from producers.sources.context import InfrahubConnector, InfrahubSourceSettings
 
 ProgressCallback = Callable[[str, int, int | None], None]
@@ -75,6 +76,38 @@ class Context:
         self.reporter = reporter or LogReporter()
         self._ledger = ledger
         self._lock = asyncio.Lock()
+        self._sync_destinations: dict[DestinationBinding, DestinationSettings] = {}
+
+    def resolve_destination(self, config: SyncConfiguration, branch: str | None) -> DestinationSettings:
+        """Return the destination of a sync. Unless the settings restrict destinations, this also declares it.
+
+        Raises:
+            ConfigurationError: The sync has no valid address, or the settings declare only other destinations.
+        """
+        from producers.config.binding import resolve_binding, resolve_file_token
+
+        binding = resolve_binding(config, environ=os.environ, branch_flag=branch)
+        if not self.settings.restricts_destinations:
+            self._sync_destinations[binding] = ImplicitDestination(
+                url=binding.url,
+                branch=binding.branch,
+                fallback_token=resolve_file_token(config, environ=os.environ),
+                verify_tls=config.destination.settings.get("verify_ssl") is not False,
+            )
+        return self.get_destination(binding)
+
+    def get_destination(self, binding: DestinationBinding, config_file: Path | None = None) -> DestinationSettings:
+        """Return a destination that the settings, an earlier sync or ``config_file`` declares.
+
+        Raises:
+            ConfigurationError: The destination is not declared.
+        """
+        if config_file is not None and not self.settings.restricts_destinations:
+            from producers.config.loader import load_configuration
+
+            with suppress(ApplyLedgerError):  # The environment may still declare the destination.
+                self.resolve_destination(load_configuration(config_file).config, binding.branch)
+        return self._sync_destinations.get(binding.normalised()) or self.settings.get_destination(binding)
 
     async def get_dsns(self) -> Dsns:
         """Return the connection string of each database role, starting the embedded server if necessary."""
@@ -182,7 +215,7 @@ def build_infrahub_settings(
 ) -> InfrahubSettings:
     """Return the client settings of a declared destination, reading its token now.
 
-    ``fallback`` is the token from a sync's configuration file. It is used for planning only, never by the writer.
+    ``fallback`` is the token from a sync's configuration file. Pass it only for reading.
     """
     try:
         token = destination.read_token(os.environ)

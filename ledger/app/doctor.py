@@ -25,7 +25,7 @@ from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.schema import DestinationSchema
 from ledger.settings.installation import DestinationSettings
 from ledger.store.diagnostics import DatabaseDiagnostics
-from producers.config.binding import resolve_binding, resolve_file_token
+from producers.config.binding import resolve_file_token
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.settings import expand_variables
 from producers.extract.mapping import compile_mapping
@@ -70,9 +70,7 @@ class Doctor:
         self, loaded: LoadedConfiguration | None, branch: str | None
     ) -> Sequence[DestinationSettings]:
         if loaded is not None:
-            return [
-                self._settings.get_destination(resolve_binding(loaded.config, environ=os.environ, branch_flag=branch))
-            ]
+            return [self._context.resolve_destination(loaded.config, branch)]
         if branch is not None:
             raise UsageError(
                 "--branch applies to a sync, but none is named.",

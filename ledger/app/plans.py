@@ -41,6 +41,7 @@ from producers.config.loader import LoadedConfiguration, find_configuration, loa
 from producers.errors import RunDirectoryError
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
+from producers.sources import require_source
 
 if TYPE_CHECKING:
     from producers.planning.sync import PlannedRun
@@ -59,6 +60,7 @@ class Plan(BaseModel):
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
+        deferred_references: The number of references that were left out to break a cycle. The next run sets them.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -72,6 +74,7 @@ class Plan(BaseModel):
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
+    deferred_references: int
 
     @property
     def has_changes(self) -> bool:
@@ -150,11 +153,13 @@ class Plans:
         from producers.planning.sync import PlanOptions, make_plan
 
         loaded = load_configuration(Path(config_file), source_settings=source_settings or {})
+        require_source(loaded.config.source.name)
         for warning in loaded.warnings:
             self._reporter.warning(warning)
         for kind in allow_rowcount_drop_of:
             require_kind(kind, loaded.config.kinds, option="--allow-rowcount-drop-of", scope="this configuration")
-        destination = self._settings.get_destination(self._resolve_binding(loaded, branch))
+        self._warn_about_overridden_url(loaded, branch)
+        destination = self._context.resolve_destination(loaded.config, branch)
         token = resolve_file_token(loaded.config, environ=os.environ)
         infrahub = build_infrahub_settings(self._settings, destination, fallback=token)
         async with (
@@ -202,8 +207,7 @@ class Plans:
                 plan = replace(plan, problems=(*plan.problems, *exc.findings))
         return Review(get_run_name(run_dir), plan, await self._load_review_context(plan), read_plan_origin(run_dir))
 
-    def _resolve_binding(self, loaded: LoadedConfiguration, branch: str | None) -> DestinationBinding:
-        """Return the sync's destination, with a warning if the environment overrides the file."""
+    def _warn_about_overridden_url(self, loaded: LoadedConfiguration, branch: str | None) -> None:
         binding = resolve_binding(loaded.config, environ=os.environ, branch_flag=branch)
         url = loaded.config.destination.settings.get("url")
         if isinstance(url, str) and "$" not in url:
@@ -213,7 +217,6 @@ class Plans:
                 url = "an invalid URL"
             if url != binding.url:
                 self._reporter.warning(f"Planning for {binding.url} from the environment, although the file has {url}.")
-        return binding
 
     async def _read_baseline(
         self, binding: DestinationBinding, source: str
@@ -286,6 +289,7 @@ def _build_plan(planned: PlannedRun) -> Plan:
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         findings=planned.findings,
+        deferred_references=planned.deferred_references,
     )
 
 

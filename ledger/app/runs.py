@@ -138,6 +138,7 @@ class Runs(Submitter):
             if isinstance(run, str):
                 run_id, is_new = parse_run_id(run), False
                 row = await self._find_binding(run_id, None, None)
+                self.get_destination(row.binding, run)  # The sync's file may be what declares it.
             else:
                 run_id, is_new = run.run_id, run.first is not False
                 row = await self._wait_for_intake(run, stop, detach)

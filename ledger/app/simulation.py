@@ -124,7 +124,7 @@ class Simulation:
             select_binding=lambda planned: Submitter(self._context).select_destination(planned, url, branch, policy),
         )
         require_kind(kind, {operation.kind for operation in artifact.operations})
-        baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file)
+        baseline = await self._load_baseline(run_dir, artifact, commit.binding, schema_file, config_file)
         checks = PlanChecks(binding=commit.binding, commit=commit, policy=commit.policy)
         findings, _ = checks.run(artifact.raw, baseline.schema)
         if findings:
@@ -158,7 +158,12 @@ class Simulation:
             )
 
     async def _load_baseline(
-        self, run_dir: Path, artifact: PlanArtifact, binding: DestinationBinding, schema_file: Path | None
+        self,
+        run_dir: Path,
+        artifact: PlanArtifact,
+        binding: DestinationBinding,
+        schema_file: Path | None,
+        config_file: Path | None,
     ) -> Baseline:
         # A plan for an empty destination has a coverage report but no snapshot files.
         observed = has_snapshot(run_dir) or artifact.manifest.coverage is not None
@@ -171,9 +176,8 @@ class Simulation:
             if not observed:
                 return Baseline(document, schema, source, [], "an empty destination (the plan has no snapshot of it)")
         else:
-            async with open_reader(
-                build_infrahub_settings(self._settings, self._settings.get_destination(binding))
-            ) as reader:
+            destination = Submitter(self._context).get_destination(binding, get_run_name(run_dir), config_file)
+            async with open_reader(build_infrahub_settings(self._settings, destination)) as reader:
                 document = dict(await reader.schema_document())
                 schema, source = parse_schema(document), "the destination"
                 if not observed:

@@ -32,6 +32,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UsageError
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.runtime import spans
+from ledger.settings.installation import DestinationSettings
 from ledger.store.queries import records
 from producers.config.binding import ADDRESS_VARIABLES, BRANCH_VARIABLE, DEFAULT_BRANCH
 from producers.runs.commit import build_commit, store_run
@@ -101,7 +102,7 @@ class Submitter:
                 traceparent=span.traceparent or traceparent,
             )
             span.set_attribute("apply_ledger.run_id", commit.run_id)
-            declared = self._settings.get_destination(commit.binding).binding
+            declared = self.get_destination(commit.binding, run, config_file).binding
             return await self._deliver(commit.model_copy(update={"binding": declared}))
 
     async def resume(
@@ -131,7 +132,7 @@ class Submitter:
         await asyncio.to_thread(self._validate, run, reason, actor)
         run_id, actor = parse_run_id(run), actor or get_current_user()
         row = await self._find_binding(run_id, url or self._get_address(), branch, binding_id)
-        await self._require_single_binding(row.binding)
+        await self._require_single_binding(self.get_destination(row.binding, run))
         ledger = await self._context.get_ledger()
         commit = await ledger.get_run_commit(row.id, run_id)  # If there is none, the inbox rejects the command.
         merged = (policy or PolicyChanges()).apply_to(Policy() if commit is None else commit.policy)
@@ -166,11 +167,22 @@ class Submitter:
         return await self._build_receipt(row, run_id, stored)
 
     def _validate(self, run: str, reason: str, actor: str | None, config_file: Path | None = None) -> None:
+        validate_command(self._settings, reason=reason, actor=actor, config_file=config_file or self._find_config(run))
+
+    def _find_config(self, run: str) -> Path | None:
         try:
-            path = config_file or read_plan_origin(self._find_plan(run)).configuration
+            path = read_plan_origin(self._find_plan(run)).configuration
         except ApplyLedgerError:  # A run can be resumed or stopped from a host that does not have its files.
-            path = None
-        validate_command(self._settings, reason=reason, actor=actor, config_file=Path(path) if path else None)
+            return None
+        return Path(path) if path else None
+
+    def get_destination(
+        self, binding: DestinationBinding, run: str, config_file: Path | None = None
+    ) -> DestinationSettings:
+        """Return the declared destination of a run. For a local caller, the sync's file can declare it."""
+        if self._remote:
+            return self._settings.get_destination(binding)
+        return self._context.get_destination(binding, config_file or self._find_config(run))
 
     def _find_plan(self, run: str) -> Path:
         try:
@@ -263,9 +275,8 @@ class Submitter:
             next_action="name the run's destination with --url and --branch",
         )
 
-    async def _require_single_binding(self, binding: DestinationBinding) -> None:
-        """Check that a destination is declared and not also recorded under an alias, with a second writer (G2)."""
-        destination = self._settings.get_destination(binding)
+    async def _require_single_binding(self, destination: DestinationSettings) -> None:
+        """Check that a destination is not also recorded under an alias, with a second writer (G2)."""
         ledger = await self._context.get_ledger()
         for alias in destination.alias_bindings:
             if await ledger.get_binding(alias) is not None:
@@ -276,7 +287,7 @@ class Submitter:
         use_kafka = self._settings.kafka.is_configured
         if use_kafka and not ledger_exists(self._settings):
             return await self._publish(commit, None)
-        await self._require_single_binding(commit.binding)
+        await self._require_single_binding(self._context.get_destination(commit.binding))
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(commit.binding)
         earlier = None if row is None else await ledger.get_run_commit(row.id, commit.run_id)

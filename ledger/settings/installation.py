@@ -96,6 +96,18 @@ class DestinationSettings(BaseModel):
         return SecretStr(value)
 
 
+class ImplicitDestination(DestinationSettings):
+    """A destination from the environment or a sync's file, used when the settings file declares none."""
+
+    fallback_token: SecretStr | None = Field(default=None, exclude=True)
+
+    def read_token(self, environ: Mapping[str, str]) -> SecretStr:
+        """Return ``INFRAHUB_API_TOKEN``, or else the token from the sync's file."""
+        if self.fallback_token and not environ.get("INFRAHUB_API_TOKEN", "").strip():
+            return self.fallback_token
+        return super().read_token(environ)
+
+
 def _build_token_error(found: str, next_action: str) -> ConfigurationError:
     return ConfigurationError(
         f"There is no API token for the destination: {found}.",
@@ -168,6 +180,11 @@ class Settings(BaseSettings):
                 raise ValueError(f"{min(map(str, duplicates))} is declared twice, as url or alias; declare it once")
             seen |= names
         return self
+
+    @property
+    def restricts_destinations(self) -> bool:
+        """Whether destinations are declared explicitly, so that a sync's file cannot name another one."""
+        return not all(isinstance(destination, ImplicitDestination) for destination in self.destination)
 
     def require_destinations(self) -> tuple[DestinationSettings, ...]:
         """Return the declared destinations, or raise ``ConfigurationError`` if there are none."""
@@ -332,4 +349,4 @@ class _DefaultDestinationSource(PydanticBaseSettingsSource):
         if not address:
             return {}
         branch = os.environ.get("INFRAHUB_DEFAULT_BRANCH") or "main"
-        return {"destination": [{"url": address, "branch": branch}]}
+        return {"destination": [ImplicitDestination(url=address, branch=branch)]}

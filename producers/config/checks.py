@@ -80,9 +80,8 @@ LOCAL_STORE = "local"
 INEFFECTIVE_DESTINATION_SETTINGS = {
     "source": "objects are not stamped with a source: the server does not enforce it",
     "owner": "objects are not stamped with an owner: the server does not enforce it",
-    "verify_ssl": "transport security is set through INFRAHUB_TLS_INSECURE and INFRAHUB_TLS_CA_FILE",
 }
-KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", *INEFFECTIVE_DESTINATION_SETTINGS})
+KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", *INEFFECTIVE_DESTINATION_SETTINGS})
 INEFFECTIVE_FLAGS = {
     "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
     "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
@@ -109,7 +108,13 @@ def _check_supported_keys(config: SyncConfiguration) -> Iterator[ApplyLedgerErro
         if side.adapter is not None and side.adapter != side.name:
             yield _unsupported_key_error(f"{name}.adapter", "the plug-in is chosen by name")
     if config.destination.name != DESTINATION:
-        yield _unsupported_key_error("destination.name", f"only {DESTINATION!r} can be planned for")
+        yield UnsupportedConfigurationKeyError(
+            f"The destination {config.destination.name!r} is not supported: apply-ledger writes only to Infrahub.",
+            checked="configuration key destination.name",
+            expected=repr(DESTINATION),
+            found=repr(config.destination.name),
+            next_action="keep using infrahub-sync for this configuration",
+        )
 
 
 def _unsupported_key_error(key: str, reason: str) -> UnsupportedConfigurationKeyError:
@@ -166,9 +171,6 @@ def _check_entry(index: int, entry: EntryTable, unknown: list[UnknownKey]) -> It
             "at least one field",
             f"none{format_unknown_keys(unknown, table)}",
         )
-    names = [field.name for field in entry.fields]
-    for name in sorted({name for name in names if names.count(name) > 1}):
-        yield _key_error(f"{location}.fields", f"repeats {name!r}", "each field once", f"{name!r} several times")
     for position, field in enumerate(entry.fields):
         if field.mapping is None and not field.has_static:
             misspelt = format_unknown_keys(unknown, f"{table}.fields.{position}")
@@ -213,8 +215,8 @@ def collect_warnings(document: Mapping[str, Any], config: SyncConfiguration) -> 
 def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     for name in sorted(find_secret_settings(config.destination.settings)):
         yield (
-            f"destination.settings.{name} holds a credential: it is used for planning alone and never stored or shown; "
-            f"set {TOKEN_VARIABLE}, which apply needs as well"
+            f"destination.settings.{name} holds a credential: it is accepted and never stored or shown; "
+            f"set {TOKEN_VARIABLE} instead"
         )
     for name in sorted(name for name, value in config.source.settings.items() if has_literal_secret(value)):
         yield (
@@ -224,6 +226,8 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
 
 
 def _warn_about_ignored_settings(config: SyncConfiguration) -> Iterator[str]:
+    if config.destination.settings.get("verify_ssl") is False:
+        yield "destination.settings.verify_ssl turns off TLS checks, unless apply-ledger.toml declares the destination"
     for name, reason in INEFFECTIVE_DESTINATION_SETTINGS.items():
         if name in config.destination.settings:
             yield f"destination.settings.{name} has no effect: {reason}"
@@ -241,6 +245,9 @@ def _warn_about_mapping(config: SyncConfiguration) -> Iterator[str]:
             yield f"order names {kind}, which is not mapped"
     first: dict[str, list[str]] = {}
     for index, entry in enumerate(config.schema_mapping):
+        names = [field.name for field in entry.fields]
+        for name in sorted({name for name in names if names.count(name) > 1}):
+            yield f"schema_mapping.{index} ({entry.name}) lists the field {name!r} more than once: the last one is used"
         if entry.identifiers and first.setdefault(entry.name, entry.identifiers) != entry.identifiers:
             yield (
                 f"schema_mapping.{index} ({entry.name}).identifiers differ from those of the kind's first entry, "

@@ -27,6 +27,7 @@ from producers.config.checks import (
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
 from producers.errors import PlanRefusedError
+from producers.sources import require_source
 
 
 class _StrictLoader(yaml.SafeLoader):
@@ -134,6 +135,7 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
     config = _validate(_apply_overrides(document, overrides), path)
     findings = check_configuration(document, config)
     if findings:
+        require_source(config.source.name)  # A missing plug-in explains other errors, such as an unknown filter.
         raise _invalid_error(path, findings)
     return LoadedConfiguration(
         config=config,

@@ -99,15 +99,15 @@ class CoverageBuilder:
             **selected,
         )
 
-    def cover_constant(self, observed: ObservedRecord, referrer: str) -> CoverageLine:
-        """Return the line of a destination object that is kept because a constant refers to it."""
+    def cover_peer(self, observed: ObservedRecord, referrer: str) -> CoverageLine:
+        """Return the line of a destination object that is kept because a source row refers to it."""
         return CoverageLine(
             kind=observed.kind,
             identity=observed.identity or {},
             action="none",
             tier=self._kind_tiers[observed.kind],
             destination_id=observed.id,
-            reason=f"in use as the constant peer of {referrer}",
+            reason=f"in use as a peer of {referrer}",
             **self._describe_entry(self._mapping.kinds[observed.kind].entries[0]),
         )
 

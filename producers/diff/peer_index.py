@@ -8,19 +8,24 @@ from typing import Any
 from ledger.plan.format.canonical import Identity
 from producers.errors import SkippedPeerError, UnresolvedReferenceError
 from producers.extract.destination import DestinationSide
-from producers.extract.mapping import CompiledMapping, FieldMapping
+from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping, has_namespace
 from producers.extract.records import LocalId, ObservedRecord, Peer, PeerToken, SourceRecord, UniqueId
 
 
 class PeerIndex:
-    """An index of source records and, for constant peers, destination objects.
+    """An index of source records and destination objects.
 
-    ``constants`` maps each peer that exists only at the destination to the field that refers to it.
+    Attributes:
+        destination_peers: The referring field of each peer that was found at the destination, by kind and identity.
+        pending_kinds: Kinds with source records that are not identified yet. The source takes precedence, so
+            identities do not look for peers of these kinds at the destination.
     """
 
     def __init__(self, records: Sequence[SourceRecord], mapping: CompiledMapping, destination: DestinationSide) -> None:
         self.mapping = mapping
-        self.constants: dict[tuple[str, str], str] = {}
+        self.destination_peers: dict[tuple[str, str], str] = {}
+        self.pending_kinds: set[str] = set()
+        self._default_namespace = destination.find_default_namespace()
         self._destination = destination
         self._by_local_id: dict[tuple[str, str], list[SourceRecord]] = {}
         self._by_identity: dict[tuple[str, str], list[SourceRecord]] = {}
@@ -47,7 +52,26 @@ class PeerIndex:
 
         The result can be ambiguous, so it is only looked up and never split (FF09).
         """
-        return "__".join(self._format_part(identity[name]) for name in self.mapping.get_identifiers(kind))
+        mapped = self.mapping.kinds.get(kind)
+        names = self.mapping.get_identifiers(kind) if mapped is None else mapped.declared_identifiers
+        return "__".join(self._format_part(identity[name]) for name in names if name in identity)
+
+    def fill_default_namespace(self, record: SourceRecord) -> None:
+        """Make an address or prefix whose namespace is null refer to the default one, as Infrahub would."""
+        namespace = self._default_namespace
+        is_null = NAMESPACE_FIELD in record.null_references and has_namespace(self.mapping.kinds[record.kind].kind)
+        if is_null and namespace is not None and namespace.identity is not None:
+            record.null_references.remove(NAMESPACE_FIELD)
+            record.tokens[NAMESPACE_FIELD] = (UniqueId(self.format_unique_id(namespace.kind, namespace.identity)),)
+
+    def is_in_scope(self, observed: ObservedRecord) -> bool:
+        """Return False for an address or prefix in a namespace that the mapping cannot describe."""
+        mapped = self.mapping.kinds.get(observed.kind)
+        return mapped is None or not mapped.default_namespace_only or self._is_in_default_namespace(observed)
+
+    def _is_in_default_namespace(self, observed: ObservedRecord) -> bool:
+        pointer, default = observed.one.get(NAMESPACE_FIELD), self._default_namespace
+        return pointer is not None and default is not None and pointer.id == default.id
 
     def _find_by_unique_id(self, kind: str, text: str) -> Sequence[SourceRecord]:
         """Return the records identified so far that have the given unique id.
@@ -76,7 +100,7 @@ class PeerIndex:
             for hit in self._find_by_unique_id(kind, token.text):
                 if hit.identity is not None:
                     return Peer(kind, hit.identity, hit.identity_text)
-        if field.is_constant_peer:
+        if self.pending_kinds.isdisjoint(self.get_candidates(record.kind, field)):
             for kind in self.get_candidates(record.kind, field):
                 for observed in self._find_observed(kind, token.text):
                     if observed.identity is not None:
@@ -117,8 +141,8 @@ class PeerIndex:
         else:
             groups = [group for kind in candidates for group in self._group_by_identity(kind, token.text)]
         hits = [group for group in groups if group]
-        if not hits and field.is_constant_peer:
-            return self._resolve_constant(record, field, candidates, token), []
+        if not hits and isinstance(token, UniqueId):
+            return self._resolve_at_destination(record, field, candidates, token), []
         first = hits[0][0] if len(hits) == 1 else None
         if first is None or first.identity is None:
             raise self.build_unresolved_error(record, field, candidates, token, [group[0].label for group in hits])
@@ -131,24 +155,38 @@ class PeerIndex:
             groups.setdefault(record.identity_text, []).append(record)
         return list(groups.values())
 
-    def _resolve_constant(
+    def _resolve_at_destination(
         self, record: SourceRecord, field: FieldMapping, candidates: Sequence[str], token: PeerToken
     ) -> Peer:
         hits = [item for kind in candidates for item in self._find_observed(kind, token.text)]
         if len(hits) != 1 or hits[0].identity is None:
-            raise self.build_unresolved_error(
-                record, field, candidates, token, [item.label for item in hits], constant=True
-            )
-        self.constants.setdefault((hits[0].kind, hits[0].identity_text), f"{record.kind}.{field.name}")
+            raise self.build_unresolved_error(record, field, candidates, token, [item.label for item in hits])
+        self._mark_in_use(hits[0], f"{record.kind}.{field.name}")
         return Peer(hits[0].kind, hits[0].identity, hits[0].identity_text)
+
+    def _mark_in_use(self, observed: ObservedRecord, referrer: str) -> None:
+        """Keep a peer, and the objects in its identity, from being planned as deletes."""
+        self.destination_peers.setdefault((observed.kind, observed.identity_text), referrer)
+        for name in observed.identity or ():
+            if (pointer := observed.one.get(name)) is not None:
+                self._mark_in_use(self._destination.by_id[pointer.kind][pointer.id], referrer)
+
+    def _list_unique_ids(self, observed: ObservedRecord) -> set[str]:
+        """Return the names by which a row can refer to a destination object. The default namespace may be omitted."""
+        if observed.identity is None or not self.is_in_scope(observed):
+            return set()
+        identities = [observed.identity]
+        if self._is_in_default_namespace(observed):
+            identities.append({name: part for name, part in observed.identity.items() if name != NAMESPACE_FIELD})
+        return {self.format_unique_id(observed.kind, identity) for identity in identities}
 
     def _find_observed(self, kind: str, text: str) -> list[ObservedRecord]:
         index = self._observed_by_unique_id.get(kind)
         if index is None:
             index = self._observed_by_unique_id[kind] = {}
             for item in self._destination.get_records(kind):
-                if item.identity is not None:
-                    index.setdefault(self.format_unique_id(kind, item.identity), []).append(item)
+                for unique_id in self._list_unique_ids(item):
+                    index.setdefault(unique_id, []).append(item)
         return index.get(text, [])
 
     def _find_row(self, record: SourceRecord, field: FieldMapping, token: LocalId) -> SourceRecord:
@@ -171,21 +209,20 @@ class PeerIndex:
         candidates: Sequence[str],
         token: PeerToken,
         hits: Sequence[str],
-        *,
-        constant: bool = False,
     ) -> UnresolvedReferenceError:
         """Return the error for a reference with no match or with several (A50)."""
-        key_type = "source key" if isinstance(token, LocalId) else "unique id"
-        scope = "the source or at the destination" if constant else "the source"
+        by_name = isinstance(token, UniqueId)
+        key_type = "unique id" if by_name else "source key"
+        scope = "the source or at the destination" if by_name else "the source"
         kinds = " or ".join(candidates)
         if hits:
             found, next_action = " and ".join(hits), "choose identifiers that are unique among the peers"
-        elif constant or any(kind in self.mapping.kinds for kind in candidates):
+        elif by_name or any(kind in self.mapping.kinds for kind in candidates):
             found = "none: not in the data, or left out by a filter"
-            next_action = "add the peer to the source, or filter this row out"
+            next_action = f"add the peer to the source{' or to Infrahub' if by_name else ''}, or filter this row out"
         else:
             found = f"none: no entry of this configuration is for {kinds}"
-            next_action = f"add an entry for {kinds} to this configuration, and the peer's row to its endpoint"
+            next_action = f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub"
         problem = "is ambiguous" if hits else f"does not exist in {scope}"
         target = repr(token.text)
         if isinstance(token, LocalId) and token.object_type and not hits:

@@ -48,6 +48,7 @@ class ComputedPlan:
     findings: list[Finding] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     delete_operations_computed: bool = True
+    deferred_references: int = 0
 
 
 class Planner:
@@ -112,6 +113,7 @@ class Planner:
         self._raise_for_errors()
         self._report_phase("ordering operations", len(self._drafts))
         self._emit(tiers)
+        self._report_deferred_references()
         return self._result
 
     def _report_phase(self, name: str, done: int) -> None:
@@ -147,7 +149,7 @@ class Planner:
                 for name, value in get_observed_values(group[0], names, self._destination).items()
             }
             for text, group in self._destination.by_identity.get(kind, {}).items()
-            if len(group) == 1
+            if len(group) == 1 and self._index.is_in_scope(group[0])
         }
 
     def _find_matches(self, record: SourceRecord) -> list[ObservedRecord]:
@@ -158,7 +160,7 @@ class Planner:
         if record is None:
             # An invalid row with this identity still means that the object should exist.
             desired = self._index.find_by_identity(item.kind, item.identity)
-            if not desired and (item.kind, item.identity) not in self._index.constants:
+            if not desired and (item.kind, item.identity) not in self._index.destination_peers:
                 self._deletes.append((matches[0], draft_delete(matches[0])))
         elif item.change == "none":
             self._unchanged.append((record, matches[0]))
@@ -185,6 +187,14 @@ class Planner:
             f"{kind}.{name} is null in {count:,} rows of {entry} whose objects have peers there; they keep them, "
             "because a plan cannot say that a peer goes (an empty list empties a set)"
             for (entry, kind, name), count in sorted(kept.items())
+        ]
+
+    def _report_deferred_references(self) -> None:
+        deferred = Counter(f"{draft.record.kind}.{name}" for draft in self._drafts for name in draft.deferred)
+        self._result.deferred_references = deferred.total()
+        self._result.warnings += [
+            f"Another run is needed to set {name}: it is left out of {count:,} of the creates to break a cycle."
+            for name, count in sorted(deferred.items())
         ]
 
     def _order(self) -> Tiers:
@@ -274,8 +284,8 @@ class Planner:
                     continue
                 elif len(self._destination.find_by_identity(kind, text)) > 1:
                     yield self._lines.cover_unmatched(record, "cannot be matched: others there have the same identity")
-                elif (kind, text) in self._index.constants:
-                    yield self._lines.cover_constant(record, self._index.constants[kind, text])
+                elif (kind, text) in self._index.destination_peers:
+                    yield self._lines.cover_peer(record, self._index.destination_peers[kind, text])
 
 
 def _has_own_error(record: SourceRecord) -> bool:

@@ -1,8 +1,8 @@
 """Resolution of the identities and references of source records.
 
 An identity can include peers, so records are identified in rounds, peers first. Each reference must then match exactly
-one object among its candidate kinds (A49 to A52). Peers come from the source. Only a constant peer (``static`` with
-``reference``) may exist at the destination alone.
+one object among its candidate kinds (A49 to A52). A reference by row id is resolved in the source. A reference by name
+is resolved in the source or, if it has no match there, at the destination.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ def resolve_records(records: Sequence[SourceRecord], mapping: CompiledMapping, i
 
     Errors are stored on the record instead of being raised.
     """
+    for record in records:
+        index.fill_default_namespace(record)
     _identify(records, mapping, index)
     for record in records:
         plan = mapping.kinds[record.kind]
@@ -42,19 +44,29 @@ def resolve_records(records: Sequence[SourceRecord], mapping: CompiledMapping, i
 def _identify(records: Sequence[SourceRecord], mapping: CompiledMapping, index: PeerIndex) -> None:
     pending = list(records)
     while pending:
-        waiting = []
-        for record in pending:
-            try:
-                if not _try_identify(record, mapping.kinds[record.kind], index):
-                    waiting.append(record)
-                    continue
-            except ApplyLedgerError as exc:
-                record.unidentifiable = True
-                _add_once(record, exc)
-            index.add_identified(record)
+        index.pending_kinds = {record.kind for record in pending}
+        waiting = _identify_round(pending, mapping, index)
+        if len(waiting) == len(pending):  # The source has no more peers to offer.
+            index.pending_kinds = set()
+            waiting = _identify_round(pending, mapping, index)
         if len(waiting) == len(pending) and not _fail_blocked(waiting, index):
             return
         pending = [record for record in waiting if not record.unidentifiable]
+
+
+def _identify_round(records: Sequence[SourceRecord], mapping: CompiledMapping, index: PeerIndex) -> list[SourceRecord]:
+    """Identify the records whose peers are known, and return the others."""
+    waiting = []
+    for record in records:
+        try:
+            if not _try_identify(record, mapping.kinds[record.kind], index):
+                waiting.append(record)
+                continue
+        except ApplyLedgerError as exc:
+            record.unidentifiable = True
+            _add_once(record, exc)
+        index.add_identified(record)
+    return waiting
 
 
 def _fail_blocked(waiting: Sequence[SourceRecord], index: PeerIndex) -> bool:
@@ -67,9 +79,7 @@ def _fail_blocked(waiting: Sequence[SourceRecord], index: PeerIndex) -> bool:
         record.unidentifiable = True
         token = next(item for item in record.tokens[field.name] if not isinstance(item, LocalId))
         candidates = index.get_candidates(record.kind, field)
-        _add_once(
-            record, index.build_unresolved_error(record, field, candidates, token, [], constant=field.is_constant_peer)
-        )
+        _add_once(record, index.build_unresolved_error(record, field, candidates, token, []))
     if missing:
         return True
     for record in waiting:
@@ -113,7 +123,7 @@ def _try_identify(record: SourceRecord, plan: KindMapping, index: PeerIndex) -> 
                 peers.append(peer)
             many = field.relationship is not None and field.relationship.cardinality == "many"
             identity[name], texts[name] = encode_identity_peers(_sort_peers(peers), many=many)
-        else:
+        elif not (name in plan.optional_identifiers and name in record.null_references):
             missing.append(name)
     unexplained = [name for name in missing if name not in record.invalid_fields]
     if unexplained:

@@ -14,7 +14,7 @@ from ledger.destination import DestinationReader, IncompleteExtractionError, Obs
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
-from producers.extract.mapping import CompiledMapping
+from producers.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
 from producers.extract.records import ObservedRecord, Peer, encode_identity_peers, join_identity_parts
 from producers.extract.snapshots import SnapshotSet
 
@@ -34,6 +34,13 @@ class DestinationSide:
         """Return the objects of a kind that have the given identity. There may be duplicates."""
         return self.by_identity.get(kind, {}).get(text, [])
 
+    def find_default_namespace(self) -> ObservedRecord | None:
+        """Return the IP namespace that is flagged as the default, or else the one named ``default``."""
+        namespaces = self.get_records(NAMESPACE_KIND)
+        flagged = (item for item in namespaces if item.values.get(DEFAULT_NAMESPACE_FLAG))
+        named = (item for item in namespaces if item.values.get("name") == "default")
+        return next(flagged, None) or next(named, None)
+
     def get_peer(self, pointer: PeerPointer) -> Peer | None:
         """Return the peer behind a pointer, or None if its identity is incomplete."""
         record = self.by_id[pointer.kind][pointer.id]
@@ -43,7 +50,6 @@ class DestinationSide:
 async def load_destination(
     reader: DestinationReader,
     mapping: CompiledMapping,
-    constant_kinds: Iterable[str],
     snapshots: SnapshotSet,
     progress: Callable[[int, int | None], None],
 ) -> DestinationSide:
@@ -52,7 +58,6 @@ async def load_destination(
     Args:
         reader: The destination.
         mapping: Selects the kinds and fields.
-        constant_kinds: The kinds of constant peers, which need not be mapped.
         snapshots: Receives each object as it is read.
         progress: Called with the number of objects read and the total counted so far.
 
@@ -61,7 +66,7 @@ async def load_destination(
     """
     side = DestinationSide()
     extraction = _Extraction(reader, mapping, snapshots, progress, side)
-    pending = list(dict.fromkeys([*mapping.kinds, *constant_kinds, *mapping.find_sibling_kinds()]))
+    pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
     while pending:
         await extraction.read(pending)
         pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
@@ -188,8 +193,11 @@ def _try_identify(record: ObservedRecord, side: DestinationSide, mapping: Compil
     if not names:
         record.unidentified = "its kind has no key"
         return True
+    optional = mapping.kinds[record.kind].optional_identifiers if record.kind in mapping.kinds else frozenset()
     identity, texts = {}, {}
     for name in sorted(names):
+        if name in optional and record.one.get(name) is None:
+            continue
         if name in record.values:
             identity[name] = record.values[name]
             texts[name] = canonical_json_text(record.values[name])

@@ -67,7 +67,7 @@ async def _observe(
     explain: Explainer | None,
 ) -> DestinationSide:
     try:
-        return await load_destination(reader, mapping, _list_constant_kinds(mapping), snapshots, progress)
+        return await load_destination(reader, mapping, snapshots, progress)
     except IncompleteExtractionError as exc:
         if explain is None:
             raise
@@ -86,18 +86,4 @@ def _combine_errors(errors: list[BaseException]) -> BaseException:
         checked="whether both sides can be read completely",
         findings=[finding for error in errors if isinstance(error, ApplyLedgerError) for finding in error.findings],
         next_action="correct both and plan again",
-    )
-
-
-def _list_constant_kinds(mapping: CompiledMapping) -> list[str]:
-    """Return the kinds of constant peers, which are read even if no entry maps them."""
-    return sorted(
-        {
-            kind
-            for plan in mapping.kinds.values()
-            for entry in plan.entries
-            for field in entry.fields
-            if field.is_constant_peer
-            for kind in plan.candidates[field.name]
-        }
     )

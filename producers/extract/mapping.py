@@ -14,10 +14,21 @@ from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind, Rela
 from ledger.core.text import with_close_match
 from ledger.destination import FieldSelection
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
+from ledger.plan.validation.keying import get_candidate_keys
 from producers.config.filters import CompiledFilter, compile_filter
 from producers.config.model import EntryTable, FieldTable, SyncConfiguration
 from producers.config.transforms import CompiledTransform, compile_transform
 from producers.errors import PlanRefusedError
+
+NAMESPACE_FIELD = "ip_namespace"
+NAMESPACE_KIND = "IpamNamespace"
+DEFAULT_NAMESPACE_FLAG = "default"
+
+
+def has_namespace(kind: Kind) -> bool:
+    """Return whether a kind is an IP address or prefix, which Infrahub puts in the default namespace if given none."""
+    is_ip = not {"BuiltinIPAddress", "BuiltinIPPrefix"}.isdisjoint(kind.inherit_from)
+    return is_ip and NAMESPACE_FIELD in kind.relationships
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +47,6 @@ class FieldMapping:
     def source(self) -> str:
         """The dotted path in the source row. Empty for a constant."""
         return ".".join(self.path)
-
-    @property
-    def is_constant_peer(self) -> bool:
-        """Whether the field has both ``static`` and ``reference``. Such a peer need not be in the source."""
-        return self.is_static and self.reference is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +70,22 @@ class EntryMapping:
 class KindMapping:
     """All entries of one kind, its identity, and the candidates of its references.
 
-    ``candidates`` holds, for each reference field, the kinds that any entry of this kind declares for it (A49).
+    Attributes:
+        identifiers: The fields of the identity. For addresses and prefixes, they always include the namespace.
+        declared_identifiers: The identifiers in the configuration, which a reference by name spells out.
+        optional_identifiers: References that the destination's key does not need, such as the VRF of an address.
+            An identity omits those that are null.
+        candidates: For each reference field, the kinds that any entry of this kind declares for it (A49).
+        default_namespace_only: Whether the kind has a namespace that no entry maps.
     """
 
     kind: Kind
     identifiers: tuple[str, ...]
     entries: tuple[EntryMapping, ...]
     candidates: Mapping[str, tuple[str, ...]]
+    declared_identifiers: tuple[str, ...]
+    optional_identifiers: frozenset[str]
+    default_namespace_only: bool
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -108,6 +123,10 @@ class CompiledMapping:
         key = definition.human_friendly_id or next(iter(definition.uniqueness_constraints), ())
         return tuple(dict.fromkeys(path.field for path in key))
 
+    def find_peer_kinds(self) -> list[str]:
+        """Return the kinds that references can point to, whether or not they are mapped."""
+        return sorted({kind for plan in self.kinds.values() for kinds in plan.candidates.values() for kind in kinds})
+
     def find_sibling_kinds(self) -> tuple[str, ...]:
         """Return the unmapped kinds that share a generic's uniqueness constraint with a mapped kind.
 
@@ -126,6 +145,10 @@ class CompiledMapping:
         """
         mapped, definition = self.kinds.get(kind), self.schema.kinds[kind]
         names = set(self.get_identifiers(kind))
+        if kind == NAMESPACE_KIND:
+            names.add(DEFAULT_NAMESPACE_FLAG)
+        if has_namespace(definition):
+            names.add(NAMESPACE_FIELD)
         if kind in self.find_sibling_kinds():
             rules = [rule for name in definition.inherit_from for rule in self._get_constraints(name)]
             names |= {path.field for rule in rules for path in rule}
@@ -159,6 +182,24 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
     return CompiledMapping(schema=schema, kinds=kinds, order=tuple(config.order))
 
 
+def _collect_fields(table: EntryTable, kind: Kind) -> dict[str, FieldTable]:
+    """Return an entry's fields by name. The last of a repeated field wins, and an unmapped namespace is null."""
+    fields = {field.name: field for field in table.fields}
+    if has_namespace(kind):
+        fields.setdefault(NAMESPACE_FIELD, FieldTable(name=NAMESPACE_FIELD, static=None, reference=NAMESPACE_KIND))
+    return fields
+
+
+def _find_optional_identifiers(kind: Kind, identifiers: tuple[str, ...]) -> frozenset[str]:
+    """Return the optional references among the identifiers without which they still cover a key."""
+    optional = {name for name, item in kind.relationships.items() if item.optional and item.cardinality == "one"}
+    for key in get_candidate_keys(kind):
+        required = {path.field for path in key}
+        if required.issubset(identifiers):
+            return frozenset(optional.intersection(identifiers) - required - {NAMESPACE_FIELD})
+    return frozenset()
+
+
 class _Compiler:
     """A mapping compiler that collects errors instead of stopping at the first."""
 
@@ -184,7 +225,7 @@ class _Compiler:
         identifiers = self._choose_identifiers(kind, [table for _, table in tables])
         for index, table in tables:
             # Use the declared fields, so that an invalid field is not also reported as missing.
-            missing = [field for field in identifiers if field not in {item.name for item in table.fields}]
+            missing = [field for field in identifiers if field not in _collect_fields(table, kind)]
             if missing:
                 self._add_error(
                     f"The mapping of {name} has no field for the identifier {', '.join(missing)}.",
@@ -192,8 +233,19 @@ class _Compiler:
                     f"a field for each identifier of the kind: {', '.join(identifiers)}",
                     f"none for {', '.join(missing)}",
                 )
+        declared, candidates = identifiers, self._collect_candidates(entries)
+        if has_namespace(kind):
+            identifiers = tuple(dict.fromkeys([*declared, NAMESPACE_FIELD]))
+            candidates[NAMESPACE_FIELD] = tuple(sorted({*candidates.get(NAMESPACE_FIELD, ()), NAMESPACE_KIND}))
+        mapped = {field.name for _, table in tables for field in table.fields}
         return KindMapping(
-            kind=kind, identifiers=identifiers, entries=entries, candidates=self._collect_candidates(entries)
+            kind=kind,
+            identifiers=identifiers,
+            entries=entries,
+            candidates=candidates,
+            declared_identifiers=declared,
+            optional_identifiers=_find_optional_identifiers(kind, identifiers),
+            default_namespace_only=has_namespace(kind) and NAMESPACE_FIELD not in mapped,
         )
 
     def _choose_identifiers(self, kind: Kind, tables: Iterable[EntryTable]) -> tuple[str, ...]:
@@ -226,7 +278,7 @@ class _Compiler:
         return self._schema.concrete_kinds(reference) or (reference,)
 
     def _compile_entry(self, index: int, table: EntryTable, kind: Kind) -> EntryMapping:
-        fields = (self._compile_field(index, item, kind) for item in table.fields)
+        fields = (self._compile_field(index, item, kind) for item in _collect_fields(table, kind).values())
         return EntryMapping(
             index=index,
             kind=kind.kind,

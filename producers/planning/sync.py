@@ -103,6 +103,7 @@ class PlannedRun:
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
+        deferred_references: The number of references that were left out to break a cycle.
     """
 
     run_dir: Path
@@ -113,6 +114,7 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
+    deferred_references: int
 
 
 async def make_plan(
@@ -248,6 +250,7 @@ class _Run:
             warnings=tuple(self.warnings),
             filtered_rows=self._filtered,
             source_rows=self._rows,
+            deferred_references=computed.deferred_references,
         )
 
     def record_failure(self, error: ApplyLedgerError) -> None:

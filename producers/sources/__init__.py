@@ -112,6 +112,11 @@ def close_source(source: Source | None) -> None:
         close()
 
 
+def require_source(name: str) -> None:
+    """Raise ``ConfigurationError`` unless a source of this name is installed."""
+    _load_factory(name)
+
+
 def get_location(source: Source) -> str | None:
     """Return the source's ``location``, or None if it has none."""
     location = getattr(source, "location", None)

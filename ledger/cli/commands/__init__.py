@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 SECTIONS = {
     "Plan and apply": (
+        ("sync", "sync", "Plan, ask for confirmation, and apply."),
         ("plan", "plan", "Compare a source with its destination and save the changes."),
         ("show", "plan", "Review a saved plan."),
         ("apply", "commit", "Apply a reviewed plan and wait for the result."),
@@ -42,6 +43,7 @@ SECTIONS = {
         ("down", "service", "Stop the embedded database."),
     ),
     "Set up and maintain": (
+        ("init", "sync", "Write a starting configuration for a sync."),
         ("doctor", "doctor", "Check the destinations, the ledger and Kafka."),
         ("migrate", "service", "Update the database schema."),
         ("rebuild", "audit", "Rebuild the projections from the event log."),

@@ -10,12 +10,18 @@ import typer
 from ledger.app.lookup import require_kind
 from ledger.cli.terminal.invocation import call_app
 from ledger.cli.terminal.options import (
+    AllowDropOfOption,
+    AllowDropOption,
+    ConcurrentLoadOption,
     ConfigFileOption,
+    ContinueOnErrorOption,
     DirectoryOption,
     NameOption,
     OutputOption,
     RunArgument,
+    SourceSettingOption,
     SyncBranchOption,
+    parse_source_settings,
     select_config,
 )
 from ledger.cli.terminal.output import (
@@ -26,14 +32,15 @@ from ledger.cli.terminal.output import (
     write_records,
     write_result,
 )
-from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
 
 if TYPE_CHECKING:
+    from rich.console import Console
+
     from ledger.app import Application
-    from ledger.app.plans import Plan
+    from ledger.app.plans import Plan, Review
 
 
 def register(app: typer.Typer) -> None:
@@ -48,22 +55,11 @@ def plan(
     config_file: ConfigFileOption = None,
     directory: DirectoryOption = None,
     branch: SyncBranchOption = None,
-    source_setting: Annotated[
-        list[str] | None, typer.Option("--source-setting", metavar="NAME=VALUE", help="Override a source setting.")
-    ] = None,
-    continue_on_error: Annotated[
-        bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
-    ] = False,
-    allow_rowcount_drop: Annotated[
-        bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
-    ] = False,
-    allow_rowcount_drop_of: Annotated[
-        list[str] | None,
-        typer.Option("--allow-rowcount-drop-of", metavar="KIND", help="Allow such a drop for one kind. Repeatable."),
-    ] = None,
-    concurrent_load: Annotated[
-        bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
-    ] = True,
+    source_setting: SourceSettingOption = None,
+    continue_on_error: ContinueOnErrorOption = False,
+    allow_rowcount_drop: AllowDropOption = False,
+    allow_rowcount_drop_of: AllowDropOfOption = None,
+    concurrent_load: ConcurrentLoadOption = True,
     detailed_exitcode: Annotated[
         bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
     ] = False,
@@ -75,16 +71,14 @@ def plan(
         saved = await app.plans.create(
             select_config(app, name, config_file, directory),
             branch=branch,
-            source_settings=_parse_source_settings(source_setting or []),
+            source_settings=parse_source_settings(source_setting or []),
             continue_on_error=continue_on_error,
             allow_rowcount_drop=allow_rowcount_drop,
             allow_rowcount_drop_of=allow_rowcount_drop_of or (),
             concurrent_load=concurrent_load,
         )
         if output is OutputFormat.TABLE:
-            review = await app.plans.review(saved.run)
-            origin = replace(review.origin, warnings=())  # They have just been printed.
-            render_review(review.plan, get_stdout_console(), listed=False, ledger=review.ledger, origin=origin)
+            print_summary(await app.plans.review(saved.run), get_stdout_console())
         return saved
 
     saved = call_app(context, create)
@@ -123,18 +117,7 @@ def show(
     return ExitCode.REFUSED if saved.problems else ExitCode.DONE
 
 
-def _parse_source_settings(pairs: list[str]) -> dict[str, str]:
-    settings: dict[str, str] = {}
-    for pair in pairs:
-        name, equals, value = pair.partition("=")
-        if not equals or not name or name in settings:
-            problem = "is given twice" if name in settings else "is not of the form NAME=VALUE"
-            raise UsageError(
-                f"The source setting {name!r} {problem}.",
-                checked="--source-setting",
-                expected="NAME=VALUE, each name once",
-                found=repr(name),
-                next_action="give each setting once, as in --source-setting directory=../data/day0",
-            )
-        settings[name] = value
-    return settings
+def print_summary(review: Review, console: Console, *, detail: bool = False) -> None:
+    """Print a new plan, without the warnings that planning has just printed."""
+    origin = replace(review.origin, warnings=())
+    render_review(review.plan, console, detail=detail, listed=detail, ledger=review.ledger, origin=origin)

@@ -36,6 +36,24 @@ DirectoryOption = Annotated[
 ]
 SyncBranchOption = Annotated[str | None, typer.Option("--branch", help="Branch of the sync's destination.")]
 
+# Planning
+SourceSettingOption = Annotated[
+    list[str] | None, typer.Option("--source-setting", metavar="NAME=VALUE", help="Override a source setting.")
+]
+ContinueOnErrorOption = Annotated[
+    bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
+]
+AllowDropOption = Annotated[
+    bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
+]
+AllowDropOfOption = Annotated[
+    list[str] | None,
+    typer.Option("--allow-rowcount-drop-of", metavar="KIND", help="Allow such a drop for one kind. Repeatable."),
+]
+ConcurrentLoadOption = Annotated[
+    bool, typer.Option("--concurrent-load/--no-concurrent-load", help="Read source and destination in parallel.")
+]
+
 # Committing a plan
 ChecksumOption = Annotated[
     str | None,
@@ -110,6 +128,24 @@ def select_config(app: Application, name: str | None, config_file: Path | None, 
         found="neither" if name is None else "both",
         next_action="give either --config-file FILE or --name NAME",
     )
+
+
+def parse_source_settings(pairs: list[str]) -> dict[str, str]:
+    """Return the values of ``--source-setting`` by name, or raise ``UsageError``."""
+    settings: dict[str, str] = {}
+    for pair in pairs:
+        name, equals, value = pair.partition("=")
+        if not equals or not name or name in settings:
+            problem = "is given twice" if name in settings else "is not of the form NAME=VALUE"
+            raise UsageError(
+                f"The source setting {name!r} {problem}.",
+                checked="--source-setting",
+                expected="NAME=VALUE, each name once",
+                found=repr(name),
+                next_action="give each setting once, as in --source-setting directory=../data/day0",
+            )
+        settings[name] = value
+    return settings
 
 
 def build_unused_option_error(option: str, condition: str) -> UsageError:

@@ -1,0 +1,124 @@
+"""Setting up a sync, and planning and applying it in one step (C50)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict
+
+from ledger.app.context import Context
+from ledger.app.plans import Plan, Plans, Review
+from ledger.app.queries.run_models import Run
+from ledger.app.runs import Runs
+from ledger.app.validation import validate_command
+from ledger.events.commit import Policy
+from ledger.plan import SavedPlan
+from ledger.plan.format.manifest import decode_manifest, parse_manifest
+from producers.config.starter import StarterSource, write_starter
+from producers.errors import PlanRefusedError
+from producers.runs.guards import count_snapshot_rows, require_no_rowcount_drop
+from producers.runs.run_directory import write_rowcounts
+
+
+class SyncResult(BaseModel):
+    """The result of one pass, as ``sync --output json`` prints it.
+
+    Attributes:
+        outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the plan was not
+            confirmed, and otherwise ``committed``.
+        plan: The saved plan.
+        run: The run of a committed plan. Check its ``state``: a failed run raises no error.
+    """
+
+    model_config = ConfigDict(frozen=True)
+
+    outcome: Literal["unchanged", "declined", "committed"]
+    plan: Plan
+    run: Run | None = None
+
+
+class Syncs:
+    """Sets up and runs syncs. Available as ``app.syncs``."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._plans = Plans(context)
+        self._runs = Runs(context)
+
+    def init(self, config_file: Path | str, *, source: StarterSource = "netbox") -> None:
+        """Write a commented starting configuration.
+
+        Raises:
+            ConfigurationError: The file exists or cannot be written.
+        """
+        write_starter(Path(config_file), source)
+
+    async def run(
+        self,
+        config_file: Path | str,
+        *,
+        confirm: Callable[[Review], bool] | None = None,
+        branch: str | None = None,
+        source_settings: Mapping[str, str] | None = None,
+        continue_on_error: bool = False,
+        allow_rowcount_drop: bool = False,
+        allow_rowcount_drop_of: Collection[str] = (),
+        concurrent_load: bool = True,
+        reason: str = "",
+        actor: str | None = None,
+        policy: Policy | None = None,
+        wait_timeout: float | None = None,
+        stop: asyncio.Event | None = None,
+        detach: asyncio.Event | None = None,
+    ) -> SyncResult:
+        """Plan and apply. A pass with nothing new sends no mutation and appends no event (H30).
+
+        If there is something to apply, ``confirm`` receives the review and decides. Without it, the plan is applied.
+        The other arguments and the errors are those of ``plans.create``, ``runs.commit`` and ``runs.wait``.
+        """
+        # Planning can take minutes, so report a missing reason first.
+        await asyncio.to_thread(validate_command, self._context.settings, reason=reason, actor=actor)
+        plan = await self._plans.create(
+            config_file,
+            branch=branch,
+            source_settings=source_settings,
+            continue_on_error=continue_on_error,
+            allow_rowcount_drop=allow_rowcount_drop,
+            allow_rowcount_drop_of=allow_rowcount_drop_of,
+            concurrent_load=concurrent_load,
+        )
+        review = await self._plans.review(plan.run)
+        if not plan.has_changes and await self._is_recorded(review.plan):
+            write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
+            return SyncResult(outcome="unchanged", plan=plan)
+        if confirm is not None and not confirm(review):
+            return SyncResult(outcome="declined", plan=plan)
+        receipt = await self._runs.commit(
+            plan.run, expected_checksum=plan.plan_checksum, reason=reason, actor=actor, policy=policy, branch=branch
+        )
+        run = await self._runs.wait(receipt, wait_timeout=wait_timeout, stop=stop, detach=detach, actor=actor)
+        return SyncResult(outcome="committed", plan=plan, run=run)
+
+    async def _is_recorded(self, plan: SavedPlan) -> bool:
+        """Return whether a plan without writes adds nothing to the last applied run of its source.
+
+        Deletes are recorded but not executed, so every later plan repeats them under the same operation ids.
+        """
+        ledger = await self._context.get_ledger()
+        binding, source = plan.manifest.destination_binding, plan.manifest.source
+        row = await ledger.get_binding(binding) if binding else None
+        stored = await ledger.get_last_applied_manifest(row.id, source) if row and source else None
+        if row is None or stored is None:
+            return not plan.operations
+        previous = parse_manifest(decode_manifest(stored))
+        try:
+            require_no_rowcount_drop(
+                count_snapshot_rows(plan.manifest.source_snapshot), count_snapshot_rows(previous.source_snapshot)
+            )
+        except PlanRefusedError:  # An allowed drop must become the baseline, or the next pass would be refused.
+            return False
+        outcomes = (await ledger.get_run_snapshot(row.id, previous.run_id)).outcomes
+        return all(operation.operation_id in outcomes for operation in plan.operations)

@@ -1,0 +1,156 @@
+"""The ``sync`` and ``init`` commands."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import signal
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ledger.app.context import describe_ledger
+from ledger.app.lookup import get_replan_command
+from ledger.cli.commands.plan import print_summary
+from ledger.cli.terminal import options
+from ledger.cli.terminal.invocation import call_app, get_settings
+from ledger.cli.terminal.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_line,
+    print_next,
+    print_warning,
+    stderr,
+    write_result,
+)
+from ledger.cli.terminal.runs import show_result
+from ledger.core.errors import UsageError
+from ledger.core.exit_codes import ExitCode
+from ledger.events.commit import Policy
+from producers.config.starter import StarterSource
+
+if TYPE_CHECKING:
+    from ledger.app import Application
+    from ledger.app.plans import Review
+    from ledger.app.sync import SyncResult
+
+
+def register(app: typer.Typer) -> None:
+    """Add the commands of this module."""
+    app.command("sync")(sync)
+    app.command("init")(init)
+
+
+def sync(
+    context: typer.Context,
+    name: options.NameOption = None,
+    config_file: options.ConfigFileOption = None,
+    directory: options.DirectoryOption = None,
+    branch: options.SyncBranchOption = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply without asking. Required in scripts.")] = False,
+    detail: Annotated[bool, typer.Option("--detail", help="Show every resource with its fields.")] = False,
+    source_setting: options.SourceSettingOption = None,
+    continue_on_error: options.ContinueOnErrorOption = False,
+    allow_rowcount_drop: options.AllowDropOption = False,
+    allow_rowcount_drop_of: options.AllowDropOfOption = None,
+    concurrent_load: options.ConcurrentLoadOption = True,
+    reason: options.ReasonOption = "",
+    actor: options.ActorOption = None,
+    on_unknown: options.OnUnknownOption = "stop",
+    on_crash: options.OnCrashOption = "resume",
+    on_overlap: options.OnOverlapOption = "warn",
+    wait_timeout: options.WaitTimeoutOption = None,
+    output: options.OutputOption = OutputFormat.TABLE,
+) -> int:
+    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded."""
+    if not yes:
+        _require_terminal()
+    stop, detach = asyncio.Event(), asyncio.Event()
+
+    def confirm(review: Review) -> bool:
+        if output is OutputFormat.TABLE or detail or not yes:
+            print_summary(review, get_stdout_console() if output is OutputFormat.TABLE else stderr, detail=detail)
+        if not (yes or _ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
+            return False
+        stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")
+        # From here on, signals act as they do for `apply`.
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, stop.set)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, detach.set)
+        return True
+
+    async def run(app: Application) -> int:
+        result = await app.syncs.run(
+            options.select_config(app, name, config_file, directory),
+            confirm=confirm,
+            branch=branch,
+            source_settings=options.parse_source_settings(source_setting or []),
+            continue_on_error=continue_on_error,
+            allow_rowcount_drop=allow_rowcount_drop,
+            allow_rowcount_drop_of=allow_rowcount_drop_of or (),
+            concurrent_load=concurrent_load,
+            reason=reason,
+            actor=actor,
+            policy=Policy(on_unknown=on_unknown, on_crash=on_crash, on_overlap=on_overlap),
+            wait_timeout=wait_timeout,
+            stop=stop,
+            detach=detach,
+        )
+        return _print_result(app, result, output)
+
+    return call_app(context, run, traced=True)
+
+
+def init(
+    context: typer.Context,
+    config_file: Annotated[Path, typer.Option("--config-file", help="The file to create.")] = Path("config.yml"),
+    source: Annotated[StarterSource, typer.Option("--source", help="The system to read from.")] = "netbox",
+) -> None:
+    """Write a commented starting configuration for a sync. An existing file is never overwritten."""
+    call_app(context, lambda app: asyncio.to_thread(app.syncs.init, config_file, source=source))
+    print_line(f"Created {config_file}. Edit its URLs, and set {source.upper()}_TOKEN and INFRAHUB_API_TOKEN.")
+    print_next(f"apply-ledger sync --config-file {shlex.quote(str(config_file))}")
+
+
+def _require_terminal() -> None:
+    if not sys.stdin.isatty():
+        raise UsageError(
+            "There is no terminal in which to confirm the plan.",
+            checked="standard input",
+            expected="a terminal, or --yes",
+            found="neither",
+            next_action="add --yes to apply without asking, or review first with `apply-ledger plan`",
+        )
+
+
+def _ask(question: str) -> bool:
+    # The SIGINT handler of asyncio would not interrupt the prompt.
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        stderr.print(f"{question} [y/N] ", end="", markup=False)
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+    except KeyboardInterrupt:
+        raise typer.Abort from None
+    finally:
+        signal.signal(signal.SIGINT, previous)
+
+
+def _print_result(app: Application, result: SyncResult, output: OutputFormat) -> int:
+    """Print the result of a pass and return its exit code."""
+    plan, table = result.plan, output is OutputFormat.TABLE
+    write_result(result.model_dump(mode="json"), output, stream="sync")
+    if result.run is not None:
+        show_result(result.run, plan.run, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
+        if plan.deferred_references and result.run.state == "applied":
+            print_warning("Another run is needed to set the references that were left out. Run this command again.")
+        return result.run.exit_code
+    if result.outcome == "declined":
+        stderr.print("Nothing was applied. The plan is saved.")
+        print_next(f"apply-ledger show {plan.run} --detail")
+        return ExitCode.REFUSED
+    if table:
+        labels = {"none": "unchanged", "skip": "skipped", "remove": "already recorded for deletion"}
+        counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
+        print_line(f"Nothing to apply: {', '.join(counts) or 'the source has no matching rows'}.")
+    return ExitCode.DONE
