@@ -179,14 +179,14 @@ class OpenDestination:
     Attributes:
         writes: The write surface.
         schema: The schema of the branch at the time of opening.
-        longest_request: The total time limit of one request, in seconds.
+        request_timeout: The total time limit of one request, in seconds.
         waits_for_guard: True if every request of ``writes`` awaits :meth:`DispatchGuard.ready`, which lets the writer
             start an operation while its in-flight marker is still being recorded.
     """
 
     writes: PlannedWriteDestination | object
     schema: DestinationSchema
-    longest_request: float
+    request_timeout: float
     waits_for_guard: bool = False
 
 

@@ -44,7 +44,7 @@ MUTANTS = (
         "ledger/plan/artifact/verify.py",
         "if computed != recorded:",
         "if False:",
-        "tests/unit/plan/artifact/test_verify.py::test_g01_an_operation_edited_by_hand_is_refused",
+        "tests/unit/plan/artifact/test_verify.py::test_g01_operation_edited_by_hand_is_refused",
     ),
     Mutant(
         "G1 artifact digest is compared",

@@ -28,7 +28,7 @@ from consumers.intake.errors import (
     BrokerUnavailableError,
     IntakeStuckError,
     MissingTopicError,
-    VanishedOffsetsError,
+    OffsetsDeletedError,
 )
 from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
@@ -78,7 +78,7 @@ class Intake:
         """Whether the consumer has joined its group."""
 
     @property
-    def silent_for(self) -> float:
+    def seconds_since_poll(self) -> float:
         """Seconds since a poll last returned or a message was last stored."""
         return self._clock() - self._last_heartbeat
 
@@ -88,7 +88,7 @@ class Intake:
         Raises:
             BrokerUnavailableError: No broker responded within ``start_within``.
             MissingTopicError: The topic does not exist.
-            VanishedOffsetsError: Messages were deleted before they were read.
+            OffsetsDeletedError: Messages were deleted before they were read.
             IntakeStuckError: No poll returned for ``stuck_after``.
             StoreError: The ledger cannot accept any message.
         """
@@ -113,7 +113,7 @@ class Intake:
             await _close_consumer(consumer, self._settings.call_within)
 
     def _require_alive(self, polling: asyncio.Task[None]) -> None:
-        silent = self.silent_for
+        silent = self.seconds_since_poll
         if not polling.done() and silent > self._settings.stuck_after:
             raise IntakeStuckError(
                 f"The Kafka client has not returned from a poll for {silent:.0f} s.",
@@ -212,7 +212,7 @@ class Intake:
             await self._check_topic_id(consumer)
             if self._rebalances.epoch != epoch:
                 return {}  # The offsets of the new assignment have not been checked yet.
-            raise _vanished_offsets_error(exc) from exc
+            raise _offsets_deleted_error(exc) from exc
         await self._check_topic_id(consumer)
         return batches
 
@@ -326,12 +326,12 @@ async def _close_consumer(consumer: AIOKafkaConsumer, seconds: float) -> None:
             await consumer._client.close()  # stop() was aborted, and no public method closes the sockets.
 
 
-def _vanished_offsets_error(error: OffsetOutOfRangeError) -> VanishedOffsetsError:
+def _offsets_deleted_error(error: OffsetOutOfRangeError) -> OffsetsDeletedError:
     offsets = error.args[0] if error.args else {}
     positions = ", ".join(
         f"{partition.topic}/{partition.partition} at {offset}" for partition, offset in dict(offsets).items()
     )
-    return VanishedOffsetsError(
+    return OffsetsDeletedError(
         f"The next message to read is no longer in the topic ({positions}).",
         checked="the consumer group's offsets",
         expected="offsets within the topic",

@@ -47,8 +47,10 @@ class MissingTopicError(ApplyLedgerError):
         )
 
 
-class VanishedOffsetsError(ApplyLedgerError):
+class OffsetsDeletedError(ApplyLedgerError):
     """Messages were deleted from the topic before they were read."""
+
+    code = "VanishedOffsetsError"
 
 
 class IntakeStuckError(ApplyLedgerError):

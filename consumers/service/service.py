@@ -94,9 +94,9 @@ class Service:
     def check_liveness(self) -> dict[str, str]:
         """Return the problems that only a restart can fix, by component."""
         running = self._running_intake
-        if running is None or self.intake is None or running.silent_for <= self.intake.stuck_after:
+        if running is None or self.intake is None or running.seconds_since_poll <= self.intake.stuck_after:
             return {}
-        return {"intake": f"no poll has returned for {running.silent_for:.0f} s"}
+        return {"intake": f"no poll has returned for {running.seconds_since_poll:.0f} s"}
 
     async def refresh_metrics(self, sampler: LedgerSampler) -> None:
         """Update the metrics that are sampled at scrape time."""

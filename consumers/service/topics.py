@@ -38,9 +38,10 @@ class TopicNotCreatedError(ApplyLedgerError):
     """The brokers refused to create a topic."""
 
 
-class TopicDiffersError(ErrorGroup):
+class TopicMismatchError(ErrorGroup):
     """An existing Kafka topic does not have the required settings."""
 
+    code = "TopicDiffersError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
 
 
@@ -133,7 +134,7 @@ async def create_topics(settings: TopicSettings) -> list[TopicState]:
     Raises:
         BrokerUnavailableError: No broker responded.
         TopicNotCreatedError: The brokers refused to create a topic.
-        TopicDiffersError: An existing topic does not have the required settings.
+        TopicMismatchError: An existing topic does not have the required settings.
     """
     async with _open_admin(settings) as admin:
         specs = _build_specs(settings, await _count_brokers(admin, settings))
@@ -152,7 +153,7 @@ async def create_topics(settings: TopicSettings) -> list[TopicState]:
                 TopicState(topic.name, state, partitions, replication, {key: config[key] for key in topic.settings})
             )
     if failures:
-        raise TopicDiffersError(
+        raise TopicMismatchError(
             "The existing Kafka topics do not have the required settings.",
             checked="the existing topics",
             findings=[check.finding for check in failures],

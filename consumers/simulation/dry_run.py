@@ -183,10 +183,10 @@ class _NullLedger:
         in_flight: InFlight | Literal["keep"] | None = "keep",  # noqa: ARG002
         settle: float | None = None,  # noqa: ARG002
         close_commands: Sequence[tuple[int, CommandState]] = (),  # noqa: ARG002
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
-        if meanwhile is not None:
-            meanwhile()
+        if on_wait is not None:
+            on_wait()
         for event in events:
             if event.ordinal is not None:
                 self.next_ordinal = self.offset + event.ordinal + 1

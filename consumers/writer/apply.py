@@ -195,7 +195,7 @@ class ApplyLoop:
             self._current = attempt
             self._dispatcher.may_have_sent = False
             try:
-                await self._recorder.commit(in_flight=marker, meanwhile=prepare)
+                await self._recorder.commit(in_flight=marker, on_wait=prepare)
             except SettlePeriodError as exc:
                 self._keeper.extend_settle_period(max(float(exc.facts.get("seconds", 0.0)), _MIN_WAIT))
             else:

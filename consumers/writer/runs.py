@@ -267,13 +267,13 @@ class _Execution:
                 exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
             ) from exc
         timeout = self._executor.settings.request_timeout
-        if opened.longest_request > timeout:
+        if opened.request_timeout > timeout:
             # A request that outlives the lease could overlap with the next writer's (G2).
             raise WriterConfigurationError(
-                f"The client's timeout of {opened.longest_request:g} s exceeds the writer's {timeout:g} s.",
+                f"The client's timeout of {opened.request_timeout:g} s exceeds the writer's {timeout:g} s.",
                 checked=f"the request timeout for {self._executor.binding}",
                 expected=f"at most {timeout:g} s, the writer's request_timeout",
-                found=f"{opened.longest_request:g} s in the destination's client",
+                found=f"{opened.request_timeout:g} s in the destination's client",
                 next_action="configure the same timeout for both",
             )
         return opened

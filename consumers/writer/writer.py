@@ -18,7 +18,7 @@ from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
 from consumers.writer.state.control import RunControl, StopRequest
 from consumers.writer.state.errors import (
     AliasRecordedError,
-    ArtifactElsewhereError,
+    ArtifactNotLocalError,
     DispatchRefusedError,
     LeaseLostError,
 )
@@ -172,7 +172,7 @@ class BindingWriter:
         Raises:
             LeaseHeldError: Another writer holds the lease and will execute the run.
             LookupError: The run has no open command and no recorded outcome.
-            ArtifactElsewhereError: The files of an earlier run in the queue are not on this host.
+            ArtifactNotLocalError: The files of an earlier run in the queue are not on this host.
             StoreError, LeaseLostError: This process cannot record anything more.
             ApplyLedgerError: One of the ``RETRYABLE_ERRORS``. The command stays open.
             Exception: An unexpected error, after it was recorded.
@@ -209,7 +209,7 @@ class BindingWriter:
             return  # The invalid command is refused when it is executed.
         if commit is None or await asyncio.to_thread(self._has_artifact, commit.artifact):
             return
-        raise ArtifactElsewhereError(
+        raise ArtifactNotLocalError(
             f"Run {command.run_id} is ahead in the queue, but its files are not on this host.",
             checked=f"run {command.run_id} of source {commit.source}",
             expected=f"its files in {commit.artifact} below {self._settings.artifact_root}",

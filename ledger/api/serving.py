@@ -15,7 +15,7 @@ from ledger.api.http.jobs import JobPool
 from ledger.api.http.limits import StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.middleware import SecurityMiddleware
-from ledger.api.http.streaming import HeadWatch
+from ledger.api.http.streaming import HeadWatcher
 from ledger.app.queries.connections import Connections, open_audit_ledger, open_reader, open_token_verifier
 from ledger.app.submit import Submitter
 from ledger.audit.checkpoints.keys import KeyFolder
@@ -54,7 +54,7 @@ async def open_api(
     """
     await asyncio.to_thread(remove_abandoned, get_temp_folder())  # Exports left by a killed server.
     async with open_reader(dsns) as reader, open_token_verifier(dsns) as tokens:
-        watch = HeadWatch(reader, limits.stream_poll_seconds)
+        watch = HeadWatcher(reader, limits.stream_poll_seconds)
         metrics = ApiMetrics()
         audits = JobPool(partial(open_audit_ledger, dsns), limits, metrics)
         service = ApiService(

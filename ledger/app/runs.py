@@ -65,8 +65,10 @@ class WaitTimeoutError(ApplyLedgerError):
     exit_code = ExitCode.BUSY
 
 
-class CommitNotTakenError(WaitTimeoutError):
+class CommitNotConsumedError(WaitTimeoutError):
     """The commit was published, but no intake has consumed it yet."""
+
+    code = "CommitNotTakenError"
 
 
 class PublishedCommitRefusedError(ApplyLedgerError):
@@ -197,7 +199,7 @@ class Runs(Submitter):
                 )
             elapsed = time.monotonic() - started_at
             if elapsed > self._settings.kafka.taken_within or any(event.is_set() for event in cancel):
-                raise CommitNotTakenError(
+                raise CommitNotConsumedError(
                     f"No intake consumed {subject} within {elapsed:.0f} s.",
                     checked=subject,
                     expected="a commit in the inbox",

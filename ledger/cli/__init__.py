@@ -1,1 +1,1 @@
-"""The command line, composition root of the project."""
+"""The command-line interface."""

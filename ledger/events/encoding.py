@@ -104,7 +104,7 @@ def decode_position(encoded: bytes) -> int:
 def to_microseconds(timestamp: datetime) -> int:
     """Return exact microseconds since the Unix epoch. Raise ``ValueError`` for a naive timestamp."""
     if timestamp.tzinfo is None:
-        raise ValueError("a time without a time zone cannot be hashed")
+        raise ValueError("a timestamp without a time zone cannot be hashed")
     elapsed = timestamp - _EPOCH
     return (elapsed.days * 86_400 + elapsed.seconds) * 1_000_000 + elapsed.microseconds
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class KafkaSettings(BaseModel):
-    """How to connect to Kafka. Kafka is used only if ``brokers`` is set. Durations are in seconds.
+    """Kafka connection settings. Kafka is used only if ``brokers`` is set. Durations are in seconds.
 
     Attributes:
         brokers: Comma-separated ``host:port`` pairs.

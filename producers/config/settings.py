@@ -11,7 +11,7 @@ from pydantic import SecretStr
 from ledger.core.errors import ConfigurationError
 
 SECRET_SETTINGS = frozenset({"token", "password", "api_token", "api_key", "secret"})
-"""Names under which credentials occur in settings; their values are never stored or shown (G12)."""
+"""The names of settings that hold credentials. Their values are never stored or shown (G12)."""
 
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 

@@ -94,13 +94,13 @@ def check_values_without_identity(records: Iterable[SourceRecord], schema: Desti
         for name, value in record.values.items() if record.identity is None else ():
             if name in record.invalid_fields:
                 continue
-            for fault in check_value(kind.attributes[name], value):
+            for problem in check_value(kind.attributes[name], value):
                 record.errors.append(
                     SchemaMismatchError(
-                        f"Field {name!r} of {record.label} must be {fault.expected}, but is {fault.found}.",
+                        f"Field {name!r} of {record.label} must be {problem.expected}, but is {problem.found}.",
                         checked=f"field {name} of {record.label}",
-                        expected=fault.expected,
-                        found=fault.found,
+                        expected=problem.expected,
+                        found=problem.found,
                         next_action="correct the mapping entry or the source and make a new plan",
                     )
                 )
@@ -109,14 +109,14 @@ def check_values_without_identity(records: Iterable[SourceRecord], schema: Desti
 def check_drafts(drafts: Iterable[Draft], schema: DestinationSchema) -> None:
     """Validate every create and update against the schema."""
     for draft in drafts:
-        for fault in validate_operation(draft.operation, schema, planning=True):
-            if not _is_already_reported(fault, draft.record):
-                draft.record.errors.append(fault)
+        for problem in validate_operation(draft.operation, schema, planning=True):
+            if not _is_already_reported(problem, draft.record):
+                draft.record.errors.append(problem)
 
 
-def _is_already_reported(fault: ApplyLedgerError, record: SourceRecord) -> bool:
+def _is_already_reported(problem: ApplyLedgerError, record: SourceRecord) -> bool:
     """Return whether an error concerns a field that already failed an earlier check."""
-    return any(fault.checked.startswith(f"field {format_value(name)} of ") for name in record.invalid_fields)
+    return any(problem.checked.startswith(f"field {format_value(name)} of ") for name in record.invalid_fields)
 
 
 def check_collisions(
@@ -154,7 +154,7 @@ def check_collisions(
         for kind, identity in collision.objects:
             for record in creates.get(identity_bytes(kind, identity), ()):
                 # check_duplicates has already reported rows that share an identity.
-                if all(not isinstance(fault, DestinationIdentityCollisionError) for fault in record.errors):
+                if all(not isinstance(problem, DestinationIdentityCollisionError) for problem in record.errors):
                     record.errors.append(collision)
     return index.find_near_misses()
 

@@ -64,7 +64,7 @@ class PublishUnknownError(ApplyLedgerError):
 
 
 class CommitPublisher:
-    """One connection to the brokers. Use it as an asynchronous context manager, or close it."""
+    """Publishes commits to Kafka. Use it as an asynchronous context manager, or close it."""
 
     def __init__(self, settings: PublishSettings) -> None:
         self._settings = settings

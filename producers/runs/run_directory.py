@@ -156,7 +156,7 @@ def create_run_directory(sync_directory: Path, now: datetime) -> Path:
 
 
 def write_json(path: Path, document: Mapping[str, Any]) -> None:
-    """Write a small sidecar file in canonical JSON, durably."""
+    """Durably write a sidecar file as canonical JSON."""
     write_durably(path, canonical_json_bytes(dict(document)) + b"\n")
 
 

@@ -71,7 +71,7 @@ class InfrahubOpener:
         async with _connect(settings, guard, timeout, self._factory, retry_timeout=timeout) as gateway:
             schema = await fetch_schema(gateway, self._schema_cache)
             surface = InfrahubWriteSurface(gateway, schema, binding=settings.binding, run_id=run_id)
-            yield OpenDestination(writes=surface, schema=schema, longest_request=timeout, waits_for_guard=True)
+            yield OpenDestination(writes=surface, schema=schema, request_timeout=timeout, waits_for_guard=True)
 
 
 @asynccontextmanager

@@ -21,7 +21,7 @@ from ledger.destination import OutcomeUnknownError
 
 
 class Verdict(StrEnum):
-    """What a response proves about an operation."""
+    """The outcome that a response proves for an operation."""
 
     APPLIED = "applied"
     UNWRITTEN = "proven unwritten"

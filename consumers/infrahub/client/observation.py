@@ -29,7 +29,7 @@ class Status(StrEnum):
 
 
 class Diagnosis(StrEnum):
-    """What the errors in a response reveal about the mutation."""
+    """The cause of a failed mutation, derived from the errors in the response."""
 
     NONE = "nothing specific"
     STALE_ID = "the recorded id is unknown"

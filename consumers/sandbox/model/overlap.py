@@ -17,7 +17,7 @@ from consumers.sandbox.model.records import Node
 
 @dataclass(frozen=True, slots=True)
 class ReadSnapshot:
-    """What a write read earlier: peer ids by object and slot, and the requested ids that were unused."""
+    """The state that a write read earlier: peer ids by object and slot, and the requested ids that were unused."""
 
     peers: Mapping[str, Mapping[str, Collection[str]]] = field(default_factory=dict)
     free: Collection[str] = ()

@@ -13,7 +13,7 @@ from consumers.writer.state.errors import (
     CommitContradictsManifestError,
     CommittedChecksumMismatchError,
     DestinationBindingMismatchError,
-    UncountableOperationsError,
+    OperationCountError,
 )
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
@@ -157,7 +157,7 @@ def _check_operation_ids(artifact: PlanArtifact) -> list[ApplyLedgerError]:
     if not duplicates and len(artifact.operations) == artifact.manifest.operations_count:
         return []
     return [
-        UncountableOperationsError(
+        OperationCountError(
             "The plan repeats an operation id or has a different number of operations than its manifest.",
             checked="the identifiers of the plan's operations",
             expected=f"{artifact.manifest.operations_count} operations, each identifier once",

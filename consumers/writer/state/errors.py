@@ -39,8 +39,10 @@ class CommitContradictsManifestError(AdmissionError):
     """The commit does not match the plan's manifest."""
 
 
-class UncountableOperationsError(AdmissionError):
+class OperationCountError(AdmissionError):
     """The plan repeats an operation id or has a different number of operations than its manifest."""
+
+    code = "UncountableOperationsError"
 
 
 class StalePlanError(AdmissionError):
@@ -144,9 +146,10 @@ class OutcomeMismatchError(Exception):
     """An internal error: a run's recorded outcomes do not match its plan's operations (P114, G3)."""
 
 
-class ArtifactElsewhereError(ApplyLedgerError):
+class ArtifactNotLocalError(ApplyLedgerError):
     """The files of an earlier run in the queue are not on this host."""
 
+    code = "ArtifactElsewhereError"
     exit_code: ClassVar[ExitCode] = ExitCode.BUSY
 
 

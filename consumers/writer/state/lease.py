@@ -113,7 +113,7 @@ class LeaseKeeper:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append events under the lease. Wrap the call in :func:`run_to_completion`.
 
@@ -132,7 +132,7 @@ class LeaseKeeper:
                 in_flight=in_flight,
                 settle=settle,
                 close_commands=close_commands,
-                meanwhile=meanwhile,
+                on_wait=on_wait,
             )
             if not isinstance(self._failpoints, NoFailpoints):  # Only tests need the extra task.
                 pending = asyncio.ensure_future(pending)

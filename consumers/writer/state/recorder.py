@@ -122,23 +122,23 @@ class RunRecorder:
         in_flight: InFlight | None,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append the pending events and set or clear the in-flight marker, deferring any cancellation.
 
         See :meth:`consumers.writer.state.lease.LeaseKeeper.append` for the arguments and errors.
         """
-        return await run_to_completion(self._commit(in_flight, settle, close_commands, meanwhile))
+        return await run_to_completion(self._commit(in_flight, settle, close_commands, on_wait))
 
     async def _commit(
         self,
         in_flight: InFlight | None,
         settle: float | None,
         close_commands: Sequence[tuple[int, CommandState]],
-        meanwhile: Callable[[], None] | None,
+        on_wait: Callable[[], None] | None,
     ) -> AppendResult:
         appended = await self.keeper.append(
-            tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
+            tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
         )
         for event in self.pending:
             self.history.fold(event)

@@ -17,7 +17,7 @@ from ledger.api.http.jobs import JobPool
 from ledger.api.http.limits import MAX_PAGE, StreamSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.api.http.permissions import PUBLIC_PATHS, require_permission
-from ledger.api.http.streaming import CredentialCheck, HeadWatch
+from ledger.api.http.streaming import CredentialCheck, HeadWatcher
 from ledger.app.queries.cursors import MAX_LENGTH
 from ledger.app.queries.objects import ObjectReader
 from ledger.app.queries.reader import LedgerReader
@@ -32,7 +32,7 @@ class ApiService:
     """The resources of a running API. ``submitter`` is None on a read-only server."""
 
     reader: LedgerReader
-    watch: HeadWatch
+    watch: HeadWatcher
     submitter: Submitter | None
     limits: ApiLimits
     slots: StreamSlots

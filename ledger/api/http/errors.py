@@ -80,15 +80,17 @@ class TooManyRequestsError(ApiError):
         self.headers = {"Retry-After": str(seconds)}
 
 
-class AuditTooLongError(ApiError):
+class AuditTimeoutError(ApiError):
     """The audit exceeded the server's time limit."""
 
+    code = "AuditTooLongError"
     status: ClassVar[int] = 503
 
 
-class AuditEndedError(ApiError):
+class AuditCancelledError(ApiError):
     """The audit was cancelled because the client disconnected or the server is stopping."""
 
+    code = "AuditEndedError"
     status: ClassVar[int] = 503
 
 
@@ -98,8 +100,10 @@ class ExportTooLargeError(ApiError):
     status: ClassVar[int] = 500
 
 
-class InvalidPlaceError(ApiError):
+class InvalidBoundError(ApiError):
     """The value is neither a position nor a timestamp."""
+
+    code = "InvalidPlaceError"
 
 
 class InvalidEvidenceError(ApiError):

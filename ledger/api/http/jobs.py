@@ -14,7 +14,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-from ledger.api.http.errors import AuditEndedError, AuditTooLongError
+from ledger.api.http.errors import AuditCancelledError, AuditTimeoutError
 from ledger.api.http.limits import AuditSlots
 from ledger.api.http.metrics import ApiMetrics
 from ledger.app.audit.binding import BindingAudit, LedgerOpener, Progress
@@ -51,7 +51,7 @@ class Job(Generic[T]):
         """Run the job on a new event loop.
 
         Raises:
-            AuditEndedError, AuditTooLongError: The job was cancelled.
+            AuditCancelledError, AuditTimeoutError: The job was cancelled.
             ResourceExhaustedError: The server ran out of disk space or file descriptors.
         """
         try:
@@ -146,7 +146,7 @@ class JobPool:
 
         Raises:
             TooManyAuditsError: No slot is free.
-            AuditEndedError: The server is shutting down.
+            AuditCancelledError: The server is shutting down.
         """
         if self._closing:
             raise _build_cancelled_error("the server is shutting down")
@@ -177,8 +177,8 @@ class JobPool:
         await asyncio.to_thread(self._threads.shutdown)
 
 
-def _build_cancelled_error(reason: str) -> AuditEndedError:
-    return AuditEndedError(
+def _build_cancelled_error(reason: str) -> AuditCancelledError:
+    return AuditCancelledError(
         f"The audit was cancelled because {reason}.",
         checked="the audit",
         expected="completion",
@@ -187,8 +187,8 @@ def _build_cancelled_error(reason: str) -> AuditEndedError:
     )
 
 
-def _build_timeout_error(seconds: float) -> AuditTooLongError:
-    return AuditTooLongError(
+def _build_timeout_error(seconds: float) -> AuditTimeoutError:
+    return AuditTimeoutError(
         f"The audit timed out after {seconds:g} s.",
         checked="the duration of the audit",
         expected=f"at most {seconds:g} s",

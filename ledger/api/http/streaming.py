@@ -34,7 +34,7 @@ CredentialCheck = Callable[[], Awaitable[bool]]
 """Returns whether the client's token and session are still valid. May raise ``StoreError``."""
 
 
-class HeadWatch:
+class HeadWatcher:
     """Polls the head positions for all waiting streams with a single query."""
 
     def __init__(self, reader: LedgerReader, interval: float) -> None:
@@ -97,7 +97,7 @@ class EventStream:
     def __init__(
         self,
         reader: LedgerReader,
-        watch: HeadWatch,
+        watch: HeadWatcher,
         metrics: ApiMetrics,
         *,
         binding_id: int,

@@ -21,7 +21,7 @@ from ledger.api.http.dependencies import (
     respond,
     respond_with_bytes,
 )
-from ledger.api.http.errors import InvalidEvidenceError, InvalidPlaceError
+from ledger.api.http.errors import InvalidBoundError, InvalidEvidenceError
 from ledger.api.http.permissions import BASE
 from ledger.api.routes.audit_streams import NDJSON, TAR, JobRunner
 from ledger.api.routes.runs import KindName
@@ -234,7 +234,7 @@ async def _resolve_bound(audit: BindingAudit, text: str | None, parameter: str) 
     try:
         bound = None if text is None else parse_bound(text, option=parameter, upper=True)
     except UsageError as exc:  # replaced, because API errors never echo the request
-        raise InvalidPlaceError(
+        raise InvalidBoundError(
             f"The parameter '{parameter}' is neither a position nor a time.",
             checked=f"the parameter {parameter}",
             expected=exc.expected,

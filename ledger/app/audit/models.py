@@ -52,7 +52,7 @@ class Evidence:
 
 @dataclass(frozen=True, slots=True)
 class VerificationInfo:
-    """What was verified, when, where and against which evidence. It makes a saved report self-contained."""
+    """The subject, time, host and evidence of a verification. They make a saved report self-contained."""
 
     subject: str
     evidence: Evidence = field(default_factory=Evidence)

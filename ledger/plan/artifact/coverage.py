@@ -21,7 +21,7 @@ from ledger.plan.format.coverage import (
     decode_coverage_line,
     duplicate_resource_error,
 )
-from ledger.plan.format.decode import MAX_LINE_BYTES, FaultList
+from ledger.plan.format.decode import MAX_LINE_BYTES, FindingList
 from ledger.plan.format.describe import format_name
 from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
 from ledger.plan.format.errors import CoverageInvalidError, PlanArtifactError
@@ -38,14 +38,14 @@ def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
     """
     reader = _CoverageReader(coverage)
     lines = tuple(reader)
-    if reader.faults.total:
+    if reader.errors.total:
         raise CoverageInvalidError(
             f"The file {COVERAGE_FILE} contains invalid lines.",
             checked=COVERAGE_FILE,
             expected="valid, ordered lines with one action per resource",
-            found=reader.faults.summary(),
+            found=reader.errors.summary(),
             next_action=REPLAN,
-            faults=reader.faults.findings,
+            findings=reader.errors.findings,
         )
     return lines
 
@@ -56,33 +56,33 @@ def verify_coverage(coverage: PrivateCopy, operations: Iterable[PlannedOperation
     Both arguments are streamed, so ``operations`` must be in stored order.
     """
     reader = _CoverageReader(coverage)
-    matcher = _OperationMatcher(operations, reader.faults)
+    matcher = _OperationMatcher(operations, reader.errors)
     for line in reader:
         # Matching needs sorted input. The reader has already reported a wrong order.
         if reader.in_order:
             matcher.match(line)
     if reader.in_order:
         matcher.finish()
-    return reader.faults.findings
+    return reader.errors.findings
 
 
 def compare_coverage(lines: Sequence[CoverageLine], operations: Iterable[PlannedOperation]) -> tuple[Finding, ...]:
     """Return the contradictions between decoded coverage lines and operations, given in any order."""
-    faults = FaultList()
-    matcher = _OperationMatcher(sorted(operations, key=lambda item: (item.tier, item.operation_id)), faults)
+    errors = FindingList()
+    matcher = _OperationMatcher(sorted(operations, key=lambda item: (item.tier, item.operation_id)), errors)
     for line in sorted(lines, key=lambda line: line.order):
         matcher.match(line)
     matcher.finish()
-    return tuple(faults.findings)
+    return tuple(errors.findings)
 
 
 class _CoverageReader:
-    """A single pass over a coverage file that yields valid lines and collects errors in ``faults``."""
+    """A single pass over a coverage file that yields valid lines and collects findings in ``errors``."""
 
     def __init__(self, coverage: bytes | PrivateCopy) -> None:
         self._copy = coverage if isinstance(coverage, PrivateCopy) else PrivateCopy(coverage)
         self._hashes = new_uint64_array()
-        self.faults = FaultList()
+        self.errors = FindingList()
         self.in_order = True
 
     def __iter__(self) -> Iterator[CoverageLine]:
@@ -92,15 +92,15 @@ class _CoverageReader:
             try:
                 line = decode_coverage_line(raw, label)
             except PlanArtifactError as exc:
-                self.faults.add(exc, number)
-                if self.faults.limit_reached:
+                self.errors.add(exc, number)
+                if self.errors.limit_reached:
                     return
                 self._hashes.append(number)
                 continue
             order = line.order
             if order < previous and self.in_order:
                 message = f"Line {number} of {COVERAGE_FILE} is out of order."
-                self.faults.add(coverage_error(message, label, "order by tier and id", "another order"), number)
+                self.errors.add(coverage_error(message, label, "order by tier and id", "another order"), number)
                 self.in_order = False
             previous = order
             self._hashes.append(int.from_bytes(hashlib.sha256(line.resource).digest()[:8]))
@@ -114,7 +114,7 @@ class _CoverageReader:
             return
         seen: dict[bytes, CoverageLine] = {}
         for number, raw in enumerate(self._copy.iter_bounded_lines(MAX_LINE_BYTES), start=1):
-            if self._hashes[number - 1] not in duplicates or not self.faults.has_room:
+            if self._hashes[number - 1] not in duplicates or not self.errors.has_room:
                 continue
             try:
                 line = decode_coverage_line(raw, COVERAGE_FILE)
@@ -122,15 +122,15 @@ class _CoverageReader:
                 continue  # Reported in the first pass.
             first = seen.setdefault(line.resource, line)
             if first is not line:
-                self.faults.add(duplicate_resource_error(first, line), number)
+                self.errors.add(duplicate_resource_error(first, line), number)
 
 
 class _OperationMatcher:
     """A merge join of coverage lines and operations, both sorted by tier and id."""
 
-    def __init__(self, operations: Iterable[PlannedOperation], faults: FaultList) -> None:
+    def __init__(self, operations: Iterable[PlannedOperation], errors: FindingList) -> None:
         self._operations = iter(operations)
-        self._faults = faults
+        self._errors = errors
         self._next = next(self._operations, None)
         self._matched = ""
         self._number = 0
@@ -162,7 +162,7 @@ class _OperationMatcher:
 
     def _report(self, operation_id: str, expected: str, found: str) -> None:
         message = f"The coverage report has {found} for operation {operation_id}."
-        self._faults.add(
+        self._errors.add(
             coverage_error(message, f"coverage of operation {operation_id}", expected, found), self._number
         )
 

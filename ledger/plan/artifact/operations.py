@@ -13,7 +13,7 @@ from ledger.plan.artifact.stored_operations import LineIndex, StoredLines, Store
 from ledger.plan.format.canonical import MAX_VALUE_NESTING, canonical_identity
 from ledger.plan.format.decode import (
     MAX_LINE_BYTES,
-    FaultList,
+    FindingList,
     decode_canonical_line,
     format_validation_error,
     strip_newline,
@@ -44,7 +44,7 @@ def parse_operations(
     copy = operations_bytes if isinstance(operations_bytes, PrivateCopy) else PrivateCopy(operations_bytes)
     parser = _Parser(copy, format_version)
     parser.run()
-    parser.raise_for_faults()
+    parser.raise_for_errors()
     return StoredOperations(copy, parser.index), StoredLines(copy, parser.index)
 
 
@@ -56,7 +56,7 @@ class _Parser:
         self._version = format_version
         self._previous = (-1, "")
         self._unsupported = False
-        self._faults = FaultList()
+        self._errors = FindingList()
         self._reported_lines: set[int] = set()
         self.index = LineIndex(new_uint64_array(), new_uint64_array())
 
@@ -74,27 +74,27 @@ class _Parser:
                 self.index.numbers.append(0)
             else:
                 self._add(operation, number)
-            if self._faults.limit_reached:
+            if self._errors.limit_reached:
                 return
         self._check_duplicates()
 
-    def raise_for_faults(self) -> None:
+    def raise_for_errors(self) -> None:
         """Raise one error that holds all collected findings, if there are any."""
-        if not self._faults.total:
+        if not self._errors.total:
             return
         error_class = UnsupportedOperationActionError if self._unsupported else TornPlanArtifactError
         raise error_class(
             f"The file {OPERATIONS_FILE} contains invalid lines.",
             checked=f"the {self._copy.line_count} lines of {OPERATIONS_FILE}",
             expected="canonical, valid, ordered operations",
-            found=self._faults.summary(),
+            found=self._errors.summary(),
             next_action=REPLAN,
-            faults=self._faults.findings,
+            findings=self._errors.findings,
         )
 
     def _report(self, error: PlanArtifactError, number: int) -> None:
         self._reported_lines.add(number)
-        self._faults.add(error, number)
+        self._errors.add(error, number)
 
     def _add(self, operation: PlannedOperation, number: int) -> None:
         """Index an operation and check that it sorts after the previous one (A30, C14)."""
@@ -103,7 +103,7 @@ class _Parser:
         numeric_id = int(operation.operation_id.removeprefix("op_"), 16)
         if key <= previous:
             # The search is linear, so it runs only for errors that will be displayed.
-            if self._faults.has_room and numeric_id in self.index.numbers:
+            if self._errors.has_room and numeric_id in self.index.numbers:
                 self._report(_duplicate_error(operation.operation_id, number), number)
             else:
                 self._report(_order_error(key, previous, number), number)
@@ -117,7 +117,7 @@ class _Parser:
             if numeric_id not in duplicates:
                 continue
             if numeric_id in seen and number not in self._reported_lines:
-                self._faults.add(_duplicate_error(f"op_{numeric_id:016x}", number), number)
+                self._errors.add(_duplicate_error(f"op_{numeric_id:016x}", number), number)
             seen.add(numeric_id)
 
 

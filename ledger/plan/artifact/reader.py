@@ -57,11 +57,6 @@ class RawPlanArtifact:
         """The lines of the coverage file with their newlines, read lazily."""
         return None if self.coverage is None else self.coverage.lines()
 
-    @property
-    def coverage_bytes(self) -> bytes | None:
-        """The whole coverage file, loaded into memory."""
-        return None if self.coverage is None else self.coverage.read()
-
 
 @dataclass(frozen=True, slots=True)
 class PlanArtifact:

@@ -241,7 +241,7 @@ MAX_COUNTED = 10_000
 """The number of errors after which reading stops, to bound the time spent on a corrupt file."""
 
 
-class FaultList:
+class FindingList:
     """A bounded collection of errors by line number."""
 
     def __init__(self) -> None:

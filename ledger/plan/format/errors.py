@@ -12,7 +12,7 @@ from ledger.core.exit_codes import ExitCode
 class PlanArtifactError(ApplyLedgerError):
     """The plan cannot be used.
 
-    ``faults`` holds the individual findings of an error that stands for several problems (G11).
+    ``findings`` lists the individual problems if there are several (G11).
     """
 
     exit_code: ClassVar[ExitCode] = ExitCode.REFUSED
@@ -25,15 +25,15 @@ class PlanArtifactError(ApplyLedgerError):
         expected: str,
         found: str,
         next_action: str,
-        faults: Sequence[Finding] = (),
+        findings: Sequence[Finding] = (),
     ) -> None:
         super().__init__(message, checked=checked, expected=expected, found=found, next_action=next_action)
-        self._faults = tuple(faults)
+        self._findings = tuple(findings)
 
     @property
     def findings(self) -> tuple[Finding, ...]:
         """The individual findings or, without any, the error itself."""
-        return self._faults or super().findings
+        return self._findings or super().findings
 
 
 class PlanArtifactAbsentError(PlanArtifactError):
@@ -52,7 +52,7 @@ class TornPlanArtifactError(PlanArtifactError):
             expected=error.expected,
             found=error.found,
             next_action=error.next_action,
-            faults=error.findings,
+            findings=error.findings,
         )
 
 

@@ -33,9 +33,9 @@ def validate_operations(
     findings: list[Finding] = []
     omitted = 0
     for operation in operations:
-        for fault in validate_operation(operation, schema, planning=planning):
+        for error in validate_operation(operation, schema, planning=planning):
             if len(findings) < MAX_FINDINGS:
-                findings += fault.findings
+                findings += error.findings
             else:
                 omitted += 1
         search.add(operation)
@@ -44,14 +44,14 @@ def validate_operations(
     return findings + _report_omitted(omitted, colliding)
 
 
-def _report_omitted(faults: int, colliding: int) -> list[Finding]:
-    if not faults and not colliding:
+def _report_omitted(problems: int, colliding: int) -> list[Finding]:
+    if not problems and not colliding:
         return []
     error = TooManyFindingsError(
         "The plan has more problems than can be listed.",
         checked="all operations of the plan",
         expected="no problems",
-        found=f"{faults:,} more problems and {colliding:,} more operations that share a key",
+        found=f"{problems:,} more problems and {colliding:,} more operations that share a key",
         next_action="fix the listed problems and make a new plan",
     )
     return list(error.findings)
@@ -68,7 +68,7 @@ def validate_operation(
     if operation.action == "delete":
         definition = schema.kinds.get(operation.kind, Kind(kind=operation.kind))
         return check_operation_values(operation, definition, schema=schema)
-    faults: list[ApplyLedgerError] = []
+    errors: list[ApplyLedgerError] = []
     try:
         kind = require_known_kind(operation, schema)
     except ApplyLedgerError as exc:
@@ -78,8 +78,8 @@ def validate_operation(
         try:
             check(operation, kind, schema=schema)
         except ApplyLedgerError as exc:
-            faults.append(exc)
-    return faults + check_operation_values(operation, kind, schema=schema)
+            errors.append(exc)
+    return errors + check_operation_values(operation, kind, schema=schema)
 
 
 def find_unsent_nulls(operation: PlannedOperation, kind: Kind) -> tuple[str, ...]:

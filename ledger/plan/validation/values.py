@@ -140,7 +140,7 @@ def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[Apply
         return []
     if attribute.read_only:
         return [subject.mismatch_error(name, "a field that can be written", "a read-only attribute")]
-    return [subject.mismatch_error(name, fault.expected, fault.found) for fault in check_value(attribute, value)]
+    return [subject.mismatch_error(name, problem.expected, problem.found) for problem in check_value(attribute, value)]
 
 
 def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[ApplyLedgerError]:

@@ -203,8 +203,10 @@ class UnsafeServerError(StoreError):
     """The database server's version or settings are unsafe for the ledger."""
 
 
-class ExchangedSessionError(StoreError):
+class PoolerSessionError(StoreError):
     """A connection pooler discarded the session's prepared statements."""
+
+    code = "ExchangedSessionError"
 
 
 class UnexpectedDatabaseError(StoreError):

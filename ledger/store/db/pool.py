@@ -225,7 +225,7 @@ class Session:
 
 
 async def _skip_reset(_acquire: Any) -> None:
-    """Leave a released connection as it is."""
+    """Skip the reset of a released connection."""
 
 
 K = TypeVar("K")

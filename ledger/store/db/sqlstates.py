@@ -83,7 +83,7 @@ CUSTOM_STATES: Mapping[str, ErrorSpec] = {
 }
 
 _POOLER = ErrorSpec(
-    errors.ExchangedSessionError,
+    errors.PoolerSessionError,
     "a session that keeps prepared statements",
     "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements",
 )

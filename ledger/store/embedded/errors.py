@@ -17,8 +17,10 @@ class DataFolderError(EmbeddedServerError):
     """The data folder of the embedded database cannot be used."""
 
 
-class OtherMajorVersionError(EmbeddedServerError):
+class MajorVersionMismatchError(EmbeddedServerError):
     """The data folder was created by a different major version of PostgreSQL."""
+
+    code = "OtherMajorVersionError"
 
 
 class ServerStartError(EmbeddedServerError):

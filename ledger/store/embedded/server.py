@@ -27,7 +27,7 @@ from ledger.store.embedded.data_folder import DataFolder
 from ledger.store.embedded.errors import (
     BinariesError,
     DataFolderError,
-    OtherMajorVersionError,
+    MajorVersionMismatchError,
     ServerStartError,
 )
 from ledger.store.embedded.system_account import ServerAccount, get_server_account
@@ -211,7 +211,7 @@ class EmbeddedPostgres:
         except BinariesError as exc:
             if major is None or not installed:
                 raise
-            raise OtherMajorVersionError(
+            raise MajorVersionMismatchError(
                 f"The database in {self._folder.path} requires PostgreSQL {major}, which is not installed.",
                 checked="the database's major version",
                 expected=f"PostgreSQL {installed[0].major}",

@@ -193,11 +193,11 @@ def at_on_a_query(t: Session) -> None:
     """An invalid, a too early and a future ``at`` timestamp."""
     tag = create_tag(t)
     body = {"query": f'query {{ ProbeTag(ids: ["{tag}"]) {{ count }} }}'}
-    for moment in ("nonsense", "", "2020-01-01T00:00:00Z", "2020-01-01", "2100-01-01T00:00:00Z"):
-        t.send("POST", f"/graphql/{t.target.branch}?at={moment}", body, call=f"at {moment}")
-    for moment in ("nonsense", "2020-01-01"):
-        reply = t.send("GET", f"/api/schema/summary?at={moment}", call=f"the schema at {moment}", shown=False)
-        t.note(f"the schema at {moment}", [reply.status, reply.document.get("errors")])
+    for timestamp in ("nonsense", "", "2020-01-01T00:00:00Z", "2020-01-01", "2100-01-01T00:00:00Z"):
+        t.send("POST", f"/graphql/{t.target.branch}?at={timestamp}", body, call=f"at {timestamp}")
+    for timestamp in ("nonsense", "2020-01-01"):
+        reply = t.send("GET", f"/api/schema/summary?at={timestamp}", call=f"the schema at {timestamp}", shown=False)
+        t.note(f"the schema at {timestamp}", [reply.status, reply.document.get("errors")])
 
 
 @case("document")

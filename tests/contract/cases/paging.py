@@ -118,6 +118,6 @@ def counts(t: Session) -> None:
         result.append(reply.document["data"])
         site = create_site(t, f"site {len(result)}")
         t.write("ProbeRackUpsert", {**values(name="r"), "site": peer(site)})
-    # how many there are depends on the cases before this one
+    # the count depends on earlier cases
     t.note("more than before", {kind: result[1][kind]["count"] - result[0][kind]["count"] for kind in result[0]})
     t.note("shown of each", {kind: len(page["edges"]) for kind, page in result[1].items()})

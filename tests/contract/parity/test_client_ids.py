@@ -23,7 +23,9 @@ async def test_g05_repeated_create_is_confirmed_without_duplicate(session: Sessi
     create_site_and_device(session)
     operation, surface = planned(session), Surface(session)
     assert await surface.apply(operation) == surface.get_client_id(operation)
-    assert await surface.apply(operation) == surface.get_client_id(operation), "in use, read back, ours"
+    assert await surface.apply(operation) == surface.get_client_id(operation), (
+        "the existing object is recognised by reading it back"
+    )
     assert find_ids(session, operation.kind) == [surface.get_client_id(operation)]
 
 

@@ -60,10 +60,10 @@ def test_g06_accepted_value_is_stored_in_normal_form(field: str, label: str, res
     refused = "errors" in recorded[0]["answer"]
     listed = any(f"{field}/{label}" in values for values in STRICTER.values())
     if faults:
-        assert refused or listed, f"refused, though the server takes it: {faults}"
+        assert refused or listed, f"rejected, but the server accepts it: {faults}"
     else:
-        assert not refused, f"let through, though the server refuses it: {recorded[0]['answer']['errors']}"
-        assert not listed, "listed as refused, and let through"
+        assert not refused, f"accepted, but the server rejects it: {recorded[0]['answer']['errors']}"
+        assert not listed, "listed as rejected, but accepted"
         stored = recorded[1]["answer"]["data"]["ProbeValue"]["edges"][0]["node"][field]["value"]
         assert json.dumps(stored, sort_keys=True) == json.dumps(form, sort_keys=True)
 

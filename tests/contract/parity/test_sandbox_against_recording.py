@@ -38,7 +38,9 @@ def responses() -> dict[str, Transcript]:
 def test_sandbox_matches_recording(name: str, target: Target, responses: dict[str, Transcript]) -> None:
     result = find_differences(name, responses[name], run_case(target, CASES[name]))
     assert [str(item) for item in find_unexpected(result)] == []
-    assert [f"{entry.case} {entry.where}" for entry in find_obsolete(name, result)] == [], "listed, and no longer there"
+    assert [f"{entry.case} {entry.where}" for entry in find_obsolete(name, result)] == [], (
+        "a listed entry no longer exists"
+    )
 
 
 def test_recording_covers_exactly_the_cases(responses: dict[str, Transcript]) -> None:

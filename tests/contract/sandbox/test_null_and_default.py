@@ -10,11 +10,11 @@ from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 
-BELOW = "description { value is_default } status { value is_default }"
+SELECTION = "description { value is_default } status { value is_default }"
 
 
 def _read(lab: GraphQLClient, site: str) -> dict[str, tuple[Any, bool]]:
-    node = lab.node("LabSite", site, BELOW)
+    node = lab.node("LabSite", site, SELECTION)
     return {name: (field["value"], field["is_default"]) for name, field in node.items()}
 
 
@@ -47,17 +47,17 @@ def test_update_to_null_without_a_default_clears(lab: GraphQLClient) -> None:
 
 def test_null_update_returns_null_but_reads_as_default(lab: GraphQLClient) -> None:
     site = lab.write("LabSiteUpsert", values(name="s", status="drained"))
-    document = lab.mutate("LabSiteUpsert", {"id": site, **values(status=None)}, f"object {{ {BELOW} }}")
+    document = lab.mutate("LabSiteUpsert", {"id": site, **values(status=None)}, f"object {{ {SELECTION} }}")
     assert document["data"]["LabSiteUpsert"]["object"]["status"] == {"value": None, "is_default": False}
     assert _read(lab, site)["status"] == ("active", True)
     result = lab.query('{ a: LabSite(status__value: "active") { count } n: LabSite(status__isnull: true) { count } }')
     assert result == {"a": {"count": 0}, "n": {"count": 1}}
 
 
-@pytest.mark.parametrize("whole", [None, {}])
-def test_null_or_empty_attribute_input_keeps_value(lab: GraphQLClient, whole: dict[str, Any] | None) -> None:
+@pytest.mark.parametrize("attribute_input", [None, {}])
+def test_null_or_empty_attribute_input_keeps_value(lab: GraphQLClient, attribute_input: dict[str, Any] | None) -> None:
     site = lab.write("LabSiteUpsert", values(name="s", description="d"))
-    lab.write("LabSiteUpsert", {"id": site, "description": whole, "name": whole})
+    lab.write("LabSiteUpsert", {"id": site, "description": attribute_input, "name": attribute_input})
     assert _read(lab, site)["description"] == ("d", False)
 
 
@@ -73,11 +73,11 @@ def test_value_equal_to_the_default_stays_default(lab: GraphQLClient) -> None:
     assert _read(lab, site)["status"] == ("active", True)
 
 
-@pytest.mark.parametrize("whole", [{"value": None}, None, {}])
+@pytest.mark.parametrize("attribute_input", [{"value": None}, None, {}])
 def test_mandatory_attribute_without_a_value_is_rejected_on_create(
-    lab: GraphQLClient, whole: dict[str, Any] | None
+    lab: GraphQLClient, attribute_input: dict[str, Any] | None
 ) -> None:
-    error = lab.refused("LabTagUpsert", {"name": whole})
+    error = lab.refused("LabTagUpsert", {"name": attribute_input})
     assert error["message"] == "A value must be provided for name at name"
     assert error["extensions"]["code"] == "ATTRIBUTE_CONSTRAINT_VIOLATION"
 

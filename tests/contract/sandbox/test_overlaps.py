@@ -19,7 +19,7 @@ BACKUP = "backup_site { node { display_label } }"
 
 
 @contextmanager
-def hold_amid_write(sandbox: RunningSandbox, write: Callable[[GraphQLClient], Any]) -> Iterator[None]:
+def hold_during_write(sandbox: RunningSandbox, write: Callable[[GraphQLClient], Any]) -> Iterator[None]:
     """Hold a write after its read, and let it finish when the context exits."""
     fault = sandbox.faults.add(FaultRule(hold="amid-write"))
 
@@ -27,14 +27,14 @@ def hold_amid_write(sandbox: RunningSandbox, write: Callable[[GraphQLClient], An
         with GraphQLClient(sandbox) as other:
             write(other)
 
-    writing = threading.Thread(target=send)
-    writing.start()
+    thread = threading.Thread(target=send)
+    thread.start()
     try:
         assert fault.wait_reached(20)
         yield
     finally:
         fault.release()
-        writing.join(20)
+        thread.join(20)
 
 
 @pytest.fixture
@@ -46,12 +46,14 @@ def device(lab: GraphQLClient) -> str:
 def test_concurrent_writes_duplicate_edges(lab: GraphQLClient, sandbox: RunningSandbox, device: str) -> None:
     tags = [lab.write("LabTagUpsert", values(name=name)) for name in "ab"]
     data = {"id": device, "tags": [{"id": tag} for tag in tags]}
-    with hold_amid_write(sandbox, lambda other: other.write("LabDeviceUpsert", data)):
+    with hold_during_write(sandbox, lambda other: other.write("LabDeviceUpsert", data)):
         lab.write("LabDeviceUpsert", data)
     read = lab.node("LabDevice", device, TAGS)["tags"]
     assert (read["count"], len(read["edges"])) == (4, 2)
     lab.write("LabDeviceUpsert", {"id": device, "tags": []})
-    assert lab.node("LabDevice", device, TAGS)["tags"]["count"] == 2, "what is taken away is what was read: one each"
+    assert lab.node("LabDevice", device, TAGS)["tags"]["count"] == 2, (
+        "clearing removes only one edge of each duplicate pair"
+    )
 
 
 def test_sequential_writes_do_not_duplicate_edges(lab: GraphQLClient, device: str) -> None:
@@ -66,19 +68,21 @@ def test_concurrent_single_peer_writes_make_object_unreadable(
 ) -> None:
     sites = [lab.write("LabSiteUpsert", values(name=name, asset=name)) for name in ("dc2", "dc3")]
     data = [{"id": device, "backup_site": {"id": site}} for site in sites]
-    with hold_amid_write(sandbox, lambda other: other.write("LabDeviceUpsert", data[0])):
+    with hold_during_write(sandbox, lambda other: other.write("LabDeviceUpsert", data[0])):
         lab.write("LabDeviceUpsert", data[1])
     document = lab.post(f"{{ LabDevice {{ edges {{ node {{ {BACKUP} }} }} }} }}").json()
     assert document["data"] is None
     (error,) = document["errors"]
     assert error["message"] == "At most, one relationship expected"
     assert (error["extensions"]["code"], error["extensions"]["http_status"]) == ("UNDEFINED_ERROR", 500)
-    assert lab.node("LabDevice", device, "name { value }") == {"name": {"value": "sw1"}}, "without that peer it can"
+    assert lab.node("LabDevice", device, "name { value }") == {"name": {"value": "sw1"}}, (
+        "other fields are still readable"
+    )
 
 
 def test_last_write_wins_for_attributes(lab: GraphQLClient, sandbox: RunningSandbox, device: str) -> None:
     late = {"id": device, **values(notes="late")}
-    with hold_amid_write(sandbox, lambda other: other.write("LabDeviceUpsert", late)):
+    with hold_during_write(sandbox, lambda other: other.write("LabDeviceUpsert", late)):
         lab.write("LabDeviceUpsert", {"id": device, **values(notes="early", height=3)})
     assert lab.node("LabDevice", device, "notes { value } height { value }") == {
         "notes": {"value": "late"},
@@ -86,25 +90,27 @@ def test_last_write_wins_for_attributes(lab: GraphQLClient, sandbox: RunningSand
     }
 
 
-OWN = "0d3f3f3a-6a0e-4c52-9d5c-3c2c55c6f7aa"
+CLIENT_ID = "0d3f3f3a-6a0e-4c52-9d5c-3c2c55c6f7aa"
 
 
 def test_concurrent_creates_duplicate_id_without_constraint(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    with hold_amid_write(sandbox, lambda other: other.write("LabLogCreate", {"id": OWN, **values(name="first")})):
-        lab.write("LabLogCreate", {"id": OWN, **values(name="second")})
+    with hold_during_write(
+        sandbox, lambda other: other.write("LabLogCreate", {"id": CLIENT_ID, **values(name="first")})
+    ):
+        lab.write("LabLogCreate", {"id": CLIENT_ID, **values(name="second")})
     read = lab.query("{ LabLog { count edges { node { id } } } }")["LabLog"]
-    assert (read["count"], read["edges"]) == (2, [{"node": {"id": OWN}}])
+    assert (read["count"], read["edges"]) == (2, [{"node": {"id": CLIENT_ID}}])
     for left in (1, 0):
-        lab.mutate("LabLogDelete", {"id": OWN}, "ok")
+        lab.mutate("LabLogDelete", {"id": CLIENT_ID}, "ok")
         assert lab.query("{ LabLog { count } }")["LabLog"]["count"] == left
 
 
 def test_key_prevents_duplicate_id(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    data = {"id": OWN, **values(name="t")}
+    data = {"id": CLIENT_ID, **values(name="t")}
     refusals: list[dict[str, Any]] = []
-    with hold_amid_write(sandbox, lambda other: refusals.append(other.refused("LabTagCreate", data))):
+    with hold_during_write(sandbox, lambda other: refusals.append(other.refused("LabTagCreate", data))):
         lab.write("LabTagCreate", data)
-    assert [refusal["message"] for refusal in refusals] == [f"{OWN} is already in use at id"]
+    assert [refusal["message"] for refusal in refusals] == [f"{CLIENT_ID} is already in use at id"]
     assert sandbox.store.count("LabTag") == 1
 
 
@@ -112,9 +118,9 @@ def test_content_shows_duplicate_edges(lab: GraphQLClient, sandbox: RunningSandb
     tag = lab.write("LabTagUpsert", values(name="a"))
     data = {"id": device, "tags": [{"id": tag}]}
     lab.write("LabDeviceUpsert", data)
-    sound = sandbox.store.content()
+    original = sandbox.store.content()
     lab.write("LabDeviceUpsert", {"id": device, "tags": []})
-    with hold_amid_write(sandbox, lambda other: other.write("LabDeviceUpsert", data)):
+    with hold_during_write(sandbox, lambda other: other.write("LabDeviceUpsert", data)):
         lab.write("LabDeviceUpsert", data)
     doubled = sandbox.store.content()
-    assert doubled != sound
+    assert doubled != original

@@ -11,7 +11,7 @@ from tests.support.harness.graphql_client import GraphQLClient, values
 
 pytestmark = pytest.mark.contract
 
-NOBODY = "2ea9bd29-0000-4000-8000-000000000000"
+UNKNOWN_ID = "2ea9bd29-0000-4000-8000-000000000000"
 
 
 @pytest.fixture
@@ -100,7 +100,7 @@ def test_create_accepts_null_mandatory_peer(lab: GraphQLClient) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pointer", "identifier"), [({"id": NOBODY}, NOBODY), ({"id": "s"}, "s"), ({"hfid": ["zzz"]}, "zzz")]
+    ("pointer", "identifier"), [({"id": UNKNOWN_ID}, UNKNOWN_ID), ({"id": "s"}, "s"), ({"hfid": ["zzz"]}, "zzz")]
 )
 def test_missing_peer_error_has_peer_kind_and_id(lab: GraphQLClient, pointer: dict[str, Any], identifier: str) -> None:
     error = lab.refused("LabDeviceUpsert", {**values(name="d"), "site": pointer})
@@ -110,14 +110,14 @@ def test_missing_peer_error_has_peer_kind_and_id(lab: GraphQLClient, pointer: di
 
 
 def test_stale_id_is_reported_before_missing_peer(lab: GraphQLClient) -> None:
-    error = lab.refused("LabDeviceUpsert", {"id": NOBODY, "site": {"id": "gone"}})
-    assert error["extensions"]["data"] == {"node_kind": "LabDevice", "identifier": NOBODY}
+    error = lab.refused("LabDeviceUpsert", {"id": UNKNOWN_ID, "site": {"id": "gone"}})
+    assert error["extensions"]["data"] == {"node_kind": "LabDevice", "identifier": UNKNOWN_ID}
 
 
 def test_missing_peer_writes_nothing(lab: GraphQLClient, tags: list[str], sandbox: RunningSandbox) -> None:
     site = lab.write("LabSiteUpsert", {**values(name="s"), "tags": _pointers(tags[:1])})
     before = sandbox.store.content()
-    lab.refused("LabSiteUpsert", {"id": site, **values(description="x"), "tags": _pointers([tags[1], NOBODY])})
+    lab.refused("LabSiteUpsert", {"id": site, **values(description="x"), "tags": _pointers([tags[1], UNKNOWN_ID])})
     assert sandbox.store.content() == before
 
 

@@ -126,7 +126,7 @@ async def test_update_replaces_peer_set(lab: Lab, planned: list[str] | None, exp
     before = len(lab.sandbox.journal)
     references = [] if planned is None else [many("tags", "LabTag", *({"name": name} for name in planned))]
     await apply(lab, update("LabDevice", {"name": "sw1"}, {"name": "sw1"}, *references, destination_id=node_id))
-    assert len(lab.sandbox.journal) == before + 1, "one write, whatever the set"
+    assert len(lab.sandbox.journal) == before + 1, "any set takes one mutation"
     names = {item.id: item.attributes["name"] for item in await read_all(lab, "LabTag", FieldSelection(("name",)))}
     (item,) = await read_all(lab, "LabDevice", FieldSelection(many=("tags",)))
     assert {names[peer.id] for peer in item.many["tags"]} == expected

@@ -69,7 +69,7 @@ def test_g12_commands_work_on_external_server(cli: CommandLine) -> None:
     assert "missing: 0001_roles" in unmigrated.stderr
     migrated = cli.run("migrate", **external, APPLY_LEDGER_ADMIN_DSN=admin_dsn)
     assert migrated.returncode == 0, migrated.stderr
-    assert "Applied 0001_roles" in migrated.stderr, "--status had applied it"
+    assert "Applied 0001_roles" in migrated.stderr, "--status must not apply migrations"
     assert cli.run("migrate", **external, APPLY_LEDGER_ADMIN_DSN=admin_dsn).stderr.startswith(
         "The database is up to date"
     )

@@ -1,4 +1,4 @@
-"""``serve`` and ``token`` as a person meets them: processes, files, a sandbox and a real writer."""
+"""End-to-end tests of the ``serve`` and ``token`` commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.integration
 
 @contextmanager
 def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
-    """`serve` on a free port; the address of the API. It ends with 0 at SIGTERM."""
+    """Run ``serve`` on a free port and yield the API's URL. Check that it exits cleanly on SIGTERM."""
     process = cli.start("serve", "--port", "0", *options)
     assert process.stderr is not None
     line = process.stderr.readline()
@@ -43,46 +43,46 @@ def _follow(url: str, run: dict[str, Any], until: set[str]) -> list[str]:
     raise AssertionError(f"the stream ended after {kinds}")
 
 
-def test_a_plan_is_committed_over_http_and_followed_to_its_end(
+def test_plan_is_committed_and_streamed_over_http(
     cli: CommandLine, here: InProcessCli, service: subprocess.Popen[str]
 ) -> None:
     cli.source({"name": "one", "description": "first"}, {"name": "two", "description": "second"})
     planned = json.loads(here.run("plan", "--config-file", "config.yml", "--output", "json").stdout)
     with _serving(cli, "--local") as url, httpx.Client(timeout=60.0) as client:
-        order = {"run": planned["run"], "expected_checksum": planned["plan_checksum"], "reason": "from the page"}
-        wrong = client.post(f"{url}/commits", json=order | {"expected_checksum": "0" * 64})
+        body = {"run": planned["run"], "expected_checksum": planned["plan_checksum"], "reason": "from the page"}
+        wrong = client.post(f"{url}/commits", json=body | {"expected_checksum": "0" * 64})
         assert (wrong.status_code, wrong.json()["code"]) == (409, "UnexpectedChecksumError")
         trace = "00-" + "a" * 32 + "-" + "b" * 16 + "-01"
-        taken = client.post(f"{url}/commits", json=order, headers={"traceparent": trace})
-        assert taken.status_code == 202, taken.text
-        kinds = _follow(url, taken.json(), {"run.applied", "run.failed", "plan.refused"})
+        accepted = client.post(f"{url}/commits", json=body, headers={"traceparent": trace})
+        assert accepted.status_code == 202, accepted.text
+        kinds = _follow(url, accepted.json(), {"run.applied", "run.failed", "plan.refused"})
         assert kinds == ["plan.committed", "run.started", "operation.applied", "operation.applied", "run.applied"]
-        again = client.post(f"{url}/commits", json=order)
+        again = client.post(f"{url}/commits", json=body)
         assert (again.status_code, again.json()["first"]) == (202, False)
-        run = client.get(url.removesuffix("/api/v1") + taken.headers["location"]).json()
+        run = client.get(url.removesuffix("/api/v1") + accepted.headers["location"]).json()
         assert (run["state"], run["applied"], run["commit"]["reason"]) == ("applied", 2, "from the page")
         assert (run["commit"]["traceparent"], run["actor"]) == (trace, "local")
     shown = json.loads(here.run("runs", "show", planned["run"], "--output", "json").stdout)
     assert (shown["state"], shown["applied"]) == ("applied", 2)
 
 
-def test_tokens_are_made_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:
-    made = here.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
-    assert made.returncode == 0, made.stderr
-    token = made.stdout.strip()
-    assert token not in made.stderr
-    assert "cannot be shown again" in made.stderr
+def test_tokens_are_created_listed_used_and_revoked(cli: CommandLine, here: InProcessCli) -> None:
+    created = here.run("token", "create", cli.branch, "--role", "reader", "--expires-in", "1")
+    assert created.returncode == 0, created.stderr
+    token = created.stdout.strip()
+    assert token not in created.stderr
+    assert "cannot be shown again" in created.stderr
     again = here.run("token", "create", cli.branch, "--role", "operator")
     assert (again.returncode, "TokenNameTakenError" in again.stderr) == (3, True)
     listed = here.run("token", "list", "--output", "json")
     assert token not in listed.stdout
-    [mine] = [row for row in json.loads(listed.stdout) if row["name"] == cli.branch]
-    assert (mine["role"], mine["state"], mine["token_id"]) == ("reader", "active", token[4:20])
+    [entry] = [row for row in json.loads(listed.stdout) if row["name"] == cli.branch]
+    assert (entry["role"], entry["state"], entry["token_id"]) == ("reader", "active", token[4:20])
     with _serving(cli) as url:
         headers = {"Authorization": f"Bearer {token}"}
         assert httpx.get(f"{url}/runs", headers=headers).status_code == 200
         assert httpx.get(f"{url}/runs").status_code == 401
-        assert here.run("token", "revoke", mine["token_id"]).returncode == 0
+        assert here.run("token", "revoke", entry["token_id"]).returncode == 0
         assert httpx.get(f"{url}/runs", headers=headers).status_code == 401
     assert here.run("token", "revoke", "no such token").returncode == 1
     assert here.run("token", "create", "a\nb", "--role", "reader").returncode == 64
@@ -96,20 +96,20 @@ def test_tokens_are_made_listed_used_and_revoked(cli: CommandLine, here: InProce
     [({}, True), ({"APPLY_LEDGER_API__SECURE_COOKIES": "true"}, False)],
     ids=["plain", "proxied"],
 )
-def test_g12_plain_http_is_warned_of(cli: CommandLine, variables: dict[str, str], warned: bool) -> None:
+def test_g12_plain_http_prints_warning(cli: CommandLine, variables: dict[str, str], warned: bool) -> None:
     cli.variables |= variables
     process = cli.start("serve", "--port", "0", "--host", "0.0.0.0")
     assert process.stderr is not None
     served = [process.stderr.readline() for _ in range(2)]
     process.send_signal(signal.SIGTERM)
-    with process:  # what was read ahead of these lines is in the same buffer; ``communicate`` would pass it over
-        told = "".join(served) + process.stderr.read()
-    assert "Dashboard: " in told
-    assert ("sent unencrypted" in told) is warned
+    with process:  # communicate() would skip output that is already buffered
+        stderr = "".join(served) + process.stderr.read()
+    assert "Dashboard: " in stderr
+    assert ("sent unencrypted" in stderr) is warned
 
 
-def test_local_mode_on_an_address_that_others_reach_is_refused(here: InProcessCli) -> None:
+def test_local_mode_requires_loopback_address(here: InProcessCli) -> None:
     done = here.run("serve", "--local", "--host", "0.0.0.0", "--port", "0")
     assert (done.returncode, "ConfigurationError" in done.stderr) == (1, True)
-    half = here.run("serve", "--tls-certificate", "chain.pem")
-    assert half.returncode == 64
+    without_key = here.run("serve", "--tls-certificate", "chain.pem")
+    assert without_key.returncode == 64

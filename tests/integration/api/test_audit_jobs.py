@@ -18,7 +18,7 @@ import httpx
 import pytest
 
 from ledger.api.http.auth import Authenticator
-from ledger.api.http.errors import AuditEndedError
+from ledger.api.http.errors import AuditCancelledError
 from ledger.api.http.jobs import Job
 from ledger.api.routes import audit_streams
 from ledger.app.audit.binding import BindingAudit
@@ -300,6 +300,6 @@ async def test_job_cancelled_before_start_does_not_run() -> None:
     work = AsyncMock()
     job = Job[None](AsyncMock(), work)
     job.cancel()
-    with pytest.raises(AuditEndedError):
+    with pytest.raises(AuditCancelledError):
         await asyncio.to_thread(job.run)
     assert not work.called

@@ -1,4 +1,4 @@
-"""A sandbox, a ledger, a broker; and the two ways in which a commit reaches the inbox."""
+"""Fixtures for submitting commits directly and through Kafka."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ async def writer(
 
 
 @pytest.fixture(params=["inbox", "kafka"])
-def way(request: pytest.FixtureRequest, writer: RealWriter) -> CommitPath:
-    """Each test of this suite runs once over each way in."""
+def commit_path(request: pytest.FixtureRequest, writer: RealWriter) -> CommitPath:
+    """Run each test once per commit path."""
     if request.param == "inbox":
         return Direct(writer)
     found: CommitTopic = request.getfixturevalue("topic")

@@ -252,7 +252,7 @@ async def test_g08_unchecked_signature_is_not_confirmed(audit_dsns: dict[str, st
         page = await _page(auditor, "/verification")
         assert "signature not checked" in _extract_text(page)
         assert "signed up to its head" not in page
-        assert 'role="alert"' not in page, "nothing is wrong with the log as far as is known"
+        assert 'role="alert"' not in page, "the log is not reported as tampered with"
         # A mismatch is reported even if the signature cannot be checked.
         await _forge(audit_dsns, "update ledger.event set hash = sha256(hash) where position = $1", done.position)
         page = await _page(auditor, "/verification")

@@ -81,7 +81,7 @@ async def test_g03_refusal_stays_listed_after_resume(operator: Visitor, recordin
     assert re.findall(r'<h3 id="plan-\d+"><a class="run" href="/bindings/1/runs/([^"]+)"', page) == [
         "refused-twice",
         "inbox-refused",
-    ], "the newest first"
+    ], "the newest comes first"
     assert _extract_text(page).count("Fix the problems below") == 1
 
 

@@ -310,4 +310,4 @@ async def test_operation_shows_old_and_new_values(site: Served) -> None:
         assert rows.index("description a → warm") < rows.index('tags not known → ["x"]'), "changed fields come first"
         attempts = [row for row in rows if row.startswith(("1 ", "2 "))]
         assert len(attempts) == len(red["attempts"])
-        assert all(re.search(r"ago \S+ \S+ UTC", row) for row in attempts), "when each was recorded"
+        assert all(re.search(r"ago \S+ \S+ UTC", row) for row in attempts), "each entry has a timestamp"

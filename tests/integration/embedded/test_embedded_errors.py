@@ -26,7 +26,7 @@ from ledger.store.embedded.data_folder import DataFolder
 from ledger.store.embedded.errors import (
     BinariesError,
     DataFolderError,
-    OtherMajorVersionError,
+    MajorVersionMismatchError,
 )
 from ledger.store.embedded.server import EmbeddedPostgres
 from ledger.store.embedded.system_account import get_server_account
@@ -42,7 +42,7 @@ async def test_g11_other_major_version_is_rejected(folder: Path) -> None:
     assert older.status().major == 15
     await older.stop()
 
-    with pytest.raises(OtherMajorVersionError, match="requires PostgreSQL 15"):
+    with pytest.raises(MajorVersionMismatchError, match="requires PostgreSQL 15"):
         await EmbeddedPostgres(folder, bin_dir=get_binaries("18").folder).ensure_running()
 
     # Without bin_dir, the matching installation is found.

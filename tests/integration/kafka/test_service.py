@@ -80,7 +80,7 @@ def _until_ready(process: subprocess.Popen[str], port: int) -> None:
                 return
         except httpx.TransportError:
             continue
-    raise AssertionError(f"the service did not become ready; it says {process.poll()}")
+    raise AssertionError(f"the service did not become ready; exit code: {process.poll()}")
 
 
 @pytest.mark.rules("G7", "G8")
@@ -212,7 +212,7 @@ def test_g11_unreachable_brokers_commit_nothing(cli: CommandLine) -> None:
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    ("arguments", "code", "told"),
+    ("arguments", "code", "expected"),
     [
         (("work", "--no-writers"), 1, "ConfigurationError"),
         (("verify", "--from-kafka"), 1, "APPLY_LEDGER_KAFKA__BROKERS"),
@@ -221,11 +221,11 @@ def test_g11_unreachable_brokers_commit_nothing(cli: CommandLine) -> None:
     ],
 )
 def test_g11_missing_kafka_settings_are_reported(
-    cli: CommandLine, arguments: tuple[str, ...], code: int, told: str
+    cli: CommandLine, arguments: tuple[str, ...], code: int, expected: str
 ) -> None:
     done = cli.run(*arguments)
     assert done.returncode == code, done.stderr
-    assert told in done.stderr
+    assert expected in done.stderr
 
 
 def _ready(port: int) -> tuple[int, dict[str, str]]:

@@ -10,7 +10,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from consumers.intake.errors import BrokerUnavailableError
 from consumers.service.topics import (
-    TopicDiffersError,
+    TopicMismatchError,
     TopicNotCreatedError,
     TopicSettings,
     Verdict,
@@ -71,7 +71,7 @@ async def test_g11_differing_settings_are_reported_not_changed(
     await make(settings, settings.commits_topic, **{"retention.ms": "1000", "max.message.bytes": "1000"})
     await make(settings, settings.events_topic, **{"cleanup.policy": "compact"})
     for _ in range(2):
-        with pytest.raises(TopicDiffersError) as refused:
+        with pytest.raises(TopicMismatchError) as refused:
             await create_topics(settings)
         assert sorted(finding.checked.split()[0] for finding in refused.value.findings) == [
             "cleanup.policy",

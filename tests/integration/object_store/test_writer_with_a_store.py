@@ -127,7 +127,7 @@ async def test_g11_run_continues_after_store_outage(
 @pytest.mark.parametrize(
     "location", ["../other/sync/run", "/etc", "sync/../../run", "s3://other-bucket/sync/run", "sync//run"]
 )
-async def test_g01_a_commit_cannot_name_another_bucket_or_leave_the_prefix(
+async def test_g01_commit_cannot_name_another_bucket_or_leave_the_prefix(
     real: RealWriter, store: ObjectStore, location: str
 ) -> None:
     commit = save_run(real)

@@ -59,7 +59,7 @@ async def test_g09_drift_does_not_block_other_bindings(
     for projection in PROJECTIONS:
         reached = await store.get_cursor(ProjectionSlot(projection, healthy))
         assert reached is not None
-        assert reached.position == 1, f"{projection.name} stopped at the binding before"
+        assert reached.position == 1, f"{projection.name} stopped at the previous binding"
 
 
 @pytest.mark.rules("G9", "G11")

@@ -90,4 +90,4 @@ async def test_g02_load_rebalances_when_workers_join_and_leave(
     claims = [
         sum([e.kind == "writer.opened" async for e in ledger.iter_events(r.id)]) for r in await ledger.list_bindings()
     ]
-    assert sum(claims) <= 20, "each change of hands is an event; they must not be many"
+    assert sum(claims) <= 20, "the lease changed owner too often"

@@ -79,8 +79,8 @@ async def test_connected_worker_finishes_run_during_migration(
         if not applied:
             applied.extend(await migrate(postgres18_admin_dsn, folder=newer_version / "migrations"))
 
-    pauses = ScriptedFailpoints({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
-    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    failpoints = ScriptedFailpoints({Failpoint.AFTER_WRITE_BEFORE_APPEND: upgrade})
+    assert (await real.writer(failpoints=failpoints).drain("run-1", by="ada")).ending == "run.applied"
     assert applied == [NEWER]
     with pytest.raises(NewerDatabaseError):
         await real.writer().drain("run-1", by="ada")

@@ -61,7 +61,7 @@ async def test_g03_mixed_run_is_fully_accounted_for(versioned_writer: RealWriter
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_commit_delivered_twice_is_applied_once(versioned_writer: RealWriter) -> None:
+async def test_g07_commit_delivered_twice_is_applied_once(versioned_writer: RealWriter) -> None:
     await versioned_writer.commit("run-1", [manufacturer("Juniper")])
     commit = await versioned_writer.ledger.get_run_commit(await versioned_writer.binding_id(), "run-1")
     assert commit is not None
@@ -75,7 +75,7 @@ async def test_g07_a_commit_delivered_twice_is_applied_once(versioned_writer: Re
     assert [e.kind for e in await versioned_writer.events() if e.position > position] == ["writer.opened"]
 
 
-ANSWERS_AFTER_A_WRITE = [
+AMBIGUOUS_RESPONSES = [
     FaultAnswer.DROP,
     FaultAnswer.TEXT_500,
     FaultAnswer.NOT_JSON,
@@ -89,7 +89,7 @@ ANSWERS_AFTER_A_WRITE = [
 
 
 @pytest.mark.rules("P127", "P128", "P129", "P130", "P134", "G5", "G6")
-@pytest.mark.parametrize("answer", ANSWERS_AFTER_A_WRITE, ids=lambda answer: str(answer))
+@pytest.mark.parametrize("answer", AMBIGUOUS_RESPONSES, ids=lambda answer: str(answer))
 async def test_ff22_ambiguous_response_is_unknown_and_stops_run(real: RealWriter, answer: FaultAnswer) -> None:
     await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco"), manufacturer("Vertiv")])
     real.sandbox.faults.add(FaultRule(branch=real.branch, nth=2, answer=answer))
@@ -177,17 +177,17 @@ async def test_timed_out_request_is_unknown(real: RealWriter) -> None:
 async def test_ff26_append_survives_lost_connection(real: RealWriter, postgres18_ledger_dsns: dict[str, str]) -> None:
     """The backend is terminated between a write and its append, which is retried and stored once."""
     operations = await real.commit("run-1", [manufacturer("Juniper"), manufacturer("Cisco")])
-    pauses = ScriptedFailpoints()
+    failpoints = ScriptedFailpoints()
 
-    async def end_the_backend() -> None:
+    async def terminate_backend() -> None:
         async with connection_to(postgres18_ledger_dsns["admin"]) as administrator:
             ended = await administrator.fetch(
                 "select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'apply-ledger writer'"
             )
         assert ended
 
-    pauses.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = end_the_backend
-    assert (await real.writer(failpoints=pauses).drain("run-1", by="ada")).ending == "run.applied"
+    failpoints.actions[Failpoint.AFTER_WRITE_BEFORE_APPEND] = terminate_backend
+    assert (await real.writer(failpoints=failpoints).drain("run-1", by="ada")).ending == "run.applied"
     outcomes = [(e.operation_id, e.kind, e.attempt) for e in await real.events("run-1") if e.operation_id]
     assert outcomes == [(operation.operation_id, "operation.applied", 1) for operation in operations]
 

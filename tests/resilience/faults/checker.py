@@ -113,7 +113,7 @@ def g2_one_writer(facts: Facts) -> Violations:
     allowed = {id(request) for request in strays(facts)}
     for request in facts.requests:
         if request.epoch not in opened:
-            yield Violation("G2", f"{request.place}: sent under the epoch {request.epoch}, which nobody opened")
+            yield Violation("G2", f"{request.place}: sent under the epoch {request.epoch}, which was never opened")
         elif id(request) not in allowed and request.received_at > opened.get(request.epoch + 1, float("inf")):
             yield Violation("G2", f"{request.place}: sent by {request.writer} after epoch {request.epoch + 1} began")
     yield from _overlaps(facts, allowed)
@@ -163,11 +163,11 @@ def starved(facts: Facts) -> list[Request]:
 
 
 def _froze_in_transit(freeze: Freeze, request: Request) -> bool:
-    meanwhile = (
+    intervening = (
         freeze.since - _SIGNAL_TOLERANCE <= request.received_at
         and freeze.until + _SIGNAL_TOLERANCE >= request.guarded_at
     )
-    return freeze.writer == request.writer and meanwhile
+    return freeze.writer == request.writer and intervening
 
 
 def _late(facts: Facts) -> list[Request]:
@@ -222,7 +222,7 @@ def _end_adds_up(
     reported = (body["applied"], body["skipped"], body["not_attempted"])
     remaining = len(planned) - len(done) - (failed is not None)
     if reported != (counts["operation.applied"], counts["operation.skipped"], remaining):
-        yield Violation("G3", f"{where}: told {reported}, recorded {dict(counts)} of {len(planned)}")
+        yield Violation("G3", f"{where}: reported {reported}, recorded {dict(counts)} of {len(planned)}")
 
 
 def g4_doubt_is_bounded(facts: Facts) -> Violations:
@@ -240,7 +240,7 @@ def g4_doubt_is_bounded(facts: Facts) -> Violations:
         elif outcome["writer_epoch"] != request.epoch:
             remaining.setdefault(request.epoch, set()).add((request.place, request.attempt))
             if facts.body(outcome).get("error") != "WriterDiedError":
-                yield Violation("G4", f"{request.place}: the outcome is of another writer, which did not say so")
+                yield Violation("G4", f"{request.place}: another writer recorded the outcome without a crash error")
     for epoch, places in remaining.items():
         if len(places) > 1:
             yield Violation("G4", f"epoch {epoch} left {len(places)} operations in doubt")
@@ -256,13 +256,13 @@ def g5_never_falsely_unwritten(facts: Facts) -> Violations:
         place, body = (event["run_id"], event["ordinal"]), facts.body(event)
         same = [r for r in facts.requests if (r.place, r.attempt) == (place, event["attempt"])]
         if event["kind"] == "operation.failed" and (body.get("wrote") is not False or any(r.written for r in same)):
-            yield Violation("G5", f"{place} attempt {event['attempt']}: said unwritten, and it was written")
+            yield Violation("G5", f"{place} attempt {event['attempt']}: recorded as unwritten, but it was written")
         if event["kind"] == "operation.unknown" and body.get("wrote") is not None:
-            yield Violation("G5", f"{place} attempt {event['attempt']}: unknown, yet it says {body.get('wrote')}")
+            yield Violation("G5", f"{place} attempt {event['attempt']}: unknown, but wrote={body.get('wrote')}")
         if event["kind"] == "operation.unknown" and not body.get("sent") and same:
-            yield Violation("G5", f"{place} attempt {event['attempt']}: said unsent, and it arrived")
+            yield Violation("G5", f"{place} attempt {event['attempt']}: recorded as unsent, but it arrived")
         if event["kind"] == "operation.skipped" and (same or facts.operation(place).get("action") != "delete"):
-            yield Violation("G5", f"{place}: said skipped, and it is no recorded delete, or was sent")
+            yield Violation("G5", f"{place}: recorded as skipped, but it is not a delete or was sent")
     for event in facts.events:
         if event["kind"] == "run.failed":
             failed = facts.body(event)["failed_operation"]
@@ -281,7 +281,7 @@ def g6_never_falsely_applied(facts: Facts) -> Violations:
             r.place == place and r.written and r.node_id == node_id and (r.decided_at or 0.0) <= event["at"]
             for r in facts.requests
         ):
-            yield Violation("G6", f"{place} is applied to {node_id}, and no request of it wrote that")
+            yield Violation("G6", f"{place} is applied to {node_id}, but none of its requests wrote that node")
         if node_id not in facts.after:
             yield Violation("G6", f"{place} is applied to {node_id}, which is not at the destination")
 
@@ -315,7 +315,7 @@ def g8_append_only(facts: Facts) -> Violations:
     before = bytes(32)
     for number, event in enumerate(facts.events, start=1):
         if event["position"] != number:
-            yield Violation("G8", f"position {event['position']} where {number} has to be")
+            yield Violation("G8", f"position {event['position']}, expected {number}")
         if event["prev_hash"] != before or event["hash"] != chain_hash(facts.binding, event):
             yield Violation("G8", f"position {event['position']} does not follow from the one before")
         before = event["hash"]

@@ -142,7 +142,7 @@ def parse_request(entry: Mapping[str, Any]) -> Request:
     """Parse a journal entry. Raise ``ValueError`` if it has no sender or no in-flight marker."""
     sender = json.loads(entry["sender"] or "null")
     if not sender or not sender["mark"] or sender["epoch"] is None:
-        raise ValueError(f"mutation {entry['position']} ({entry['mutation']}) was sent without a mark: {sender}")
+        raise ValueError(f"mutation {entry['position']} ({entry['mutation']}) was sent without a marker: {sender}")
     run_id, ordinal, attempt = sender["mark"]
     return replace(
         parse_anonymous_request(entry, (run_id, ordinal)),

@@ -155,12 +155,12 @@ def test_g08_complete_topic_with_duplicates_passes() -> None:
 @pytest.mark.parametrize(
     ("expected", "change"),
     [
-        ("position 6 behind 4", lambda messages: messages.pop(4)),
+        ("position 6 follows 4", lambda messages: messages.pop(4)),
         ("the topic ends at 11", lambda messages: messages.pop()),
-        ("position 3 behind 1", lambda messages: messages.insert(1, messages.pop(2))),
-        ("came again as another event", lambda messages: messages.insert(5, replace(messages[3], value=b"{}"))),
+        ("position 3 follows 1", lambda messages: messages.insert(1, messages.pop(2))),
+        ("was repeated with different content", lambda messages: messages.insert(5, replace(messages[3], value=b"{}"))),
         ("does not follow", lambda messages: messages.__setitem__(3, replace(messages[3], value=b"{}"))),
-        ("an event of nobody", lambda messages: messages.append(replace(messages[4], key=b"x"))),
+        ("event of an unknown binding", lambda messages: messages.append(replace(messages[4], key=b"x"))),
     ],
 )
 def test_g08_topic_violations_are_detected(expected: str, change: Callable[[list[Message]], object]) -> None:

@@ -84,10 +84,10 @@ async def test_g04_full_database_disk_leaves_at_most_one_unknown(
         if panic:
             await database.exhaust_wal()
 
-    pauses = _run_at(Failpoint.BEFORE_DISPATCH, 3, run_out)
+    failpoints = _run_at(Failpoint.BEFORE_DISPATCH, 3, run_out)
     stop = asyncio.Event()
     with capture_logs() as logs:
-        serving = asyncio.create_task(small.writer(failpoints=pauses).run_until(stop))
+        serving = asyncio.create_task(small.writer(failpoints=failpoints).run_until(stop))
         await until(lambda: any(entry["event"] == "waiting for the lease" for entry in logs))
         sent = len(small.sent())
         await database.free()
@@ -158,8 +158,8 @@ async def test_g04_no_writes_while_database_is_paused(small: RealWriter, databas
             pause.enter_context(database.paused())
             frozen.set()
 
-        pauses = _run_at(Failpoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
-        serving = asyncio.create_task(small.writer(failpoints=pauses).run_until(stop))
+        failpoints = _run_at(Failpoint.AFTER_WRITE_BEFORE_APPEND, 2, freeze)
+        serving = asyncio.create_task(small.writer(failpoints=failpoints).run_until(stop))
         await frozen.wait()
         frozen_until = loop.time() + (small.settings.lease_ttl + 0.3 if longer else 0.2)
         await until(lambda: loop.time() >= frozen_until)
@@ -176,7 +176,7 @@ async def test_lease_release_times_out_quickly(
     small: RealWriter, database: SmallDatabase, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The lease expires anyway, so a release must not delay shutdown."""
-    monkeypatch.setattr(store_writer, "_RELEASE_ASKED_FOR", 0.1)
+    monkeypatch.setattr(store_writer, "_RELEASE_RETRY_SECONDS", 0.1)
     limits = Timeouts(connect=0.3, statement=0.2, grace=0.1)
     async with await WriterStore.open(database.writer, timeouts=limits, retry_for=300.0) as store:
         lease = await claim(store, await small.binding_id())

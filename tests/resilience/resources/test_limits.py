@@ -118,10 +118,10 @@ async def test_g03_worker_restarts_writer_after_resource_error(harness: WriterHa
     stop = asyncio.Event()
 
     async def fail() -> None:
-        harness.pauses.actions.clear()
+        harness.failpoints.actions.clear()
         raise OSError(12, "Cannot allocate memory")
 
-    harness.pauses.actions[Failpoint.AFTER_RUN_STARTED] = fail
+    harness.failpoints.actions[Failpoint.AFTER_RUN_STARTED] = fail
     with capture_logs() as logs:
         serving = asyncio.create_task(Worker([harness.writer()], restart_delay=0.001).run_until(stop))
         await until(lambda: "run.applied" in harness.ledger.kinds("run-1"))

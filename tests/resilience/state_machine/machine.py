@@ -118,7 +118,7 @@ class LedgerMachine(Actions):
     def submit_commit(self, at: int, run_id: str, other: dict[str, Any]) -> None:
         driver = self.drivers[at]
         assert self.database.run(self.database.ledger.register_binding(driver.binding)) == driver.id, (
-            "one binding: one row"
+            "a binding has exactly one row"
         )
         self.do_submit(driver, run_id, other)
 

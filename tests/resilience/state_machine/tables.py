@@ -75,7 +75,7 @@ def _check_outcomes(tables: Tables) -> None:
         if event.kind not in OUTCOME_KINDS:
             continue
         assert event.ordinal is not None, "G3: an outcome has an ordinal"
-        assert event.operation_id == OPERATIONS[event.ordinal], "G3: an outcome is that of an operation of the plan"
+        assert event.operation_id == OPERATIONS[event.ordinal], "G3: every outcome belongs to a planned operation"
         skipped = event.ordinal >= CREATES
         assert skipped == (event.kind == "operation.skipped"), "G3: deletes are recorded, everything else dispatched"
         successes[event.run_id, event.operation_id] += event.kind in SUCCESSES
@@ -89,7 +89,7 @@ def _check_in_flight(tables: Tables, marked: set[InFlight]) -> None:
         if event.kind in OUTCOME_KINDS
     ]
     dispatched = {marker for marker in recorded if marker.ordinal < CREATES}
-    assert dispatched <= marked, f"G4: dispatched without a durable mark: {dispatched - marked}"
+    assert dispatched <= marked, f"G4: dispatched without a durable marker: {dispatched - marked}"
     unresolved = marked - set(recorded)
     assert len(unresolved) <= 1, f"G4: more than one operation in doubt: {unresolved}"
     assert unresolved == ({tables.marker} if tables.marker else set()), "G4: the unresolved operation must be in flight"
@@ -99,7 +99,7 @@ def _check_uniqueness(tables: Tables) -> None:
     attempts = Counter((e.run_id, e.operation_id, e.attempt) for e in tables.events if e.kind in OUTCOME_KINDS)
     assert max(attempts.values(), default=0) <= 1, f"G7: two outcomes of one attempt: {attempts}"
     ids = Counter(event.event_id for event in tables.events)
-    assert max(ids.values(), default=0) <= 1, "G7: one event id twice"
+    assert max(ids.values(), default=0) <= 1, "G7: duplicate event id"
     commits = [(row["run_id"], row["position"]) for row in tables.inbox if row["kind"] == "commit"]
     events = [(event.run_id, event.position) for event in tables.events if event.kind == "plan.committed"]
     assert sorted(commits) == sorted(events), "G7: one plan.committed for each commit of the inbox"
@@ -112,9 +112,9 @@ def _check_uniqueness(tables: Tables) -> None:
 def _check_chain(tables: Tables) -> None:
     previous = GENESIS
     for position, event in enumerate(tables.events, start=1):
-        assert event.position == position, f"G8: position {event.position} where {position} had to be"
+        assert event.position == position, f"G8: position {event.position}, expected {position}"
         assert event.prev_hash == previous, f"G8: event {position} does not chain to the one before"
-        assert event.hash == event_hash(event), f"G8: event {position} does not hash to its hash"
+        assert event.hash == event_hash(event), f"G8: event {position} has the wrong hash"
         previous = event.hash
     head = (tables.binding["head_position"], tables.binding["head_hash"])
     assert head == (len(tables.events), previous), "G8: the head is the last event"

@@ -34,7 +34,7 @@ def _check_acknowledged(tables: Tables, track: Track) -> None:
             for event in tables.events
             if event.writer_epoch == epoch and event.kind != "writer.opened"
         ]
-        assert stored == expected, f"G2: what was recorded under epoch {epoch}"
+        assert stored == expected, f"G2: unexpected events in epoch {epoch}"
     opened = [event.writer_epoch for event in tables.events if event.kind == "writer.opened"]
     assert opened == sorted(acknowledged), "G2: exactly one epoch per successful claim"
 
@@ -66,7 +66,7 @@ async def test_g02_g08_guarantees_hold_for_racing_writers(ledger_dsns: dict[str,
             binding = DestinationBinding(url="http://infrahub.example:8000", branch=branch)
             tracks.append(Track(await ledger.register_binding(binding), binding))
         firsts = await asyncio.gather(*(commit_both_runs(ledger, track) for track in tracks for _ in range(4)))
-        assert sum(firsts) == 4, "G7: a commit is the first one once"
+        assert sum(firsts) == 4, "G7: only one submission of a commit counts as the first"
         writers = []
         for track, number in itertools.product(tracks, range(WRITERS)):
             store = await stack.enter_async_context(open_writer(ledger_dsns["writer"]))

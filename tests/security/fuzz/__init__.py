@@ -1,1 +1,1 @@
-"""Hostile artifacts and hostile answers: what comes from outside is a named verdict, never a crash."""
+"""Fuzz tests: malformed artifacts and responses must raise a known error and never crash."""

@@ -1,4 +1,4 @@
-"""Fixtures of the hostile answers: one open destination for all cases of a module, on one event loop."""
+"""Fixtures for response fuzzing. The tests of a module share one destination and one event loop."""
 
 from __future__ import annotations
 
@@ -12,6 +12,6 @@ from tests.security.fuzz.responses.trials import SyncTrials
 
 @pytest.fixture(scope="module")
 def hostile() -> Iterator[SyncTrials]:
-    """Everything that is needed to judge many cases one after the other."""
+    """Provide the shared state for checking many responses."""
     with asyncio.Runner() as runner, SyncTrials(runner) as trials:
         yield trials

@@ -113,7 +113,7 @@ async def test_g06_response_truncated_at_any_byte_is_unknown(framing: str) -> No
     async with destination() as (server, apply):
         for end in range(len(data)):
             server.behaviours.append(sends(data[:end]))
-            assert await apply() == "unknown", f"cut behind byte {end} of {len(data)}: {data[:end][-30:]!r}"
+            assert await apply() == "unknown", f"truncated after byte {end} of {len(data)}: {data[:end][-30:]!r}"
 
 
 UNKNOWN = {
@@ -204,7 +204,7 @@ async def test_g05_late_response_is_unknown_and_discarded(begun: bytes) -> None:
 
         server.behaviours.extend([late, sends(COMPLETE["length"])])
         assert [await apply(), await apply()] == ["unknown", "applied"]
-        assert server.connections == 2, "a connection that owes an answer is not used again"
+        assert server.connections == 2, "a connection with a pending response is not reused"
 
 
 @pytest.mark.rules("G5", "P128")

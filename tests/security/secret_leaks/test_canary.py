@@ -154,7 +154,7 @@ def upsert(kind, payload, peers, *, destination_id):
     token = os.environ["INFRAHUB_API_TOKEN"]
     raise RuntimeError("a defect with " + str(kind.kind))
 
-surface.upsert = upsert
+surface.build_upsert = upsert
 from ledger.cli.main import run
 run()
 """
@@ -228,7 +228,7 @@ def test_g12_crash_dump_hides_secrets(
         echoing.hold = None
     assert process.returncode == -number
     assert b"Fatal Python error" in stderr
-    assert b"Current thread" in stderr, "this is the dump of faulthandler"
+    assert b"Current thread" in stderr, "faulthandler wrote a dump"
 
 
 def test_g12_no_secret_was_printed_or_stored(place: Workplace) -> None:

@@ -71,7 +71,7 @@ class MemoryLedger:
     url: str = "http://infrahub.example:8000"
     branch: str = "main"
     log: list[StoredEvent] = field(default_factory=list)
-    orders: list[RunCommand] = field(default_factory=list)
+    commands: list[RunCommand] = field(default_factory=list)
     other_bindings: list[DestinationBinding] = field(default_factory=list)
     epoch: int = 0
     owner: str | None = None
@@ -101,14 +101,14 @@ class MemoryLedger:
 
     def commit(self, commit: PlanCommit) -> RunCommand:
         """Submit a commit, ignoring duplicates."""
-        for command in self.orders:
+        for command in self.commands:
             if command.kind == "commit" and command.run_id == commit.run_id:
                 return command
         return self._add_command("commit", commit.run_id, commit.model_dump(mode="json"))
 
     def resume(self, run_id: str, policy: Policy | None = None, by: str = "ada", reason: str = "fixed") -> RunCommand:
         """Submit a resume command without validation, and close any obsolete stop command."""
-        for command in self.orders:
+        for command in self.commands:
             if (command.run_id, command.kind, command.state) == (run_id, "stop", "open"):
                 self._close(command.inbox_id, "done")
         body = {"by": by, "reason": reason, "policy": (policy or Policy()).model_dump()}
@@ -120,7 +120,7 @@ class MemoryLedger:
 
     def _add_command(self, kind: CommandKind, run_id: str, body: dict[str, Any]) -> RunCommand:
         command = RunCommand(
-            inbox_id=len(self.orders) + 1,
+            inbox_id=len(self.commands) + 1,
             command_id=uuid.uuid4(),
             kind=kind,
             run_id=run_id,
@@ -129,15 +129,15 @@ class MemoryLedger:
             position=len(self.log),
             received_at=_EPOCH,
         )
-        self.orders.append(command)
+        self.commands.append(command)
         return command
 
-    def get_state(self, order: RunCommand) -> str:
+    def get_state(self, command: RunCommand) -> str:
         """Return the current state of a command."""
-        return self.orders[order.inbox_id - 1].state
+        return self.commands[command.inbox_id - 1].state
 
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
-        return [command for command in self.orders if command.state == "open"]
+        return [command for command in self.commands if command.state == "open"]
 
     async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None:
         return next(
@@ -145,7 +145,7 @@ class MemoryLedger:
         )
 
     async def get_run_commit(self, binding_id: int, run_id: str) -> PlanCommit | None:
-        result = (o for o in self.orders if o.kind == "commit" and o.run_id == run_id)
+        result = (o for o in self.commands if o.kind == "commit" and o.run_id == run_id)
         command = next(result, None)
         return None if command is None else PlanCommit.model_validate(dict(command.body))
 
@@ -271,10 +271,10 @@ class MemoryLedger:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
-        if meanwhile is not None:
-            meanwhile()
+        if on_wait is not None:
+            on_wait()
             await asyncio.sleep(0)
         failure = self.fail_next_append.pop(0) if self.fail_next_append else None
         if failure is not None:
@@ -306,7 +306,7 @@ class MemoryLedger:
         self.clock.now = max(self.clock.now, self.expires) + 0.001
 
     def _close(self, inbox_id: int, state: CommandState) -> None:
-        self.orders[inbox_id - 1] = replace(self.orders[inbox_id - 1], state=state)
+        self.commands[inbox_id - 1] = replace(self.commands[inbox_id - 1], state=state)
 
     def _require(self, lease: Lease) -> None:
         if lease.epoch != self.epoch or lease.owner != self.owner:

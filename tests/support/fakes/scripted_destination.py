@@ -89,7 +89,7 @@ class ScriptedDestination(PlannedWriteDestination):
     before_open: Callable[[], None] | None = None
     surface: object | None = None
     waits_for_guard: bool = True
-    longest_request: float = 0.0
+    request_timeout: float = 0.0
     reads_first: bool = False
     """Whether an attempt starts with a lookup. The scripted response must then call the guard for the write."""
     begun: list[str] = field(default_factory=list)
@@ -135,6 +135,6 @@ class ScriptedDestination(PlannedWriteDestination):
         yield OpenDestination(
             writes=self if self.surface is None else self.surface,
             schema=self.schema,
-            longest_request=self.longest_request,
+            request_timeout=self.request_timeout,
             waits_for_guard=self.waits_for_guard,
         )

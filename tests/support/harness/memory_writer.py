@@ -48,7 +48,7 @@ class WriterHarness:
     root: Path
     ledger: MemoryLedger = field(default_factory=MemoryLedger)
     destination: ScriptedDestination = field(default_factory=ScriptedDestination)
-    pauses: ScriptedFailpoints = field(default_factory=ScriptedFailpoints)
+    failpoints: ScriptedFailpoints = field(default_factory=ScriptedFailpoints)
     changes: dict[str, Any] = field(default_factory=dict)
     aliases: list[DestinationBinding] = field(default_factory=list)
     shown: list[WriterProgress] = field(default_factory=list)
@@ -71,7 +71,7 @@ class WriterHarness:
 
     def get_commit(self, run_id: str = "run-1") -> PlanCommit:
         """Return the stored commit of a run."""
-        body = next(o.body for o in self.ledger.orders if o.kind == "commit" and o.run_id == run_id)
+        body = next(o.body for o in self.ledger.commands if o.kind == "commit" and o.run_id == run_id)
         return PlanCommit.model_validate(dict(body))
 
     @property
@@ -98,7 +98,7 @@ class WriterHarness:
             self.settings,
             aliases=self.aliases,
             connect=self.ledger,
-            failpoints=self.pauses,
+            failpoints=self.failpoints,
             observe=self._observe,
             on_append=self.recorded.extend,
             clock=self.ledger.clock,

@@ -57,10 +57,10 @@ class RealProcess:
     async def expect_message(self, message: str) -> None:
         """Wait for this message, and fail on any other message or on exit."""
         if not await asyncio.to_thread(self._connection.poll, _TIMEOUT):
-            raise AssertionError(f"expected {message!r}, the process said nothing for {_TIMEOUT:.0f} s")
-        heard = self._connection.recv()
-        if heard != message:
-            raise AssertionError(f"expected {message!r}, the process said {heard!r}")
+            raise AssertionError(f"expected {message!r}, but the process sent nothing for {_TIMEOUT:.0f} s")
+        received = self._connection.recv()
+        if received != message:
+            raise AssertionError(f"expected {message!r}, but the process sent {received!r}")
 
     @property
     def is_alive(self) -> bool:

@@ -86,7 +86,7 @@ class MonitoredPage:
     def _on_request(self, request: Request) -> None:
         parts = urlsplit(request.url)
         if parts.scheme not in ("data", "blob") and f"{parts.scheme}://{parts.netloc}" != self.origin:
-            self.problems.append(f"asked {request.url}")
+            self.problems.append(f"requested {request.url}")
 
     def _on_console(self, message: ConsoleMessage) -> None:
         if message.type in ("error", "warning") and not _is_status(message.text):
@@ -108,7 +108,7 @@ class MonitoredPage:
             if label == name:
                 assert shown, f"{name!r} has no visible focus"
                 return
-        raise AssertionError(f"the key Tab does not lead to {name!r}, but to {seen}")
+        raise AssertionError(f"Tab never focused {name!r}, only {seen}")
 
     async def violations(self) -> list[str]:
         """Return the violations of the content security policy."""

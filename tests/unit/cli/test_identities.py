@@ -1,4 +1,4 @@
-"""What the words behind KIND can mean, and which of them mean nothing."""
+"""Parsing of the IDENTITY arguments."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ledger.audit.history.lookup import parse_identity
 from ledger.core.errors import UsageError
 
 
-def test_pairs_are_text_first_and_then_what_they_look_like() -> None:
+def test_pairs_are_parsed_as_text_then_as_json() -> None:
     assert parse_identity(["name=red"]) == [{"name": "red"}]
     assert parse_identity(["name=a=b", "vid=7"]) == [{"name": "a=b", "vid": "7"}, {"name": "a=b", "vid": 7}]
     assert parse_identity(['site={"identity":{"name":"x"},"peer_kind":"Site"}'])[1] == {
@@ -16,11 +16,11 @@ def test_pairs_are_text_first_and_then_what_they_look_like() -> None:
     }
 
 
-def test_one_json_object_is_taken_as_it_is() -> None:
+def test_json_object_is_used_unchanged() -> None:
     assert parse_identity(['{"name": "red", "vid": 7}']) == [{"name": "red", "vid": 7}]
 
 
 @pytest.mark.parametrize("arguments", [["red"], ["=red"], ["name=a", "name=b"], ["{}"], ["{"], ["[1]"], ["{" * 10_000]])
-def test_what_names_nothing_is_a_usage_error(arguments: list[str]) -> None:
+def test_invalid_identity_is_a_usage_error(arguments: list[str]) -> None:
     with pytest.raises(UsageError, match="IDENTITY"):
         parse_identity(arguments)

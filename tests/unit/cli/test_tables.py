@@ -67,7 +67,9 @@ def test_values_wrap_before_columns_are_dropped(monkeypatch: pytest.MonkeyPatch,
     assert lines[0].split() == columns
     assert lines[1].split()[-2:] == ["ada", "w"]
     assert max(map(len, lines)) <= width
-    assert all(f"word{number}" in terminal.data.getvalue() for number in range(60)), "folded, not cut"
+    assert all(f"word{number}" in terminal.data.getvalue() for number in range(60)), (
+        "long values are wrapped, not truncated"
+    )
     assert terminal.messages.getvalue() == ""
 
 

@@ -194,7 +194,7 @@ def test_noop_tracer_adds_no_header() -> None:
 async def test_failing_sampler_does_not_affect_run(harness: WriterHarness) -> None:
     class Broken(Sampler):
         def should_sample(self, *_: object, **__: object) -> NoReturn:
-            raise OSError("a sampler of somebody's")
+            raise OSError("sampler failed")
 
         def get_description(self) -> str:
             return "broken"
@@ -225,7 +225,7 @@ class _FailingProcessor(SpanProcessor):
     def _raise_at(self, where: str) -> None:
         if where == self._where:
             self.raised += 1
-            raise OSError("a processor of somebody's")
+            raise OSError("processor failed")
 
 
 @pytest.mark.parametrize("where", ["start", "end"])
@@ -251,13 +251,13 @@ async def test_failing_span_methods_are_ignored(
     exporter: InMemorySpanExporter, monkeypatch: pytest.MonkeyPatch, broken: str
 ) -> None:
     def breaks(*_: object) -> NoReturn:
-        raise OSError("a span of somebody's")
+        raise OSError("span failed")
 
     monkeypatch.setattr(SdkSpan, broken, breaks)
-    with pytest.raises(LookupError, match="what is to be told"), spans.span("one") as span:
+    with pytest.raises(LookupError, match="original error"), spans.span("one") as span:
         span.set_attribute("number", 1)
         assert (span.headers() == {}) is (broken == "get_span_context")
-        raise LookupError("what is to be told")
+        raise LookupError("original error")
     assert broken == "get_span_context" or len(_find_spans(exporter, "one")) == 1
 
 

@@ -35,7 +35,7 @@ def test_template_has_no_unsafe_markup(path: Path) -> None:
     for forbidden in (r"\|\s*safe\b", r"\bMarkup\b", r"autoescape", r"\sstyle=", r"\son[a-z]+=", r"<style", r"hx-on"):
         assert re.search(forbidden, text) is None, forbidden
     assert re.search(r"<script(?![^>]*\bsrc=)", text) is None
-    assert re.search(r"https?://", re.sub(r'xmlns="[^"]+"', "", text)) is None, "no outside address"
+    assert re.search(r"https?://", re.sub(r'xmlns="[^"]+"', "", text)) is None, "no external URLs"
     assert re.search(r"=\{\{", text) is None, "an attribute without quotes"
     create_environment(Assets()).get_template(path.name)
 

@@ -240,7 +240,7 @@ def test_g08_break_reports_expected_and_found() -> None:
         2, BreakKind.BINDING, f"{URL} [{BRANCH}]", f"http://other:1 [{BRANCH}]"
     )
     assert _verify([first, naive]) == [
-        ChainBreak(2, BreakKind.HASH, "fields that can be hashed", "a time without a time zone cannot be hashed")
+        ChainBreak(2, BreakKind.HASH, "fields that can be hashed", "a timestamp without a time zone cannot be hashed")
     ]
     (problem,) = _verify([first, huge])
     assert (problem.position, problem.kind, problem.expected) == (2, BreakKind.HASH, "fields that can be hashed")

@@ -102,7 +102,7 @@ def test_location_outside_root_is_refused(artifact: str) -> None:
     assert isinstance(refused.value, CommitLocationError) or "\0" in artifact
 
 
-def test_a_commit_under_the_key_of_another_destination_is_refused() -> None:
+def test_commit_under_the_key_of_another_destination_is_refused() -> None:
     message = encode_commit(make_commit())
     with pytest.raises(ContradictoryMessageError, match="key, against the binding"):
         decode_commit(b'["http://infrahub.example:8000","other"]', message.value, message.headers)

@@ -37,7 +37,7 @@ def test_verify_plan_signature_matches_specification() -> None:
     assert verify.verify_plan.__annotations__["artifact"] == reader.RawPlanArtifact.__name__
 
 
-def test_the_format_loads_without_parquet_and_terminal_libraries() -> None:
+def test_format_loads_without_parquet_and_terminal_libraries() -> None:
     program = (
         "import sys, ledger.plan.artifact.reader, ledger.plan.artifact.verify, ledger.plan.artifact.writer\n"
         "print([name for name in ('pyarrow', 'rich', 'infrahub_sdk', 'asyncpg', 'diffsync') if name in sys.modules])"

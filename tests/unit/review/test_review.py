@@ -30,7 +30,7 @@ DEPTHS = [False, True]
 
 @pytest.mark.rules("H12", "H14", "A85")
 @pytest.mark.parametrize("detail", DEPTHS)
-def test_the_last_line_is_always_the_five_counts(run_dir: Path, detail: bool) -> None:
+def test_last_line_is_always_the_five_counts(run_dir: Path, detail: bool) -> None:
     counts = "3 create · 2 update · 2 remove · 1 skip · 40 none"
     assert render_text(run_dir, detail=detail).splitlines()[-1] == counts
     assert render_text(run_dir, detail=detail, kind="DcimDevice").splitlines()[-1] == counts
@@ -49,7 +49,7 @@ def test_header_shows_source_destination_and_checksum(run_dir: Path, detail: boo
 
 
 @pytest.mark.rules("A85", "C49", "H3")
-def test_a_review_writes_nothing(run_dir: Path) -> None:
+def test_review_writes_nothing(run_dir: Path) -> None:
     def state() -> dict[str, tuple[int, bytes]]:
         files = sorted(path for path in run_dir.parent.rglob("*") if path.is_file())
         return {str(path): (path.stat().st_mtime_ns, path.read_bytes()) for path in files}
@@ -65,7 +65,7 @@ def test_a_review_writes_nothing(run_dir: Path) -> None:
 
 
 @pytest.mark.rules("H11", "H15", "H19")
-def test_the_summary_lists_operations_and_skips_and_counts_the_unchanged(run_dir: Path) -> None:
+def test_summary_lists_operations_and_skips_and_counts_the_unchanged(run_dir: Path) -> None:
     text = render_text(run_dir)
     assert '+ name="prod"' in text
     assert f'~ name="sw1"  id {DESTINATION_ID}  comments, description, mtu, site\n' in text
@@ -109,7 +109,7 @@ def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None
     assert '- name="old"' not in text
 
 
-def test_the_table_has_one_line_for_each_kind_with_its_tiers(tmp_path: Path) -> None:
+def test_table_has_one_line_for_each_kind_with_its_tiers(tmp_path: Path) -> None:
     def rack(name: str, tier: int) -> PlannedOperation:
         return operation("create", "LocationRack", {"name": name}, {}, tier=tier)
 
@@ -251,7 +251,7 @@ class TestFormats:
         assert "not recorded (an older plan)" in text
 
     @pytest.mark.rules("A11", "C21")
-    def test_an_unknown_format_is_refused_and_not_partly_read(self, tmp_path: Path) -> None:
+    def test_unknown_format_is_refused_and_not_partly_read(self, tmp_path: Path) -> None:
         with pytest.raises(UnrecognisedPlanFormatError):
             read_saved_plan(save_plan(tmp_path / "a", [], format_version=4))
 

@@ -55,7 +55,7 @@ class TestHostileText:
 class TestSecrets:
     @pytest.mark.rules("G12")
     @pytest.mark.parametrize("known", [True, False])
-    def test_g12_a_secret_is_masked_in_every_form_of_a_review(self, tmp_path: Path, known: bool) -> None:
+    def test_g12_secret_is_masked_in_every_form_of_a_review(self, tmp_path: Path, known: bool) -> None:
         field = "pin" if known else "admin_password"
         account = kind("Account", attributes=[Attribute(name="pin", kind="Password")])
         options: dict[str, Any] = {"schema": schema(account)} if known else {}

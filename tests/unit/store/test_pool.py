@@ -44,7 +44,7 @@ async def test_ff33_swallowed_cancellation_is_raised() -> None:
     with pytest.raises(asyncio.CancelledError):
         await call
     assert calls == []
-    assert pool.in_use == 0, "the connection was not given back"
+    assert pool.in_use == 0, "the connection was not returned to the pool"
 
 
 async def test_cancellation_handler_can_use_session() -> None:

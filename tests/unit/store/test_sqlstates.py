@@ -154,7 +154,7 @@ def test_g07_migrations_never_ignore_conflicts() -> None:
 @pytest.mark.rules("G8")
 def test_g08_migrations_avoid_sequences_and_notify() -> None:
     code = "\n".join(strip_comments(migration.text) for migration in load_migrations())
-    assert code.count("generated always as identity") == 1, "the id of a binding alone"
+    assert code.count("generated always as identity") == 1, "only the binding id is an identity column"
     for word in ("nextval", "serial", "notify", "uuidv7", " now()"):
         assert word not in code, word
 

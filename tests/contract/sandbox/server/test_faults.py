@@ -38,7 +38,7 @@ def test_connection_can_drop_after_normal_response(lab: GraphQLClient, sandbox: 
     with pytest.raises(httpx.RemoteProtocolError, match="without sending a response"):
         _upsert(lab, "second")
     assert (fault.fired, sandbox.store.count("LabTag"), len(sandbox.journal)) == (1, 1, 1)
-    assert _upsert(lab, "third").status_code == 200, "over a connection of its own"
+    assert _upsert(lab, "third").status_code == 200, "a new connection is used"
 
 
 def test_oversized_write_drops_connection(lab: GraphQLClient, sandbox: RunningSandbox) -> None:

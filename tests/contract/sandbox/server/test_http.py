@@ -96,7 +96,7 @@ def test_syntax_error_returns_plain_500_and_closes_connection(
         connection.sendall(_raw_request(SYNTAX_ERROR))
         response = b""
         while not response.endswith(b"Internal Server Error"):
-            response += connection.recv(4096) or pytest.fail(f"the answer ends early: {response!r}")
+            response += connection.recv(4096) or pytest.fail(f"the response is truncated: {response!r}")
         assert response.startswith(b"HTTP/1.1 500 ")
         assert b"connection:" not in response.lower()
         assert _send_again(connection, _raw_request(READ)) == b""

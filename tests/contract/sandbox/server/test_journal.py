@@ -77,6 +77,6 @@ def test_entry_has_sender_and_finish_time(lab: GraphQLClient, sandbox: RunningSa
     entries = sandbox.journal.entries()
     assert [entry.sender for entry in entries] == ["of by rule", "of not written", "of true"]
     assert [entry.written for entry in entries] == [True, False, True]
-    moments = [moment for entry in entries for moment in (entry.received_at, entry.decided_at or 0.0)]
-    assert [began, *moments] == sorted([began, *moments])
+    timestamps = [timestamp for entry in entries for timestamp in (entry.received_at, entry.decided_at or 0.0)]
+    assert [began, *timestamps] == sorted([began, *timestamps])
     assert under_way == [None]

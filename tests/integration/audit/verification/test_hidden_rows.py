@@ -123,7 +123,7 @@ async def test_g08_every_dropped_key_is_reported(recorded_dsns: dict[str, str]) 
         guards = (await verify_binding(ledger, BINDING)).get_level(Level.GUARDS)
     assert sorted(missing) == sorted((table, key) for table, _, _, key in keys)
     assert len(keys) > 25
-    assert unguarded_tables, "foreign keys went with the keys to which they refer"
+    assert unguarded_tables, "dropping a key also drops the foreign keys that refer to it"
     assert guards.total == len(keys) + len(unguarded_tables)
 
 

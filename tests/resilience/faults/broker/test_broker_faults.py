@@ -201,7 +201,7 @@ async def test_g11_unresolvable_host_is_reported_by_publisher_and_intake(kafka: 
 
 
 async def _ignore(message: ReceivedMessage) -> None:
-    raise AssertionError(f"nobody can have sent {message.place}")
+    raise AssertionError(f"no known producer sent {message.place}")
 
 
 @pytest.mark.rules("G7", "G10")

@@ -122,5 +122,5 @@ def test_g02_thawed_worker_appends_and_sends_nothing(cli: CommandLine, workers: 
     assert cli.mutations() == before[1] + 6
     assert holds_lease(cli, other)
     events = json.loads(cli.run("replay", "--run", third["run_id"], "--output", "json").stdout)
-    assert head(cli) == before[0] + len(events), "something was appended beside the run that was committed"
+    assert head(cli) == before[0] + len(events), "unexpected events were appended"
     assert cli.run("verify").returncode == 0

@@ -114,9 +114,7 @@ async def test_g07_thawed_member_neither_duplicates_nor_rewinds(
                 assert await probe.inbox() == (_LATER, _LATER)
 
                 await until_true(lambda: _has_members(topic, 2))
-                assert await topic.get_committed_offset() == _LATER, (
-                    "who has the partition now begins where the other one ended"
-                )
+                assert await topic.get_committed_offset() == _LATER, "the new owner resumes at the committed offset"
                 await topic.put_commits(expected[_LATER:])
                 await until_true(lambda: _is_committed(topic, _LAST))
         finally:

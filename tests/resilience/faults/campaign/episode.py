@@ -118,7 +118,7 @@ class Episode:
                 url=self._url,
                 branches=self._branches,
                 commits=tuple((run.script.branch, run.commit) for run in runs),
-                orders=script.orders,
+                commands=script.commands,
                 trail=self._folder / "operator.trail",
                 log=self._folder / "operator.log",
                 seed=f"operator {script.number}",

@@ -43,7 +43,7 @@ class OperatorTask:
     url: str
     branches: tuple[str, ...]
     commits: tuple[tuple[int, PlanCommit], ...]
-    orders: tuple[ScheduledAction, ...]
+    commands: tuple[ScheduledAction, ...]
     trail: Path
     log: Path
     seed: str
@@ -88,8 +88,8 @@ async def _open(dsn: str) -> Ledger:
 
 def _iter_commands(task: OperatorTask, rng: random.Random) -> Iterator[ScheduledAction]:
     """Yield the scheduled commands, then random resume commands indefinitely."""
-    yield from task.orders
-    at = task.orders[-1].at
+    yield from task.commands
+    at = task.commands[-1].at
     while True:
         at += rng.uniform(0.05, 0.25)
         yield ScheduledAction(at, "resume", rng.randrange(len(task.commits)))

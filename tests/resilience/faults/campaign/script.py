@@ -92,7 +92,7 @@ class Script:
     on_database: tuple[ScheduledAction, ...]
     faults: tuple[FaultRule, ...]
     sandbox_away: tuple[tuple[float, float], ...]
-    orders: tuple[ScheduledAction, ...]
+    commands: tuple[ScheduledAction, ...]
     operator_dies_at: float | None
     lasts: float
 
@@ -120,7 +120,7 @@ def generate_script(seed: int, number: int, sources: Sequence[str]) -> Script:
         on_database=_draw_database_faults(rng, lasts, by_relay=by_relay),
         faults=_draw_faults(rng, operations, times),
         sandbox_away=tuple((rng.uniform(0.1, lasts), rng.uniform(0.02, 0.4)) for _ in range(int(rng.random() < 0.2))),
-        orders=_draw_commands(rng, len(runs), lasts),
+        commands=_draw_commands(rng, len(runs), lasts),
         operator_dies_at=rng.uniform(0, lasts) if rng.random() < 0.25 else None,
         lasts=lasts,
     )
@@ -229,7 +229,7 @@ def _draw_commands(rng: random.Random, runs: int, lasts: float) -> tuple[Schedul
         commands += [
             ScheduledAction(rng.uniform(0.2, lasts), "resume", number) for _ in range(rng.choice((0, 0, 1, 2)))
         ]
-    return tuple(sorted(commands, key=lambda order: order.at))
+    return tuple(sorted(commands, key=lambda command: command.at))
 
 
 def describe(script: Script) -> dict[str, Any]:
@@ -246,7 +246,7 @@ def describe(script: Script) -> dict[str, Any]:
         "on_database": [vars(timed) for timed in script.on_database],
         "faults": [rule.model_dump(mode="json", exclude_defaults=True) for rule in script.faults],
         "sandbox_away": script.sandbox_away,
-        "orders": [vars(timed) for timed in script.orders],
+        "orders": [vars(timed) for timed in script.commands],
         "operator_dies_at": script.operator_dies_at,
         "lasts": script.lasts,
     }

@@ -142,11 +142,11 @@ class LoggingStore:
         in_flight: InFlight | Literal["keep"] | None = "keep",
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         self._state.trail.step("append sent", self._state.branch, events=len(events))
         appended = await self._store.append(
-            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
+            lease, events, in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
         )
         if in_flight != "keep":
             self._state.mark = in_flight

@@ -25,7 +25,7 @@ _ENDED = (
     " where i.binding_id = e.binding_id and i.run_id = e.run_id and i.state = 'open')"
 )
 _LEFT = (
-    "select (select count(*) from ledger.inbox where state = 'open') as orders,"
+    "select (select count(*) from ledger.inbox where state = 'open') as commands,"
     " (select count(*) from ledger.event where kind = 'run.applied') as applied,"
     " (select count(*) from ledger.intake_refusal) as refused, (select sum(head_position) from ledger.binding)::bigint"
     " as head"
@@ -80,7 +80,7 @@ async def wait_until_idle(deployment: Deployment, runs: int) -> str:
         try:
             remaining, state = await _describe_remaining(deployment, runs)
         except _AWAY as exc:
-            remaining, state = f"the database or the broker is away ({type(exc).__name__})", last
+            remaining, state = f"the database or the broker is unavailable ({type(exc).__name__})", last
         if not remaining:
             return ""
         if state != last:
@@ -101,7 +101,7 @@ async def _describe_remaining(deployment: Deployment, runs: int) -> tuple[str, s
     behind = sum(cursor.head_position - cursor.relayed_position for cursor in cursors)
     unread = await _get_lag(deployment)
     state = f"{dict(row)}, {behind} events to relay, {unread} messages to read, {runs} runs in all"
-    is_done = (row["orders"], row["applied"], behind, unread) == (0, runs, 0, 0)
+    is_done = (row["commands"], row["applied"], behind, unread) == (0, runs, 0, 0)
     return "" if is_done else state, state
 
 

@@ -38,37 +38,39 @@ _MARK = re.compile(r"(s\d+-run-\d+) #(\d+)")
 class SavedRun:
     """A run with its files and its commit."""
 
-    order: ScheduledRun
+    scheduled: ScheduledRun
     files: PlannedRun
     commit: PlanCommit
 
 
-def make_run(order: ScheduledRun, *, known: dict[str, str], url: str, branch: str, root: Path) -> SavedRun:
+def make_run(scheduled: ScheduledRun, *, known: dict[str, str], url: str, branch: str, root: Path) -> SavedRun:
     """Save a scheduled run below ``root``. ``known`` holds the ids of the seeded manufacturers."""
-    rng = random.Random(order.seed)
+    rng = random.Random(scheduled.seed)
     binding = DestinationBinding(url=url, branch=branch)
-    run_dir = save(root, order.run_id, _operations(order, rng, known), source=f"source-{order.source}", binding=binding)
-    commit = commit_of(root, run_dir, binding=binding, policy=POLICY, source=f"source-{order.source}")
-    return SavedRun(order, planned_run(run_dir), commit)
+    run_dir = save(
+        root, scheduled.run_id, _operations(scheduled, rng, known), source=f"source-{scheduled.source}", binding=binding
+    )
+    commit = commit_of(root, run_dir, binding=binding, policy=POLICY, source=f"source-{scheduled.source}")
+    return SavedRun(scheduled, planned_run(run_dir), commit)
 
 
-def _operations(order: ScheduledRun, rng: random.Random, known: dict[str, str]) -> list[PlannedOperation]:
+def _operations(scheduled: ScheduledRun, rng: random.Random, known: dict[str, str]) -> list[PlannedOperation]:
     maker, model = f"Maker {rng.randrange(_MAKERS)}", f"Model {rng.randrange(_MODELS)}"
-    marks = (f"{order.run_id} #{ordinal}" for ordinal in range(order.size + 3))
+    marks = (f"{scheduled.run_id} #{ordinal}" for ordinal in range(scheduled.size + 3))
     slug = f"{maker}-{model}".lower().replace(" ", "-")
     chosen = [
         manufacturer(maker, description=next(marks)),
         device_type(maker, model, slug=slug, comments=next(marks)),
     ]
-    for number in range(order.size - 2):
+    for number in range(scheduled.size - 2):
         marker = next(marks)
         if number == 1:
-            chosen.append(deleted_manufacturer(f"Unlisted of {order.run_id}"))
+            chosen.append(deleted_manufacturer(f"Unlisted of {scheduled.run_id}"))
         elif number == 2:
             name = rng.choice(KNOWN)
             chosen.append(changed_manufacturer(name, known[name], description=marker))
         else:
-            chosen.append(interface_template(maker, model, f"port {number} of {order.run_id}", description=marker))
+            chosen.append(interface_template(maker, model, f"port {number} of {scheduled.run_id}", description=marker))
     return in_order(chosen)
 
 

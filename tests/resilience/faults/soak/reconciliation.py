@@ -192,7 +192,7 @@ def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row
     for message in messages:
         key = message.key or b""
         if key not in bindings:
-            yield Violation("G10", f"offset {message.offset}: an event of nobody")
+            yield Violation("G10", f"offset {message.offset}: event of an unknown binding")
             continue
         position, hash_ = (
             int(message.headers["ledger_position"]),
@@ -201,11 +201,13 @@ def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row
         head = heads[key]
         if position <= head[0]:
             if bodies.get((key, position)) != (message.value, hash_):
-                yield Violation("G8", f"offset {message.offset}: position {position} came again as another event")
+                yield Violation(
+                    "G8", f"offset {message.offset}: position {position} was repeated with different content"
+                )
             continue
         event = _parse_event(message)
         if position != head[0] + 1 or event["prev_hash"] != head[1]:
-            yield Violation("G10", f"offset {message.offset}: position {position} behind {head[0]}")
+            yield Violation("G10", f"offset {message.offset}: position {position} follows {head[0]}")
         if chain_hash(bindings[key][0], event) != hash_:
             yield Violation("G8", f"offset {message.offset}: the hash does not follow from the message")
         heads[key], bodies[key, position] = (position, hash_), (message.value, hash_)
@@ -214,7 +216,7 @@ def check_events(messages: Sequence[Message], bindings: Mapping[bytes, tuple[Row
             yield Violation("G10", f"{row['branch']}: the topic ends at {heads[key][0]}, the ledger at {len(events)}")
         for event in events:
             if bodies.get((key, event["position"])) != (event["body"].encode(), event["hash"]):
-                yield Violation("G8", f"{row['branch']}: position {event['position']} is another one on the topic")
+                yield Violation("G8", f"{row['branch']}: position {event['position']} differs on the topic")
 
 
 def _parse_event(message: Message) -> Row:

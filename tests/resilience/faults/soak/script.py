@@ -82,14 +82,16 @@ class Script:
     seed: int
     seconds: float
     strikes: tuple[ScheduledFault, ...]
-    orders: tuple[ScheduledRun, ...]
+    runs: tuple[ScheduledRun, ...]
 
 
 def generate_script(seed: int, seconds: float, *, between: float = 4.0) -> Script:
     """Generate the script for a seed. ``between`` is the mean number of seconds between a source's runs."""
     rng = random.Random(f"soak {seed}")
-    orders = [order for source in range(SOURCES) for order in _draw_runs(rng, source, seconds, between)]
-    return Script(seed, seconds, tuple(_draw_faults(rng, seconds)), tuple(sorted(orders, key=lambda order: order.at)))
+    runs = [scheduled for source in range(SOURCES) for scheduled in _draw_runs(rng, source, seconds, between)]
+    return Script(
+        seed, seconds, tuple(_draw_faults(rng, seconds)), tuple(sorted(runs, key=lambda scheduled: scheduled.at))
+    )
 
 
 def _draw_faults(rng: random.Random, seconds: float) -> Iterator[ScheduledFault]:

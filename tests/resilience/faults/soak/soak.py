@@ -109,7 +109,7 @@ class Soak:
         url = injector.sandbox.url
         runs = [
             make_run(o, known=known, url=url, branch=BRANCHES[o.binding], root=self._folder / "runs")
-            for o in self._script.orders
+            for o in self._script.runs
         ]
         for worker in injector.workers:
             worker.start()
@@ -121,7 +121,7 @@ class Soak:
             async with asyncio.TaskGroup() as group:
                 group.create_task(injector.inject_all(self._script.strikes, began=started_at))
                 for source in range(SOURCES):
-                    own = [run for run in runs if run.order.source == source]
+                    own = [run for run in runs if run.scheduled.source == source]
                     group.create_task(commit_all(own, settings, self._published, began=started_at))
             self._notify(f"{len(self._script.strikes)} strikes, {len(self._published.runs)} runs; now it may rest")
             injector.sandbox.faults.clear()
@@ -183,7 +183,7 @@ class Soak:
             inbox=rows["inbox"],
             artifacts=rows["artifact"],
             lines=rows["line"],
-            runs={r.files.run_id: r.files for r in self._published.runs if BRANCHES[r.order.binding] == branch},
+            runs={r.files.run_id: r.files for r in self._published.runs if BRANCHES[r.scheduled.binding] == branch},
             requests=requests,
             before=before,
             after=read_nodes(injector.sandbox.store.branches[branch]),

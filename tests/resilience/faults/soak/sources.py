@@ -34,12 +34,12 @@ async def commit_all(
     """Publish the runs of one source on schedule, waiting for the brokers if necessary."""
     async with CommitPublisher(settings) as publisher:
         for run in runs:
-            await asyncio.sleep(max(0.0, began + run.order.at - time.monotonic()))
+            await asyncio.sleep(max(0.0, began + run.scheduled.at - time.monotonic()))
             published.runs.append(run)
-            for _ in range(run.order.times):
+            for _ in range(run.scheduled.times):
                 await _publish(publisher, run, published)
-            if run.order.poison is not None:
-                await _poison(settings, run, run.order.poison, published)
+            if run.scheduled.poison is not None:
+                await _poison(settings, run, run.scheduled.poison, published)
 
 
 async def _publish(publisher: CommitPublisher, run: SavedRun, published: Published) -> None:

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from consumers.intake.consumer import Intake
-from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, VanishedOffsetsError
+from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, OffsetsDeletedError
 from consumers.intake.handler import MessageHandler, ReceivedMessage
 from ledger.events.commit import PlanCommit
 from ledger.store.db.errors import LedgerUnavailableError
@@ -139,7 +139,7 @@ async def test_ff31_expired_messages_stop_intake(topic: CommitTopic) -> None:
     await topic.delete_before(5)
 
     late = Recorder()
-    with pytest.raises(VanishedOffsetsError, match=f"{topic.name}/0 at 3"):
+    with pytest.raises(OffsetsDeletedError, match=f"{topic.name}/0 at 3"):
         async with topic.run_intake(late.handle) as task:
             await until(task.done)
 

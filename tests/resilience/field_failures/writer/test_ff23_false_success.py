@@ -119,7 +119,7 @@ class SilentDestination(PlannedWriteDestination):
     async def __call__(
         self, binding: DestinationBinding, *, run_id: str, guard: DispatchGuard
     ) -> AsyncIterator[OpenDestination]:
-        yield OpenDestination(writes=self, schema=parse_schema(DOCUMENT), longest_request=0.0)
+        yield OpenDestination(writes=self, schema=parse_schema(DOCUMENT), request_timeout=0.0)
 
 
 @pytest.mark.rules("P113", "P147", "G6")

@@ -20,7 +20,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.exit_codes import ExitCode
 from ledger.destination import DispatchGuard, OpenDestination
 from ledger.projections.errors import RebuildBusyError
-from ledger.store.db.errors import ExchangedSessionError, FencedWriterError, LeaseHeldError
+from ledger.store.db.errors import FencedWriterError, LeaseHeldError, PoolerSessionError
 from ledger.store.db.migrate import migrate
 from ledger.store.projection_rebuild import rebuild
 from tests.resilience.faults.writer_process import Task, run
@@ -223,7 +223,7 @@ async def test_ff32_incompatible_pooler_is_reported_before_claim(
     await commit_plan(real)
     position = await real.head()
     async with transaction_pooler(real.dsn, keeps_statements=False) as (_, dsn):
-        with pytest.raises(ExchangedSessionError, match="session mode") as caught:
+        with pytest.raises(PoolerSessionError, match="session mode") as caught:
             await real.writer(dsn=dsn).drain("run-1", by="ada")
     assert "as a bug" not in str(caught.value)
     assert (await real.head(), len(real.sent())) == (position, 0)

@@ -119,7 +119,7 @@ class Checker:
         try:
             raw = read_committed_plan(self.root, commit)
             gate = Admission(self.ledger, 1, BINDING, commit, Policy(), RunHistory(RUN_ID))
-            opened = OpenDestination(writes=self.destination, schema=self.destination.schema, longest_request=0.0)
+            opened = OpenDestination(writes=self.destination, schema=self.destination.schema, request_timeout=0.0)
             self._loop.run_until_complete(gate.admit(raw, opened))
         except RunRefusedError as refusal:
             return Verdict(type(refusal).__name__, refusal.findings, get_refusal_exit_code(refusal.findings))

@@ -131,7 +131,7 @@ async def test_g10_slow_split_batch_sends_heartbeats() -> None:
     async def slowly(binding_id: int, commit: PlanCommit) -> Receipt:
         nonlocal now
         now += 20.0
-        silent.append(intake.silent_for)
+        silent.append(intake.seconds_since_poll)
         return await submit(binding_id, commit)
 
     inbox.submit_commit = slowly  # type: ignore[method-assign]

@@ -47,21 +47,21 @@ async def test_g03_operations_are_applied_in_stored_order_with_one_outcome_each(
     ended = harness.ledger.body("run.applied")
     assert (ended["applied"], ended["skipped"], ended["not_attempted"]) == (3, 0, 0)
     assert ended["failed_operation"] is None
-    assert harness.ledger.get_state(harness.ledger.orders[0]) == "done"
+    assert harness.ledger.get_state(harness.ledger.commands[0]) == "done"
 
 
 @pytest.mark.rules("G4", "P124")
 async def test_g04_marker_is_durable_before_request(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
-    marks: list[InFlight | None] = []
+    markers: list[InFlight | None] = []
 
     async def look(operation: PlannedOperation) -> str:
-        marks.append(harness.ledger.in_flight)
+        markers.append(harness.ledger.in_flight)
         return harness.destination.write(operation)
 
     harness.destination.answers = {operation.operation_id: [look] for operation in operations}
     await harness.drain()
-    assert marks == [InFlight("run-1", 0, 1), InFlight("run-1", 1, 1)]
+    assert markers == [InFlight("run-1", 0, 1), InFlight("run-1", 1, 1)]
     assert harness.ledger.in_flight is None
 
 
@@ -124,7 +124,7 @@ async def test_many_consecutive_deletes_share_appends_of_bounded_size(harness: W
 
 
 @pytest.mark.rules("P121")
-async def test_an_empty_plan_is_a_successful_no_op(harness: WriterHarness) -> None:
+async def test_empty_plan_is_a_successful_no_op(harness: WriterHarness) -> None:
     harness.commit([])
     assert (await harness.drain()).ending == "run.applied"
     assert harness.ledger.kinds("run-1") == ["run.started", "run.applied"]
@@ -275,7 +275,7 @@ async def test_g05_internal_error_is_recorded_as_unknown_and_propagates(
     assert "secret-ish" not in json.dumps(body)
     assert len(harness.destination.received) == 2
     assert harness.ledger.in_flight is None
-    assert harness.ledger.get_state(harness.ledger.orders[0]) == "done"
+    assert harness.ledger.get_state(harness.ledger.commands[0]) == "done"
 
 
 @pytest.mark.rules("P114", "P147", "G3")

@@ -63,7 +63,7 @@ def test_free_binding_is_reserved_during_grace_period() -> None:
         balancer.update([make_peer(2)])
         assert balancer.may_claim(BINDINGS[2])
         balancer.update([make_peer(0, BINDINGS[0])])
-        assert balancer.may_claim(BINDINGS[2]), "one that does not serve it is no reason to wait"
+        assert balancer.may_claim(BINDINGS[2]), "workers that do not serve the binding are ignored"
 
 
 @pytest.mark.parametrize(("held", "others", "yields"), [(3, 1, True), (2, 1, False), (4, 4, False), (2, 0, True)])

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from consumers.writer.state.errors import ArtifactElsewhereError
+from consumers.writer.state.errors import ArtifactNotLocalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.format.model import PlannedOperation
@@ -16,7 +16,7 @@ from tests.support.plans.committed import tag
 
 
 @pytest.mark.rules("G3", "P127")
-async def test_g03_a_stop_takes_effect_between_two_operations(harness: WriterHarness) -> None:
+async def test_g03_stop_takes_effect_between_two_operations(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b"), tag("c")])
 
     async def request_stop(operation: PlannedOperation) -> str:
@@ -31,7 +31,7 @@ async def test_g03_a_stop_takes_effect_between_two_operations(harness: WriterHar
     stopped = harness.ledger.body("run.stopped")
     assert (stopped["by"], stopped["reason"]) == ("grace", "change window closed")
     assert stopped["last_ordinal"] == len(harness.destination.received) - 1
-    assert [command.state for command in harness.ledger.orders] == ["done", "done"]
+    assert [command.state for command in harness.ledger.commands] == ["done", "done"]
     assert harness.ledger.in_flight is None
 
 
@@ -43,7 +43,7 @@ async def test_pending_stop_precedes_first_operation(harness: WriterHarness) -> 
     assert harness.ledger.body("run.stopped")["last_ordinal"] is None
 
 
-async def test_a_stopped_run_is_resumed_where_it_stopped(harness: WriterHarness) -> None:
+async def test_stopped_run_is_resumed_where_it_stopped(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
     harness.ledger.stop("run-1")
     await harness.drain()
@@ -52,7 +52,7 @@ async def test_a_stopped_run_is_resumed_where_it_stopped(harness: WriterHarness)
     assert harness.destination.received == [operation.operation_id for operation in operations]
 
 
-async def test_a_stop_while_an_operation_is_in_doubt_interrupts_the_run(harness: WriterHarness) -> None:
+async def test_stop_while_an_operation_is_in_doubt_interrupts_the_run(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a")], policy=Policy(on_unknown="converge"))
 
     async def stop_and_fail(operation: PlannedOperation) -> str:
@@ -63,7 +63,7 @@ async def test_a_stop_while_an_operation_is_in_doubt_interrupts_the_run(harness:
     assert (await harness.drain()).ending == "run.interrupted"
     ended = harness.ledger.body("run.interrupted")
     assert ended["failed_operation"] == operations[0].operation_id
-    assert [command.state for command in harness.ledger.orders] == ["done", "done"]
+    assert [command.state for command in harness.ledger.commands] == ["done", "done"]
 
 
 async def test_late_stop_is_closed(harness: WriterHarness) -> None:
@@ -82,7 +82,7 @@ async def test_later_commits_do_not_wait_for_a_stopped_run(harness: WriterHarnes
     assert (await harness.drain("run-2")).ending == "run.applied"
 
 
-async def test_an_interrupted_command_stops_its_run_after_the_operation_in_flight(harness: WriterHarness) -> None:
+async def test_interrupted_command_stops_its_run_after_the_operation_in_flight(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
     interrupted = asyncio.Event()
 
@@ -118,7 +118,7 @@ async def test_drain_does_not_refuse_run_from_another_host(harness: WriterHarnes
     harness.commit([tag("a")], run_id="theirs")
     harness.commit([tag("b")], run_id="ours")
     (harness.root / "sync" / "theirs").rename(harness.root / "sync" / "moved")
-    with pytest.raises(ArtifactElsewhereError, match="theirs"):
+    with pytest.raises(ArtifactNotLocalError, match="theirs"):
         await harness.drain("ours")
     assert harness.ledger.kinds("theirs") == harness.ledger.kinds("ours") == []
     (harness.root / "sync" / "moved").rename(harness.root / "sync" / "theirs")

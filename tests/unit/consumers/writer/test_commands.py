@@ -38,7 +38,7 @@ async def test_g07_duplicate_commit_writes_nothing(harness: WriterHarness) -> No
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_resume_of_an_applied_run_writes_nothing(harness: WriterHarness) -> None:
+async def test_g07_resume_of_an_applied_run_writes_nothing(harness: WriterHarness) -> None:
     harness.commit([tag("a")])
     await harness.drain()
     late = harness.ledger.resume("run-1")
@@ -71,7 +71,7 @@ async def test_g07_duplicate_commit_does_not_restart_failed_run(harness: WriterH
 
 
 @pytest.mark.rules("G7", "A54")
-async def test_ff38_the_same_operation_of_another_run_is_applied_again(harness: WriterHarness) -> None:
+async def test_ff38_same_operation_of_another_run_is_applied_again(harness: WriterHarness) -> None:
     harness.commit([tag("a", description="one")], run_id="run-1")
     harness.commit([tag("a", description="two")], run_id="run-2")
     await harness.drain("run-2")
@@ -193,7 +193,7 @@ async def test_g10_invalid_commit_does_not_block_next(harness: WriterHarness) ->
     assert finding["name"] == "UnusableOrderError"
     assert "surprise" in finding["found"]
     assert "planted-value" not in finding["found"]
-    assert [command.state for command in harness.ledger.orders] == ["refused", "refused", "done"]
+    assert [command.state for command in harness.ledger.commands] == ["refused", "refused", "done"]
 
 
 @pytest.mark.rules("G5", "P130", "P134")
@@ -247,7 +247,7 @@ async def test_progress_is_shown_for_each_operation(harness: WriterHarness) -> N
 async def test_failpoints_are_reached_in_order(harness: WriterHarness) -> None:
     harness.commit([tag("a")])
     await harness.drain()
-    seen = [p for p in harness.pauses.seen if p not in (Failpoint.INSIDE_APPEND, Failpoint.AFTER_APPEND)]
+    seen = [p for p in harness.failpoints.seen if p not in (Failpoint.INSIDE_APPEND, Failpoint.AFTER_APPEND)]
     assert seen == [
         Failpoint.BEFORE_CLAIM,
         Failpoint.AFTER_CLAIM,

@@ -63,16 +63,16 @@ async def test_g04_failed_marker_append_sends_nothing(harness: WriterHarness, ki
 @pytest.mark.rules("G4")
 async def test_g04_settle_period_holds_back_prepared_operation(harness: WriterHarness) -> None:
     (operation,) = harness.commit([tag("a")])
-    marks: list[InFlight | None] = []
+    markers: list[InFlight | None] = []
 
     async def look(written: PlannedOperation) -> str:
-        marks.append(harness.ledger.in_flight)
+        markers.append(harness.ledger.in_flight)
         return harness.destination.write(written)
 
     harness.destination.answers = {operation.operation_id: [look]}
     harness.ledger.fail_next_append = [None, _error(SettlePeriodError, seconds=0.02)]
     assert (await harness.drain()).ending == "run.applied"
-    assert marks == [InFlight("run-1", 0, 1)]
+    assert markers == [InFlight("run-1", 0, 1)]
     assert harness.destination.begun == [operation.operation_id]
 
 

@@ -14,13 +14,13 @@ from tests.support.plans.committed import tag
 @pytest.mark.rules("G2", "G11")
 async def test_g02_client_timeout_above_writer_timeout_blocks_run(harness: WriterHarness) -> None:
     harness.commit([tag("a")])
-    harness.destination.longest_request = harness.settings.request_timeout + 0.5
+    harness.destination.request_timeout = harness.settings.request_timeout + 0.5
     with pytest.raises(match="same timeout") as caught:
         await harness.drain()
-    assert isinstance(caught.value, WriterConfigurationError), "a fault of this process: the order waits"
+    assert isinstance(caught.value, WriterConfigurationError), "a configuration error leaves the command open"
     assert ("20 s" in caught.value.expected, "20.5 s" in caught.value.found) == (True, True)
-    assert (harness.destination.received, [command.state for command in harness.ledger.orders]) == ([], ["open"])
-    harness.destination.longest_request = harness.settings.request_timeout
+    assert (harness.destination.received, [command.state for command in harness.ledger.commands]) == ([], ["open"])
+    harness.destination.request_timeout = harness.settings.request_timeout
     assert (await harness.drain()).ending == "run.applied"
 
 
@@ -29,4 +29,4 @@ async def test_g02_destination_reports_its_client_timeout() -> None:
     settings = lab_settings(request_timeout=7.5)
     opener = InfrahubOpener(build_settings_lookup(settings), factory=ScriptedInfrahub().new_transport)
     async with opener(settings.binding, run_id=RUN_ID, guard=Guard()) as opened:
-        assert opened.longest_request == 7.5
+        assert opened.request_timeout == 7.5

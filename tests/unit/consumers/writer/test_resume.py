@@ -73,11 +73,11 @@ async def test_resume_pending_at_crash_records_user(harness: WriterHarness) -> N
         harness.ledger.epoch += 1
         raise Died
 
-    harness.pauses.actions[Failpoint.BEFORE_RUN_STARTED] = die
+    harness.failpoints.actions[Failpoint.BEFORE_RUN_STARTED] = die
     with pytest.raises(Died):
         await harness.drain()
     harness.ledger.expire()
-    harness.pauses.actions.clear()
+    harness.failpoints.actions.clear()
     assert (await harness.drain()).ending == "run.applied"
     assert _resumed(harness) == ("grace", "fixed")
     assert harness.ledger.get_state(command) == "done"
@@ -92,7 +92,7 @@ async def test_g10_invalid_command_does_not_block_takeover(harness: WriterHarnes
     command = harness.ledger.resume("run-1")
     await _die_in(harness, operations[0])
     newer = replace(command, body={**command.body, "policy": {"on_crash": "ask"}})
-    harness.ledger.orders[command.inbox_id - 1] = newer
+    harness.ledger.commands[command.inbox_id - 1] = newer
     harness.commit([tag("b")], run_id="run-2")
     assert (await harness.drain("run-2")).ending == "run.applied"
     assert harness.ledger.kinds("run-1")[-3:] == ["operation.unknown", "run.interrupted", "plan.refused"]

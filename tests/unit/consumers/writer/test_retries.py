@@ -43,5 +43,5 @@ async def test_g05_unsent_operation_is_retried_with_backoff(harness: WriterHarne
     assert (await harness.drain()).ending == "run.applied"
     waits = [later - earlier for earlier, later in itertools.pairwise(begun_at)]
     assert [round(wait) for wait in waits] == [12, 24]
-    assert harness.ledger.settle_until == 0, "nothing has to settle for anybody else"
+    assert harness.ledger.settle_until == 0, "the next writer needs no settle period"
     assert any(progress.phase == "settling" for progress in harness.shown)

@@ -38,7 +38,7 @@ async def _die_while_writing(harness: WriterHarness, operation: PlannedOperation
 
 
 @pytest.mark.rules("G3", "G4", "P124", "P128", "P130")
-async def test_g04_the_successor_records_the_operation_in_flight_and_repeats_it(harness: WriterHarness) -> None:
+async def test_g04_successor_records_the_operation_in_flight_and_repeats_it(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b"), tag("c")])
     await _die_while_writing(harness, operations[1])
     assert harness.ledger.in_flight == InFlight("run-1", 1, 1)
@@ -89,7 +89,7 @@ async def test_on_crash_stop_interrupts_run_and_closes_command(harness: WriterHa
     harness.commit([tag("later")], run_id="run-2")
     assert (await harness.drain("run-2")).ending == "run.applied"
     assert harness.ledger.kinds("run-1") == ["run.started", "operation.unknown", "run.interrupted"]
-    assert harness.ledger.get_state(harness.ledger.orders[0]) == "done"
+    assert harness.ledger.get_state(harness.ledger.commands[0]) == "done"
 
 
 @pytest.mark.rules("G4")
@@ -101,11 +101,11 @@ async def test_g04_crash_during_takeover_is_safe(harness: WriterHarness, point: 
     async def die() -> None:
         raise Died
 
-    harness.pauses.actions[point] = die
+    harness.failpoints.actions[point] = die
     with pytest.raises(Died):
         await harness.drain()
     harness.ledger.expire()
-    harness.pauses.actions.clear()
+    harness.failpoints.actions.clear()
     assert (await harness.drain()).ending == "run.applied"
     assert harness.ledger.kinds("run-1").count("operation.unknown") == 1
     assert harness.ledger.kinds("run-1").count("run.resumed") == 1
@@ -118,11 +118,11 @@ async def test_open_run_without_marker_continues(harness: WriterHarness) -> None
     async def die() -> None:
         raise Died
 
-    harness.pauses.actions[Failpoint.AFTER_RUN_STARTED] = die
+    harness.failpoints.actions[Failpoint.AFTER_RUN_STARTED] = die
     with pytest.raises(Died):
         await harness.drain()
     harness.ledger.expire()
-    harness.pauses.actions.clear()
+    harness.failpoints.actions.clear()
     assert (await harness.drain()).ending == "run.applied"
     assert harness.ledger.kinds("run-1") == ["run.started", "operation.applied", "operation.applied", "run.applied"]
 
@@ -157,7 +157,7 @@ async def test_g02_guard_blocks_thawed_writer(harness: WriterHarness) -> None:
         await harness.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
         at_thaw.append(len(harness.ledger.log))
 
-    harness.pauses.actions[Failpoint.BEFORE_DISPATCH] = freeze
+    harness.failpoints.actions[Failpoint.BEFORE_DISPATCH] = freeze
     with pytest.raises(FencedWriterError):
         await harness.drain()
     assert harness.destination.received == []
@@ -172,7 +172,7 @@ async def test_g02_request_waits_for_renewal_of_short_lease(harness: WriterHarne
     async def use_up_lease() -> None:
         harness.ledger.clock.now += 50  # The TTL is 60 s and a request needs 25 s.
 
-    harness.pauses.actions[Failpoint.BEFORE_DISPATCH] = use_up_lease
+    harness.failpoints.actions[Failpoint.BEFORE_DISPATCH] = use_up_lease
     assert (await harness.drain()).ending == "run.applied"
     assert harness.ledger.renewals >= 1
     assert harness.destination.received == [operations[0].operation_id]
@@ -230,7 +230,7 @@ async def test_g05_attempt_blocked_after_read_is_restarted(harness: WriterHarnes
     harness.destination.answers = {operation.operation_id: [stall]}
     assert (await harness.drain()).ending == "run.applied"
     assert harness.destination.received == [operation.operation_id] * 2
-    assert "operation.unknown" not in harness.ledger.kinds(harness.ledger.orders[0].run_id)
+    assert "operation.unknown" not in harness.ledger.kinds(harness.ledger.commands[0].run_id)
 
 
 @pytest.mark.rules("G2", "G5")
@@ -263,14 +263,14 @@ async def test_g02_failed_renewal_blocks_request(harness: WriterHarness) -> None
             "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
         )
 
-    harness.pauses.actions[Failpoint.BEFORE_DISPATCH] = ledger_goes_away
+    harness.failpoints.actions[Failpoint.BEFORE_DISPATCH] = ledger_goes_away
     with pytest.raises(LeaseLostError):
         await harness.drain()
     assert harness.destination.received == []
 
 
 @pytest.mark.rules("G4", "G5")
-async def test_g05_a_failed_append_leaves_the_operation_in_doubt_for_the_successor(harness: WriterHarness) -> None:
+async def test_g05_failed_append_leaves_the_operation_in_doubt_for_the_successor(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
     gone = LedgerUnavailableError(
         "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
@@ -321,7 +321,7 @@ async def test_cancellation_before_request_records_not_sent(harness: WriterHarne
         reached.set()
         await asyncio.Event().wait()
 
-    harness.pauses.actions[Failpoint.BEFORE_DISPATCH] = wait_for_ever
+    harness.failpoints.actions[Failpoint.BEFORE_DISPATCH] = wait_for_ever
     task = asyncio.create_task(harness.drain())
     await reached.wait()
     task.cancel()
@@ -339,11 +339,11 @@ async def test_cancellation_lets_append_finish(harness: WriterHarness) -> None:
     release = asyncio.Event()
 
     async def hold() -> None:
-        if harness.pauses.seen.count(Failpoint.INSIDE_APPEND) == 3:  # run.started, the marker, then the outcome.
+        if harness.failpoints.seen.count(Failpoint.INSIDE_APPEND) == 3:  # run.started, the marker, then the outcome.
             reached.set()
             await release.wait()
 
-    harness.pauses.actions[Failpoint.INSIDE_APPEND] = hold
+    harness.failpoints.actions[Failpoint.INSIDE_APPEND] = hold
     task = asyncio.create_task(harness.drain())
     await reached.wait()
     task.cancel()
@@ -362,7 +362,7 @@ async def test_unknown_marker_raises_alarm(harness: WriterHarness) -> None:
 
 
 @pytest.mark.rules("G2")
-async def test_g02_a_live_lease_of_another_process_is_respected(harness: WriterHarness) -> None:
+async def test_g02_live_lease_of_another_process_is_respected(harness: WriterHarness) -> None:
     harness.commit([tag("a")])
     await harness.ledger.claim(1, owner="other", ttl=60, settle=0, body_host="there", body_process_id="other")
     events = len(harness.ledger.log)

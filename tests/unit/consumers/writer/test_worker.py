@@ -93,7 +93,7 @@ async def test_g11_failed_runs_are_logged_as_warnings(harness: WriterHarness) ->
 
 
 @pytest.mark.rules("G4")
-async def test_g04_a_writer_that_lost_its_ledger_claims_again_and_resumes(harness: WriterHarness) -> None:
+async def test_g04_writer_that_lost_its_ledger_claims_again_and_resumes(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b")])
     gone = LedgerUnavailableError(
         "Simulated failure.", checked="the ledger", expected="an answer", found="none", next_action="wait"
@@ -150,7 +150,7 @@ async def test_bindings_are_served_independently_of_each_other(
     assert broken.ledger.owner is None
 
 
-async def test_an_idle_writer_that_lost_its_lease_claims_again(harness: WriterHarness) -> None:
+async def test_idle_writer_that_lost_its_lease_claims_again(harness: WriterHarness) -> None:
     harness.changes |= {"lease_ttl": 0.03, "request_timeout": 0.01, "margin": 0.0}
     stop = asyncio.Event()
     task = asyncio.create_task(harness.writer().run_until(stop))
@@ -193,5 +193,5 @@ async def test_g10_misconfigured_drain_leaves_commands_open(harness: WriterHarne
     harness.destination.before_open = _raise_configuration_error
     with pytest.raises(WriterConfigurationError, match="Export it"):
         await harness.drain("ours")
-    assert [command.state for command in harness.ledger.orders] == ["open", "open"]
+    assert [command.state for command in harness.ledger.commands] == ["open", "open"]
     assert harness.ledger.owner is None

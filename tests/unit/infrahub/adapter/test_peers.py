@@ -321,7 +321,7 @@ async def test_generic_identity_is_normalized_for_node_kind() -> None:
 
 class _Untouchable:
     def __getattribute__(self, name: str) -> Any:
-        raise AssertionError(f"the store of the library was touched: {name}")
+        raise AssertionError(f"the SDK's store was accessed: {name}")
 
 
 @pytest.mark.rules("P74", "P67")

@@ -133,7 +133,7 @@ async def test_schema_is_the_only_read() -> None:
                 operation=create("LabSite", {"name": name}, {"name": name}), peers=peers
             )
     assert [request.method for request in server.requests] == ["GET", "POST", "POST"]
-    assert len({body["query"] for body in server.sent}) == 1, "one text per kind"
+    assert len({body["query"] for body in server.sent}) == 1, "one query document per kind"
 
 
 @pytest.mark.rules("P28", "P71")
@@ -405,4 +405,4 @@ async def test_create_of_existing_object_converges() -> None:
     server = ScriptedInfrahub()
     operation = create("LabSite", {"name": "dc1"}, {"name": "dc1"})
     assert await apply(server, operation, applied("LabSiteUpsert", "there-already")) == "there-already"
-    assert len(server.sent) == 1, "nothing is read to find out"
+    assert len(server.sent) == 1, "no read is sent"

@@ -119,7 +119,7 @@ async def test_limits_are_exact(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_too_many_items_are_rejected() -> None:
-    assert MAX_ITEMS * 100 < 2**28, "what a document becomes in memory is bounded too"
+    assert MAX_ITEMS * 100 < 2**28, "the parsed size is limited too"
     with pytest.raises(BodyTooLarge, match="items"):
         await read_body(build_response(b"[" + b"[]," * MAX_ITEMS + b"[]]"))
 

@@ -106,7 +106,7 @@ async def test_single_oversized_object_raises_read_error(monkeypatch: pytest.Mon
         monkeypatch.setattr(bodies, "MAX_BYTES", 20)
         with pytest.raises(DestinationReadError, match="response is too large"):
             _ = [observed async for observed in reader.read("LabSite", FieldSelection(attributes=("name",)))]
-    assert [body["variables"]["limit"] for body in server.sent] == [16, 8, 4, 2], "and not asked for twice"
+    assert [body["variables"]["limit"] for body in server.sent] == [16, 8, 4, 2], "the request is not retried"
 
 
 @pytest.mark.rules("P77", "P79", "P80")

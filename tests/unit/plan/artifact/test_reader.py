@@ -70,7 +70,7 @@ def test_torn_plan_names_the_damage(tmp_path: Path, damage: Callable[[Path], Any
 
 
 @pytest.mark.rules("A11", "C21", "P104")
-def test_an_unknown_format_is_not_partially_read(tmp_path: Path) -> None:
+def test_unknown_format_is_not_partially_read(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, b"no operations at all", manifest_document(b"", format_version=4))
 
     with pytest.raises(UnrecognisedPlanFormatError, match="found 4"):
@@ -185,7 +185,7 @@ def test_symlinked_run_is_read(tmp_path: Path) -> None:
     assert len(load_plan_artifact(tmp_path / "link").operations) == 1
 
 
-def test_a_stray_temporary_file_is_not_read(tmp_path: Path) -> None:
+def test_stray_temporary_file_is_not_read(tmp_path: Path) -> None:
     run_dir = raw_run(tmp_path, A)
     (run_dir / "plan" / ".manifest.json.0011.tmp").write_bytes(b"half")
 

@@ -50,12 +50,12 @@ def edit(run_dir: Path, *, sign: bool = True, **changes: Any) -> None:
 
 
 @pytest.mark.rules("A82", "C52", "P103")
-def test_an_untouched_plan_has_no_failures(run_dir: Path) -> None:
+def test_untouched_plan_has_no_failures(run_dir: Path) -> None:
     assert verify(run_dir) == []
 
 
 @pytest.mark.rules("A58", "C52")
-def test_a_plan_copied_into_another_run_is_refused(run_dir: Path) -> None:
+def test_plan_copied_into_another_run_is_refused(run_dir: Path) -> None:
     (failure,) = verify(run_dir, run_id="20260727T0000-00000000")
 
     assert (failure.name, failure.expected, failure.found) == (
@@ -65,14 +65,14 @@ def test_a_plan_copied_into_another_run_is_refused(run_dir: Path) -> None:
 
 @pytest.mark.rules("A66", "C30", "C52", "G1")
 @pytest.mark.parametrize("changes", [{"delete_operations_computed": False}, {"source": "other"}, {"note": "by hand"}])
-def test_g01_a_manifest_edited_by_hand_is_refused(run_dir: Path, changes: dict[str, Any]) -> None:
+def test_g01_manifest_edited_by_hand_is_refused(run_dir: Path, changes: dict[str, Any]) -> None:
     edit(run_dir, sign=False, **changes)
 
     assert names(verify(run_dir)) == ["plan_checksum"]
 
 
 @pytest.mark.rules("A66", "C52", "G1")
-def test_g01_an_operation_edited_by_hand_is_refused(run_dir: Path) -> None:
+def test_g01_operation_edited_by_hand_is_refused(run_dir: Path) -> None:
     path = run_dir / OPERATIONS_FILE
     path.write_bytes(path.read_bytes().replace(b'"name":"a"', b'"name":"z"'))
 
@@ -179,7 +179,7 @@ def test_any_invalid_field_value_is_reported(run_dir: Path, value: Any) -> None:
 
 
 @pytest.mark.rules("A65", "C28")
-def test_a_plan_without_binding_or_source_or_coverage_passes(tmp_path: Path) -> None:
+def test_plan_without_binding_or_source_or_coverage_passes(tmp_path: Path) -> None:
     assert verify(golden_copy("golden-one-create", tmp_path)) == []
 
 
@@ -315,7 +315,7 @@ def test_modified_coverage_is_refused(run_dir: Path, damage: Callable[[Path], An
 
 
 @pytest.mark.parametrize("run_id", ["", ".", "..", "a/b", "/a", "a\n", "-a", "a b", "é", "a" * 129, "a\x00"])
-def test_a_run_id_is_one_path_segment(run_dir: Path, run_id: str) -> None:
+def test_run_id_is_one_path_segment(run_dir: Path, run_id: str) -> None:
     with pytest.raises(RunIdInvalidError):
         verify(run_dir, run_id=run_id)
 

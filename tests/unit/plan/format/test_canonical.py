@@ -45,7 +45,7 @@ def canonical(value: Any) -> Any:
 
 
 @pytest.mark.rules("A14")
-def test_the_encoding_is_utf8_sorted_compact_and_unescaped() -> None:
+def test_encoding_is_utf8_sorted_compact_and_unescaped() -> None:
     assert canonical_json_bytes({"b": 1, "a": ["é", "\u2028", "/", "\x7f"]}) == (
         '{"a":["é","\u2028","/","\x7f"],"b":1}'.encode()
     )
@@ -133,7 +133,7 @@ def test_excessive_nesting_is_rejected() -> None:
     canonical(deep)
     with pytest.raises(UnserializablePayloadValueError):
         canonical([deep])
-    assert MAX_VALUE_NESTING + 6 <= MAX_NESTING, "what can be written can be read"
+    assert MAX_VALUE_NESTING + 6 <= MAX_NESTING, "a written value can be read back"
 
 
 def test_enum_members_become_their_values() -> None:
@@ -142,7 +142,7 @@ def test_enum_members_become_their_values() -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_refused_value_is_not_shown() -> None:
+def test_g12_refused_value_is_not_shown() -> None:
     with pytest.raises(UnserializablePayloadValueError) as caught:
         canonical("hunter2\x00")
 
@@ -173,7 +173,7 @@ def test_structured_keys_do_not_collide_where_joined_text_would() -> None:
 
 
 @pytest.mark.rules("A53", "A54")
-def test_the_operation_id_covers_action_kind_and_identity() -> None:
+def test_operation_id_covers_action_kind_and_identity() -> None:
     ids = {
         operation_id(action, kind, {"name": name})
         for action in ("create", "update", "delete")

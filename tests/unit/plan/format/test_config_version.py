@@ -51,4 +51,4 @@ def test_g12_error_hides_unsupported_value(bad: Any) -> None:
         config_version({**DOCUMENT, "source": bad})
     assert "hunter2" not in str(caught.value)
     with pytest.raises(UnserializablePayloadValueError):
-        config_version({True: "a key that YAML reads as a boolean"})  # type: ignore[dict-item]  # what YAML can give
+        config_version({True: "a key that YAML reads as a boolean"})  # type: ignore[dict-item]  # YAML can produce this

@@ -87,13 +87,13 @@ def test_g11_all_invalid_fields_are_reported() -> None:
 
 
 @pytest.mark.rules("A60")
-def test_a_configuration_version_is_opaque() -> None:
+def test_configuration_version_is_opaque() -> None:
     for version in ("1", "a b", "sha256:abc", "~!@#$%^&*()"):
         assert parse_manifest(manifest_document(b"", config_version=version)).config_version == version
 
 
 @pytest.mark.rules("A64", "A65", "C25", "C26")
-def test_a_binding_may_be_absent_or_hold_the_fingerprint_of_a_query() -> None:
+def test_binding_may_be_absent_or_hold_the_fingerprint_of_a_query() -> None:
     assert parse_manifest(manifest_document(b"", destination_binding=...)).destination_binding is None
     url = "http://infrahub/?query-sha256=" + "0" * 64
     binding = parse_manifest(manifest_document(b"", destination_binding={**BINDING, "url": url})).destination_binding
@@ -125,7 +125,7 @@ def test_complete_registry_keys_are_accepted(keys: dict[str, Any]) -> None:
 
 
 @pytest.mark.rules("A67", "C30")
-def test_an_unknown_key_is_kept_and_inside_the_checksum() -> None:
+def test_unknown_key_is_kept_and_inside_the_checksum() -> None:
     document = manifest_document(b"", note={"by": ["me"]})
     manifest = parse_manifest(document)
 
@@ -158,7 +158,7 @@ def test_there_is_no_separator_between_body_and_operations() -> None:
 @pytest.mark.parametrize(
     "data", [None, b"", b"{", b"[]", b"1", b"{}", b'{"a":1}', b'{"format_version":3,"format_version":3}']
 )
-def test_an_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
+def test_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
     with pytest.raises(TornPlanArtifactError) as caught:
         decode_manifest(data)
 

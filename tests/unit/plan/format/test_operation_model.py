@@ -79,13 +79,13 @@ WRONG: dict[str, dict[str, Any]] = {
 
 @pytest.mark.rules("A23", "A25", "A27", "A28", "A29", "A33", "A41", "A56", "C18", "C31")
 @pytest.mark.parametrize("change", WRONG.values(), ids=WRONG)
-def test_a_record_with_a_wrong_key_is_refused(change: dict[str, Any]) -> None:
+def test_record_with_a_wrong_key_is_refused(change: dict[str, Any]) -> None:
     with pytest.raises(ValidationError):
         decoded({**record(), **change})
 
 
 @pytest.mark.rules("A28", "C18")
-def test_a_delete_carries_no_payload_and_others_need_one() -> None:
+def test_delete_carries_no_payload_and_others_need_one() -> None:
     with pytest.raises(ValidationError, match="a delete must not have a payload"):
         decoded(record("delete", payload={}))
     for action in ("create", "update"):
@@ -104,19 +104,19 @@ def test_only_an_update_records_a_destination_id(action: str) -> None:
 
 @pytest.mark.rules("A44")
 @pytest.mark.parametrize("blank", ["", " ", "\t"])
-def test_a_recorded_id_is_never_blank(blank: str) -> None:
+def test_recorded_id_is_never_blank(blank: str) -> None:
     with pytest.raises(ValidationError, match="blank"):
         decoded(record("update", destination_id=blank))
 
 
 @pytest.mark.rules("A37", "A38", "A46")
-def test_an_identity_component_without_a_write_source_is_refused() -> None:
+def test_identity_component_without_a_write_source_is_refused() -> None:
     with pytest.raises(ValidationError, match="neither in the payload nor in a relationship"):
         decoded(record(payload={"description": "x"}))
 
 
 @pytest.mark.rules("A39")
-def test_a_field_with_two_write_sources_is_refused() -> None:
+def test_field_with_two_write_sources_is_refused() -> None:
     with pytest.raises(ValidationError, match="in the payload and in a relationship"):
         decoded(rack(payload={"name": "r1", "site": site()}))
 
@@ -146,7 +146,7 @@ def test_identity_and_payload_are_compared_as_bytes(recorded: Any, written: Any)
 
 
 @pytest.mark.rules("A26")
-def test_an_empty_identity_is_refused() -> None:
+def test_empty_identity_is_refused() -> None:
     with pytest.raises(ValidationError, match="identity is empty"):
         decoded(record(identity={}))
 
@@ -215,7 +215,7 @@ def test_operation_id_ignores_payload() -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_validation_never_quotes_a_value() -> None:
+def test_g12_validation_never_quotes_a_value() -> None:
     for change in ({"payload": {"name": "hunter2"}}, {"tier": "hunter2"}, {"destination_id": "hunter2"}):
         with pytest.raises(ValidationError) as caught:
             decoded(record(**change))

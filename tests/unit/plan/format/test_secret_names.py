@@ -78,7 +78,7 @@ def test_g12_secret_field_name_is_masked(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", SHOWN)
-def test_an_ordinary_name_is_shown(name: str) -> None:
+def test_ordinary_name_is_shown(name: str) -> None:
     assert mask_value("AnyKind", name, "value", SecretFields()) == "value"
 
 

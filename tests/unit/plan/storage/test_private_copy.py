@@ -98,7 +98,7 @@ def test_g01_copy_is_anonymous_private_and_released(tmp_path: Path, folder: Path
     assert _descriptors() == before
 
 
-def test_a_small_file_needs_no_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_small_file_needs_no_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(private_copy, "MAX_IN_MEMORY_BYTES", 10)
     monkeypatch.setenv("TMPDIR", str(tmp_path / "nowhere"))
     (tmp_path / "file").write_bytes(b"0123456789")
@@ -165,7 +165,7 @@ def test_temp_folder_defaults_to_var_tmp(monkeypatch: pytest.MonkeyPatch) -> Non
     start=st.integers(0, 100),
     size=st.integers(0, 100),
 )
-def test_a_copy_on_disk_reads_like_one_in_memory(
+def test_copy_on_disk_reads_like_one_in_memory(
     tmp_path_factory: pytest.TempPathFactory, content: bytes, start: int, size: int
 ) -> None:
     path = tmp_path_factory.mktemp("copy") / "file"

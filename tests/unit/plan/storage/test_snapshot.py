@@ -86,7 +86,7 @@ def test_every_row_and_value_is_read_back_unchanged(side: Path) -> None:
 
 
 @pytest.mark.rules("A61", "A76", "C4")
-def test_a_kind_without_rows_has_a_file_with_all_columns(side: Path) -> None:
+def test_kind_without_rows_has_a_file_with_all_columns(side: Path) -> None:
     record = write(side, [])
 
     table = pq.read_table(side / "DcimDevice.parquet")
@@ -109,7 +109,7 @@ def test_digest_excludes_only_extraction_time(side: Path) -> None:
 
 
 @pytest.mark.rules("A74")
-def test_the_digest_is_over_canonical_rows_joined_by_line_feeds(side: Path) -> None:
+def test_digest_is_over_canonical_rows_joined_by_line_feeds(side: Path) -> None:
     record = write(side, [{"name": "b"}, {"name": "a"}], columns={"name": ColumnType.TEXT})
 
     rows = [{"name": name, "_source_id": str(n), "_tombstone": False} for n, name in enumerate("ba")]
@@ -118,7 +118,7 @@ def test_the_digest_is_over_canonical_rows_joined_by_line_feeds(side: Path) -> N
 
 @pytest.mark.rules("A74")
 @pytest.mark.parametrize("batch", [1, 2, 3, 1000])
-def test_the_digest_does_not_depend_on_batches(side: Path, monkeypatch: pytest.MonkeyPatch, batch: int) -> None:
+def test_digest_does_not_depend_on_batches(side: Path, monkeypatch: pytest.MonkeyPatch, batch: int) -> None:
     rows = [{"name": f"n{number}", "vlan": number} for number in range(7)]
     record = write(side, rows)
     monkeypatch.setattr(snapshot, "BATCH_ROWS", batch)
@@ -145,14 +145,14 @@ def test_value_of_wrong_type_is_rejected(side: Path, field: str, value: Any) -> 
 @pytest.mark.rules("A20")
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), "a\x00", "\ud800", b"x", {1: 2}, Decimal("NaN")])
 @pytest.mark.parametrize("field", list(COLUMNS))
-def test_a_value_without_canonical_form_fails_naming_kind_and_field(side: Path, field: str, value: Any) -> None:
+def test_value_without_canonical_form_fails_naming_kind_and_field(side: Path, field: str, value: Any) -> None:
     with pytest.raises(UnserializablePayloadValueError, match=rf"DcimDevice\.{field}"):
         write(side, [{field: value}])
     assert list(side.iterdir()) == []
 
 
 @pytest.mark.rules("A61")
-def test_a_field_without_a_column_is_refused_and_not_dropped(side: Path) -> None:
+def test_field_without_a_column_is_refused_and_not_dropped(side: Path) -> None:
     with pytest.raises(SnapshotValueError, match="serial"):
         write(side, [{"name": "a"}, {"name": "b", "serial": "x"}])
 
@@ -171,14 +171,14 @@ def test_reserved_column_name_is_rejected(side: Path) -> None:
 
 
 @pytest.mark.rules("C32")
-def test_a_snapshot_that_is_not_closed_does_not_appear(side: Path) -> None:
+def test_snapshot_that_is_not_closed_does_not_appear(side: Path) -> None:
     with SnapshotWriter(side / "x.parquet", kind="x", columns=COLUMNS) as writer:
         writer.write("0", {"name": "a"})
     assert list(side.iterdir()) == []
 
 
 @pytest.mark.rules("A61", "A74")
-def test_a_snapshot_that_reads_back_differently_is_removed_and_refused(
+def test_snapshot_that_reads_back_differently_is_removed_and_refused(
     side: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshot, "snapshot_digest", lambda path: ("0" * 64, 1))
@@ -265,7 +265,7 @@ def test_missing_snapshot_raises(side: Path) -> None:
 
 
 @pytest.mark.rules("A74", "C11")
-def test_a_large_snapshot_is_digested_in_batches(side: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_snapshot_is_digested_in_batches(side: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(digest_module, "READ_ROWS", 100)
     write(side, [{"name": str(number)} for number in range(1000)])
     sizes: list[int] = []

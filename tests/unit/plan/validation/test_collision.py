@@ -219,7 +219,7 @@ def test_g11_long_collision_list_is_truncated() -> None:
 
 
 @pytest.mark.rules("G12")
-def test_g12_a_secret_in_an_identity_is_not_shown() -> None:
+def test_g12_secret_in_an_identity_is_not_shown() -> None:
     keyed = kind("X", hfid=["name__value"], attributes=[NAME, Attribute(name="pin", kind="HashedPassword")])
     objects = CollisionIndex(schema(keyed))
     objects.add_operation(create("X", {"name": "a", "pin": "1234"}))

@@ -43,11 +43,11 @@ def rejected_actions(kind: dict[str, Any]) -> set[str]:
     name = kind["kind"]
     actions = set()
     for action, operation in operations(name).items():
-        faults = check_operation_values(operation, schema.kinds[name], schema=schema)
-        assert all(isinstance(fault, ReservedNameError) for fault in faults)
+        problems = check_operation_values(operation, schema.kinds[name], schema=schema)
+        assert all(isinstance(problem, ReservedNameError) for problem in problems)
         findings = validate_operations([operation], schema)
-        assert [finding.found for finding in findings] == [fault.found for fault in faults]
-        if faults:
+        assert [finding.found for finding in findings] == [problem.found for problem in problems]
+        if problems:
             actions.add(action)
     return actions
 
@@ -81,6 +81,6 @@ def test_action_in_kind_name_is_rejected(name: str, hfid: bool, expected: set[st
 def test_error_names_the_reserved_name() -> None:
     kind = schema_with(make_kind("FirmwareUpdate", "get")).kinds["OddFirmwareUpdate"]
     assert find_reserved_names(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
-    (fault, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], kind)
-    assert "a field named 'get'" in str(fault)
-    assert "Change that name in the destination's schema" in str(fault)
+    (problem, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], kind)
+    assert "a field named 'get'" in str(problem)
+    assert "Change that name in the destination's schema" in str(problem)

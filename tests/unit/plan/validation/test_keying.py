@@ -101,14 +101,14 @@ def test_zero_and_false_and_a_zero_width_character_are_usable(value: Any) -> Non
 
 @pytest.mark.rules("P48", "P49", "P58", "A40")
 @pytest.mark.parametrize("value", [None, "", "  ", {"from_pool": "x"}])
-def test_a_crossing_component_takes_its_value_from_the_peers_own_identity(value: Any) -> None:
+def test_crossing_component_takes_its_value_from_the_peers_own_identity(value: Any) -> None:
     with pytest.raises(UnaccountedIdentityComponentError) as caught:
         check_key_values(address(namespace={"name": value}), IP)
     assert "ip_namespace__name__value" in caught.value.found
 
 
 @pytest.mark.rules("P48", "P58")
-def test_a_peer_identity_without_the_crossed_attribute_is_refused() -> None:
+def test_peer_identity_without_the_crossed_attribute_is_refused() -> None:
     with pytest.raises(UnaccountedIdentityComponentError, match="IpamNamespace has no name"):
         check_key_values(address(namespace={"label": "default"}), IP)
 
@@ -123,7 +123,7 @@ def test_all_missing_key_values_are_reported() -> None:
 
 
 @pytest.mark.rules("P48")
-def test_a_crossing_component_given_as_many_peers_is_refused() -> None:
+def test_crossing_component_given_as_many_peers_is_refused() -> None:
     planned = create(
         "IpamIPAddress",
         {"address": "10.0.0.1/32", "ip_namespace": [pair("IpamNamespace", name="default")]},
@@ -136,17 +136,17 @@ def test_a_crossing_component_given_as_many_peers_is_refused() -> None:
 
 @pytest.mark.rules("P31", "P34", "P41", "P53", "P54", "A44")
 @pytest.mark.parametrize("definition", [IP, SITE, VLAN, CABLE])
-def test_an_update_may_omit_or_blank_any_component(definition: Any) -> None:
+def test_update_may_omit_or_blank_any_component(definition: Any) -> None:
     check_key(update(definition.kind, {"address": "  "}), definition)
     check_key(update(definition.kind, {"label": "x"}), definition)
 
 
-def test_a_recorded_delete_is_not_checked() -> None:
+def test_recorded_delete_is_not_checked() -> None:
     check_key(operation("delete", "DcimCable", {"label": ""}), CABLE)
 
 
 @pytest.mark.rules("P45", "P59", "A42")
-def test_a_kind_without_human_friendly_id_needs_one_covered_constraint() -> None:
+def test_kind_without_human_friendly_id_needs_one_covered_constraint() -> None:
     group = {"name": "g"}
     planned = create(
         "IpamVLAN",
@@ -185,7 +185,7 @@ def test_peer_in_constraint_needs_usable_value() -> None:
 
 
 @pytest.mark.rules("P60", "A42")
-def test_a_kind_with_neither_key_nor_constraint_is_refused() -> None:
+def test_kind_with_neither_key_nor_constraint_is_refused() -> None:
     cable = real_schema().kinds["DcimCable"]
     for definition in (CABLE, cable):
         with pytest.raises(UnkeyedCreateRefusedError, match="create a duplicate"):
@@ -223,7 +223,7 @@ def test_unsuitable_key_relationship_is_rejected(relationship: Relationship, wor
 
 
 @pytest.mark.rules("P40", "P43")
-def test_the_key_is_read_from_the_destination_schema_not_from_the_identifiers() -> None:
+def test_key_is_read_from_the_destination_schema_not_from_the_identifiers() -> None:
     schema = real_schema()
     crossing = {
         name

@@ -172,7 +172,7 @@ def test_dates_are_their_iso_text_and_are_not_rewritten() -> None:
         ("\ud800", "str"),
     ],
 )
-def test_a_value_without_canonical_form_is_refused_naming_kind_field_and_type(value: Any, type_name: str) -> None:
+def test_value_without_canonical_form_is_refused_naming_kind_field_and_type(value: Any, type_name: str) -> None:
     with pytest.raises(UnserializablePayloadValueError) as caught:
         normalise("Any", value)
     assert "TestKind.field" in caught.value.checked
@@ -188,7 +188,7 @@ ADDRESS = kind("IpamAddress", attributes=[Attribute(name="address", kind="IPHost
 
 
 @pytest.mark.rules("P70", "A47", "C17")
-def test_a_peer_identity_is_normalised_to_any_depth() -> None:
+def test_peer_identity_is_normalised_to_any_depth() -> None:
     known = schema(PREFIX, ADDRESS)
     raw = {"prefix": "2001:DB8::/32", "scope": pair("IpamAddress", address="10.0.0.1"), "free": "X"}
     expected = {"prefix": "2001:db8::/32", "scope": pair("IpamAddress", address="10.0.0.1/32"), "free": "X"}

@@ -45,10 +45,10 @@ AT_DC1 = ref("site", "LocationSite", {"name": "dc1"})
 ENDS = ref("ends", "DcimEnd", {"name": "a"}, {"name": "b"}, many=True)
 
 
-def faults(planned: Any) -> list[str]:
+def problems(planned: Any) -> list[str]:
     return [
-        f"{type(fault).__name__} {fault.checked}: {fault.expected}; {fault.found}"
-        for fault in check_operation_values(planned, DEVICE, schema=SCHEMA)
+        f"{type(problem).__name__} {problem.checked}: {problem.expected}; {problem.found}"
+        for problem in check_operation_values(planned, DEVICE, schema=SCHEMA)
     ]
 
 
@@ -58,60 +58,60 @@ def device(payload: dict[str, Any] | None = None, *references: Any) -> Any:
 
 def value_fault(attribute_kind: str, value: Any, **fields: Any) -> str:
     errors = check_value(Attribute(name="field", kind=attribute_kind, **fields), value)
-    return "; ".join(f"{fault.expected} / {fault.found}" for fault in errors)
+    return "; ".join(f"{problem.expected} / {problem.found}" for problem in errors)
 
 
-def test_a_complete_create_has_no_fault() -> None:
-    assert faults(device()) == []
+def test_complete_create_is_valid() -> None:
+    assert problems(device()) == []
 
 
 @pytest.mark.rules("G11")
 def test_g11_every_error_names_object_and_field() -> None:
     planned = create("DcimDevice", {"name": 5}, {"descripton": "x", "label": "x"})
-    errors = faults(planned)
+    errors = problems(planned)
     for field in ("name", "descripton", "label", "serial", "site", "ends"):
-        assert len([fault for fault in errors if f'field "{field}" of create DcimDevice(name=5)' in fault]) == 1
+        assert len([problem for problem in errors if f'field "{field}" of create DcimDevice(name=5)' in problem]) == 1
     assert len(errors) == 6
-    assert all(planned.operation_id in fault for fault in errors)
+    assert all(planned.operation_id in problem for problem in errors)
 
 
 @pytest.mark.rules("G11")
 def test_unknown_field_is_rejected() -> None:
-    assert "'descripton', which the schema does not have" in faults(device({"descripton": "x"}))[0]
-    assert "'id', which the schema does not have" in faults(device({"id": "18d5"}))[0]
+    assert "'descripton', which the schema does not have" in problems(device({"descripton": "x"}))[0]
+    assert "'id', which the schema does not have" in problems(device({"id": "18d5"}))[0]
     unknown = ref("owner", "LocationSite", {"name": "a"})
-    assert "'owner', which the schema does not have" in faults(device({}, unknown))[0]
+    assert "'owner', which the schema does not have" in problems(device({}, unknown))[0]
 
 
-def test_a_read_only_field_is_refused() -> None:
-    assert "a read-only attribute" in faults(device({"label": "x"}))[0]
-    assert "a read-only relationship" in faults(device({}, ref("children", "DcimDevice", many=True)))[0]
+def test_read_only_field_is_refused() -> None:
+    assert "a read-only attribute" in problems(device({"label": "x"}))[0]
+    assert "a read-only relationship" in problems(device({}, ref("children", "DcimDevice", many=True)))[0]
 
 
 @pytest.mark.rules("A37", "A39")
-def test_a_field_in_the_wrong_place_is_refused() -> None:
-    assert "a plain value" in faults(device({"tags": ["t"]}))[0]
-    assert "a plain value" in faults(device({"tags": None}))[0]
-    assert "an attribute" in faults(device({}, ref("description", "BuiltinTag", {"name": "x"})))[0]
+def test_field_in_the_wrong_place_is_refused() -> None:
+    assert "a plain value" in problems(device({"tags": ["t"]}))[0]
+    assert "a plain value" in problems(device({"tags": None}))[0]
+    assert "an attribute" in problems(device({}, ref("description", "BuiltinTag", {"name": "x"})))[0]
 
 
 class TestMandatory:
-    def test_a_create_names_every_mandatory_field_that_is_missing(self) -> None:
+    def test_create_names_every_mandatory_field_that_is_missing(self) -> None:
         errors = check_operation_values(create("DcimDevice", {"name": "sw1"}), DEVICE)
-        assert all(isinstance(fault, SchemaMismatchError) for fault in errors)
-        assert [fault.checked.split('"')[1] for fault in errors] == ["serial", "site", "ends"]
+        assert all(isinstance(problem, SchemaMismatchError) for problem in errors)
+        assert [problem.checked.split('"')[1] for problem in errors] == ["serial", "site", "ends"]
 
-    def test_a_default_makes_an_attribute_optional(self) -> None:
-        assert not [fault for fault in faults(device()) if "height" in fault]
+    def test_default_makes_an_attribute_optional(self) -> None:
+        assert not [problem for problem in problems(device()) if "height" in problem]
 
     def test_update_may_omit_mandatory_fields(self) -> None:
-        assert faults(update("DcimDevice", {"name": "sw1"}, {"description": None})) == []
+        assert problems(update("DcimDevice", {"name": "sw1"}, {"description": None})) == []
 
     @pytest.mark.rules("G6")
     def test_g06_null_clears_an_optional_attribute_and_is_refused_for_a_mandatory_one(self) -> None:
-        assert faults(device({"description": None})) == []
+        assert problems(device({"description": None})) == []
         for planned in (device({"serial": None}), update("DcimDevice", {"name": "sw1"}, {"serial": None})):
-            assert "the attribute is mandatory; null" in faults(planned)[0]
+            assert "the attribute is mandatory; null" in problems(planned)[0]
 
 
 class TestRelationships:
@@ -122,47 +122,47 @@ class TestRelationships:
             update("DcimDevice", {"name": "sw1"}, {"site": None}),
         ):
             errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
-            assert [type(fault) for fault in errors] == [NullRelationshipValueError]
+            assert [type(problem) for problem in errors] == [NullRelationshipValueError]
             assert '"site"' in errors[0].checked
 
     @pytest.mark.rules("P88", "P89", "P90", "A34", "A36")
     def test_null_optional_relationship_is_accepted(self) -> None:
         for planned in (device({"parent": None}), update("DcimDevice", {"name": "sw1"}, {"parent": None})):
-            assert faults(planned) == []
+            assert problems(planned) == []
             assert find_unsent_nulls(planned, DEVICE) == ("parent",)
         assert find_unsent_nulls(device({"description": None}), DEVICE) == ()
 
     def test_cardinality_must_match_schema(self) -> None:
-        assert "cardinality many; one" in faults(device({}, ref("tags", "BuiltinTag", {"name": "t"})))[0]
+        assert "cardinality many; one" in problems(device({}, ref("tags", "BuiltinTag", {"name": "t"})))[0]
         many = update("DcimDevice", {"name": "a"}, {}, ref("parent", "LocationSite", {"name": "x"}, many=True))
-        assert "cardinality one; many" in faults(many)[0]
+        assert "cardinality one; many" in problems(many)[0]
 
     @pytest.mark.rules("A32")
     def test_only_optional_relationship_may_be_emptied(self) -> None:
-        assert faults(device({}, ref("tags", "BuiltinTag", many=True))) == []
+        assert problems(device({}, ref("tags", "BuiltinTag", many=True))) == []
         emptied = update("DcimDevice", {"name": "sw1"}, {}, ref("ends", "DcimEnd", many=True))
-        assert "at least 2 peers; 0" in faults(emptied)[0]
+        assert "at least 2 peers; 0" in problems(emptied)[0]
 
     def test_more_peers_than_the_schema_allows_are_refused(self) -> None:
         three = ref("ends", "DcimEnd", {"name": "a"}, {"name": "b"}, {"name": "c"}, many=True)
-        assert "at most 2 peers; 3" in faults(update("DcimDevice", {"name": "sw1"}, {}, three))[0]
+        assert "at most 2 peers; 3" in problems(update("DcimDevice", {"name": "sw1"}, {}, three))[0]
 
     @pytest.mark.rules("P70")
     def test_one_and_true_are_two_peers(self) -> None:
         typed = ref("tags", "BuiltinTag", {"name": 1}, {"name": True}, {"name": 1.0}, many=True)
         assert len(typed.peers) == 3
-        assert faults(update("DcimDevice", {"name": "sw1"}, {}, typed)) == []
+        assert problems(update("DcimDevice", {"name": "sw1"}, {}, typed)) == []
 
     @pytest.mark.rules("A49", "A51")
     def test_peer_kind_must_be_concrete_and_allowed(self) -> None:
-        assert faults(device({}, ref("parent", "LocationSite", {"name": "x"}))) == []
+        assert problems(device({}, ref("parent", "LocationSite", {"name": "x"}))) == []
         assert (
             "a concrete peer kind; 'LocationHosting'"
-            in faults(device({}, ref("parent", "LocationHosting", {"name": "x"})))[0]
+            in problems(device({}, ref("parent", "LocationHosting", {"name": "x"})))[0]
         )
-        assert "a concrete peer kind; 'Nope'" in faults(device({}, ref("parent", "Nope", {"name": "x"})))[0]
+        assert "a concrete peer kind; 'Nope'" in problems(device({}, ref("parent", "Nope", {"name": "x"})))[0]
         wrong = ref("tags", "LocationSite", {"name": "x"}, many=True)
-        assert "peers of kind BuiltinTag; 'LocationSite'" in faults(device({}, wrong))[0]
+        assert "peers of kind BuiltinTag; 'LocationSite'" in problems(device({}, wrong))[0]
 
     def test_any_peer_kind_is_accepted_if_generic_is_unknown(self) -> None:
         groups = Relationship(name="groups", peer="CoreGroup", cardinality="many")
@@ -179,7 +179,7 @@ class TestSecrets:
             action, "DcimDevice", {"name": "sw1"}, {"serial": "s", "password": "hunter2"}, [AT_DC1, ENDS]
         )
         errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
-        assert [type(fault) for fault in errors] == [SecretValueRefusedError]
+        assert [type(problem) for problem in errors] == [SecretValueRefusedError]
         assert "DcimDevice.password" in errors[0].found
         assert "hunter2" not in str(errors[0])
 
@@ -187,13 +187,13 @@ class TestSecrets:
     def test_g12_password_value_is_not_validated(self) -> None:
         strict = Attribute(name="code", kind="Password", regex="[0-9]+", min_length=30, optional=False)
         locked = kind("Account", attributes=[strict])
-        (fault,) = check_operation_values(update("Account", {"code": "hunter2"}), locked)
-        assert isinstance(fault, SecretValueRefusedError)
-        assert "hunter2" not in str(fault)
+        (problem,) = check_operation_values(update("Account", {"code": "hunter2"}), locked)
+        assert isinstance(problem, SecretValueRefusedError)
+        assert "hunter2" not in str(problem)
         assert len(check_operation_values(update("Account", {"x": 1}, {"code": None}), locked)) == 2
 
     @pytest.mark.rules("G12")
-    def test_g12_a_password_in_an_identity_or_a_peer_is_refused_even_in_a_delete(self) -> None:
+    def test_g12_password_in_an_identity_or_a_peer_is_refused_even_in_a_delete(self) -> None:
         in_peer = ref("tags", "BuiltinTag", {"name": "t", "pin": "1234"}, many=True)
         nested = {"name": "sw1", "tags": [pair("BuiltinTag", pin="1234")]}
         for planned in (
@@ -202,13 +202,13 @@ class TestSecrets:
             operation("delete", "DcimDevice", nested),
         ):
             errors = check_operation_values(planned, DEVICE, schema=SCHEMA)
-            assert [type(fault) for fault in errors] == [SecretValueRefusedError]
+            assert [type(problem) for problem in errors] == [SecretValueRefusedError]
             assert "hunter2" not in str(errors[0])
             assert "1234" not in str(errors[0]).replace(planned.operation_id, "")
 
 
 class TestKnownKind:
-    def test_the_kind_must_be_writable_and_known(self) -> None:
+    def test_kind_must_be_writable_and_known(self) -> None:
         assert require_known_kind(device(), SCHEMA) is DEVICE
         with pytest.raises(SchemaMismatchError, match="does not have"):
             require_known_kind(create("Nope", {"name": "x"}), SCHEMA)
@@ -229,7 +229,7 @@ class TestNumbers:
     def test_numbers_beyond_64_bits_are_refused(self, value: int) -> None:
         assert "64 bits" in value_fault("Number", value)
 
-    def test_a_number_too_long_to_print_is_refused_by_its_size(self) -> None:
+    def test_number_too_long_to_print_is_refused_by_its_size(self) -> None:
         assert "a number of" in value_fault("Number", 10**5000)
 
     def test_range_and_excluded_numbers(self) -> None:
@@ -255,7 +255,7 @@ class TestText:
         assert "at most 4,092 bytes" in value_fault("Text", "é" * 2047)
         assert value_fault("TextArea", "x" * 100_000) == ""
 
-    def test_the_pattern_must_match_the_whole_value(self) -> None:
+    def test_pattern_must_match_the_whole_value(self) -> None:
         pattern = {"regex": "^[A-Z0-9]+$"}
         assert value_fault("Text", "ABC", **pattern) == ""
         for value in ("ABC\n", "ABC DEF", "", "xABC"):
@@ -263,7 +263,7 @@ class TestText:
         assert "as a whole" in value_fault("Text", "box_a", regex="^box_")
         assert value_fault("Text", None, **pattern) == ""
 
-    def test_the_pattern_holds_for_each_entry_of_a_list(self) -> None:
+    def test_pattern_holds_for_each_entry_of_a_list(self) -> None:
         assert value_fault("List", ["a", "b"], regex="[a-z]") == ""
         assert '"B"' in value_fault("List", ["a", "B"], regex="[a-z]")
 
@@ -305,13 +305,13 @@ class TestOtherKinds:
         assert [value for value in good if value_fault(attribute_kind, value)] == []
         assert [value for value in bad if not value_fault(attribute_kind, value)] == []
 
-    def test_a_dropdown_takes_its_choices_only(self) -> None:
+    def test_dropdown_accepts_only_its_choices(self) -> None:
         assert value_fault("Dropdown", "active", choices=("active", "drained")) == ""
         for value in ("bogus", "", "Active"):
             assert "one of active, drained" in value_fault("Dropdown", value, choices=("active", "drained"))
 
     @pytest.mark.rules("A46")
-    def test_an_enumeration_is_compared_by_type(self) -> None:
+    def test_enumeration_is_compared_by_type(self) -> None:
         assert value_fault("Number", 1, enum=(1, 2)) == ""
         assert "one of 1, 2" in value_fault("Number", 3, enum=(1, 2))
         assert "one of 1" in value_fault("Any", True, enum=(1,))

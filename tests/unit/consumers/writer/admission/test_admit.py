@@ -74,7 +74,7 @@ async def test_g01_reformatted_manifest_fails_digest_check(harness: WriterHarnes
     assert _list_codes(outcome) == ["ArtifactDigestMismatchError", "manifest"]
     assert outcome.exit_code is ExitCode.REFUSED
     assert _nothing_happened(harness)
-    assert harness.ledger.get_state(harness.ledger.orders[0]) == "refused"
+    assert harness.ledger.get_state(harness.ledger.commands[0]) == "refused"
 
 
 @pytest.mark.rules("G1", "A66", "C29")
@@ -174,7 +174,7 @@ async def test_incomplete_plan_is_refused(harness: WriterHarness, missing: str) 
 
 
 @pytest.mark.rules("P105", "P119")
-async def test_an_unknown_action_is_refused_before_any_write(harness: WriterHarness) -> None:
+async def test_unknown_action_is_refused_before_any_write(harness: WriterHarness) -> None:
     run_dir = save(harness.root, "run-1", in_order([tag("a"), tag("b")]))
     lines = (run_dir / "plan/operations.jsonl").read_bytes().splitlines(keepends=True)
     _rewrite(run_dir, operations=lines[0] + lines[1].replace(b'"action":"create"', b'"action":"rename"'))
@@ -281,7 +281,7 @@ async def test_plan_without_destination_is_accepted(harness: WriterHarness) -> N
 @pytest.mark.parametrize(
     ("field", "value"), [("operations_count", 7), ("source", "another-sync"), ("format_version", 2)]
 )
-async def test_a_commit_that_contradicts_the_manifest_is_refused(
+async def test_commit_that_contradicts_the_manifest_is_refused(
     harness: WriterHarness, field: str, value: object
 ) -> None:
     harness.commit([tag("a")], commit={field: value})
@@ -368,7 +368,7 @@ async def test_internal_error_closes_command_and_propagates(harness: WriterHarne
     body = harness.ledger.body("plan.refused")
     assert body["findings"][0]["name"] == "GateDefectError"
     assert 'a defect"' not in json.dumps(body)
-    assert harness.ledger.get_state(harness.ledger.orders[0]) == "refused"
+    assert harness.ledger.get_state(harness.ledger.commands[0]) == "refused"
 
 
 async def test_findings_are_truncated_and_stored_in_full(harness: WriterHarness) -> None:
@@ -381,7 +381,7 @@ async def test_findings_are_truncated_and_stored_in_full(harness: WriterHarness)
     assert len(whole) == 600
 
 
-async def test_the_plan_is_stored_before_the_run_starts(harness: WriterHarness) -> None:
+async def test_plan_is_stored_before_the_run_starts(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), changed_tag("b", "id-1", description="x")])
     checksum = harness.get_commit().plan_checksum
 

@@ -211,11 +211,11 @@ async def test_stale_error_shows_source_and_timestamps(harness: WriterHarness) -
 
 @pytest.mark.rules("G11")
 @pytest.mark.parametrize(
-    ("theirs", "told"),
+    ("theirs", "expected"),
     [("theirs", "(position 7): the values differ in description"), ("ours", "(position 7): no value differs")],
 )
-async def test_g11_overlap_error_lists_differing_fields(harness: WriterHarness, theirs: str, told: str) -> None:
+async def test_g11_overlap_error_lists_differing_fields(harness: WriterHarness, theirs: str, expected: str) -> None:
     harness.ledger.foreign = [_add_foreign_write(tag("shared", description=theirs))]
     harness.commit([tag("shared", description="ours")], policy=Policy(on_overlap="refuse"))
     (finding,) = (await harness.drain()).findings
-    assert finding.found == f"source from-library wrote it in run their-run {told}"
+    assert finding.found == f"source from-library wrote it in run their-run {expected}"

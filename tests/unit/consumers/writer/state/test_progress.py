@@ -21,7 +21,7 @@ async def test_every_event_of_a_run_is_counted_once(harness: WriterHarness) -> N
     assert _counted(harness).count("operation.applied") == 2
 
 
-async def test_a_refused_plan_is_counted(harness: WriterHarness) -> None:
+async def test_refused_plan_is_counted(harness: WriterHarness) -> None:
     harness.commit([tag("a")], commit={"plan_checksum": "0" * 64})
     assert (await harness.drain()).ending == "plan.refused"
     assert _counted(harness) == ["plan.refused"]

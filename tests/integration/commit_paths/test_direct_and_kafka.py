@@ -1,4 +1,4 @@
-"""Written into the inbox by the command, or published and taken by an intake: behind the inbox nothing differs."""
+"""A commit behaves the same whether it is submitted directly or through Kafka."""
 
 from __future__ import annotations
 
@@ -18,33 +18,33 @@ pytestmark = [pytest.mark.integration, pytest.mark.broker]
 RUN, OTHER = "20261129T1900-0a1b2c3d", "20261129T2000-0a1b2c3d"
 
 
-def planned(writer: RealWriter, run_id: str, *names: str, **more: Any) -> PlanCommit:
-    """A saved plan of tags, and its commit."""
+def save_and_build_commit(writer: RealWriter, run_id: str, *names: str, **overrides: Any) -> PlanCommit:
+    """Save a plan that creates tags, and return its commit."""
     operations: list[PlannedOperation] = in_order([tag(name, description=run_id) for name in names])
-    source = more.pop("source", "from-netbox")
+    source = overrides.pop("source", "from-netbox")
     run_dir = save(writer.root, run_id, operations, source=source, binding=writer.binding)
-    return commit_of(writer.root, run_dir, binding=writer.binding, source=source, **more)
+    return commit_of(writer.root, run_dir, binding=writer.binding, source=source, **overrides)
 
 
 @pytest.mark.rules("G3", "G7")
-async def test_g07_what_is_recorded_of_a_commit_is_its_very_bytes(way: CommitPath, writer: RealWriter) -> None:
-    commit = planned(writer, RUN, "a", "b")
-    assert await way.commit(commit) == "taken"
+async def test_g07_commit_is_stored_byte_for_byte(commit_path: CommitPath, writer: RealWriter) -> None:
+    commit = save_and_build_commit(writer, RUN, "a", "b")
+    assert await commit_path.commit(commit) == "taken"
 
     binding_id = await writer.binding_id()
-    (order,) = await writer.ledger.list_open_commands(binding_id)
-    assert (order.kind, order.run_id, order.state, order.inbox_id) == ("commit", RUN, "open", 1)
-    kept = await writer.ledger.get_commit_row(binding_id, RUN)
-    assert kept is not None
-    assert (kept.body, kept.commit_id, kept.position) == (commit.canonical_bytes(), commit.commit_id, 1)
+    (command,) = await writer.ledger.list_open_commands(binding_id)
+    assert (command.kind, command.run_id, command.state, command.inbox_id) == ("commit", RUN, "open", 1)
+    stored = await writer.ledger.get_commit_row(binding_id, RUN)
+    assert stored is not None
+    assert (stored.body, stored.commit_id, stored.position) == (commit.canonical_bytes(), commit.commit_id, 1)
     (event,) = await writer.events()
     assert (event.kind, event.run_id, event.position, event.writer_epoch) == ("plan.committed", RUN, 1, None)
     assert event.body == b'{"commit":' + commit.canonical_bytes() + b"}"
 
 
 @pytest.mark.rules("G3")
-async def test_g03_a_run_is_applied_to_its_end(way: CommitPath, writer: RealWriter) -> None:
-    await way.commit(planned(writer, RUN, "a", "b"))
+async def test_g03_committed_run_is_applied(commit_path: CommitPath, writer: RealWriter) -> None:
+    await commit_path.commit(save_and_build_commit(writer, RUN, "a", "b"))
 
     outcome = await writer.writer().drain(RUN, by="grace")
 
@@ -55,13 +55,15 @@ async def test_g03_a_run_is_applied_to_its_end(way: CommitPath, writer: RealWrit
 
 
 @pytest.mark.rules("G7")
-async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: CommitPath, writer: RealWriter) -> None:
-    commit = planned(writer, RUN, "a")
+async def test_g07_duplicate_commit_is_ignored_before_and_after_apply(
+    commit_path: CommitPath, writer: RealWriter
+) -> None:
+    commit = save_and_build_commit(writer, RUN, "a")
     again = commit.model_copy(update={"actor": "grace", "reason": "again", "committed_at": "2026-11-29T19:05:00+00:00"})
-    assert [await way.commit(commit), await way.commit(again)] == ["taken", "taken"]
+    assert [await commit_path.commit(commit), await commit_path.commit(again)] == ["taken", "taken"]
     assert len(await writer.ledger.list_open_commands(await writer.binding_id())) == 1
     await writer.writer().drain(RUN, by="grace")
-    assert await way.commit(again) == "taken"
+    assert await commit_path.commit(again) == "taken"
     assert await writer.ledger.list_open_commands(await writer.binding_id()) == []
     assert len(writer.sent()) == 1
 
@@ -75,29 +77,27 @@ async def test_g07_a_repeat_is_one_order_before_and_behind_its_end(way: CommitPa
         ({"operations_count": 7}, "CommitConflictError"),
     ],
 )
-async def test_g10_a_repeat_of_other_content_is_the_same_refusal(
-    way: CommitPath, writer: RealWriter, change: dict[str, Any], refusal: str
+async def test_g10_conflicting_commit_is_refused(
+    commit_path: CommitPath, writer: RealWriter, change: dict[str, Any], refusal: str
 ) -> None:
-    commit = planned(writer, RUN, "a")
-    assert await way.commit(commit) == "taken"
-    assert await way.commit(commit.model_copy(update=change)) == refusal
-    (order,) = await writer.ledger.list_open_commands(await writer.binding_id())
-    assert PlanCommit.model_validate_json(json.dumps(order.body)) == commit
+    commit = save_and_build_commit(writer, RUN, "a")
+    assert await commit_path.commit(commit) == "taken"
+    assert await commit_path.commit(commit.model_copy(update=change)) == refusal
+    (command,) = await writer.ledger.list_open_commands(await writer.binding_id())
+    assert PlanCommit.model_validate_json(json.dumps(command.body)) == commit
 
 
 @pytest.mark.rules("G10")
-async def test_g10_a_plan_of_another_ledger_is_the_same_refusal(way: CommitPath, writer: RealWriter) -> None:
-    commit = planned(writer, RUN, "a", ledger_position=7)
-    assert await way.commit(commit) == "UnknownPositionError"
+async def test_g10_plan_from_another_ledger_is_refused(commit_path: CommitPath, writer: RealWriter) -> None:
+    commit = save_and_build_commit(writer, RUN, "a", ledger_position=7)
+    assert await commit_path.commit(commit) == "UnknownPositionError"
     assert await writer.ledger.list_open_commands(await writer.binding_id()) == []
 
 
 @pytest.mark.rules("G1")
-async def test_g01_a_plan_that_was_changed_behind_its_commit_is_the_same_verdict(
-    way: CommitPath, writer: RealWriter
-) -> None:
-    commit = planned(writer, RUN, "a")
-    await way.commit(commit)
+async def test_g01_plan_modified_after_commit_is_refused(commit_path: CommitPath, writer: RealWriter) -> None:
+    commit = save_and_build_commit(writer, RUN, "a")
+    await commit_path.commit(commit)
     (writer.root / commit.artifact / "plan" / "operations.jsonl").write_bytes(b"{}\n")
     outcome = await writer.writer().drain(RUN, by="grace")
     assert outcome.ending == "plan.refused"
@@ -105,12 +105,10 @@ async def test_g01_a_plan_that_was_changed_behind_its_commit_is_the_same_verdict
     assert writer.sent() == []
 
 
-async def test_two_sources_are_carried_out_in_the_order_of_their_commits_and_the_overlap_is_named(
-    way: CommitPath, writer: RealWriter
-) -> None:
-    first = planned(writer, RUN, "a", "b")
-    second = planned(writer, OTHER, "b", "c", source="from-library")
-    assert [await way.commit(first), await way.commit(second)] == ["taken", "taken"]
+async def test_sources_apply_in_commit_order_and_report_overlap(commit_path: CommitPath, writer: RealWriter) -> None:
+    first = save_and_build_commit(writer, RUN, "a", "b")
+    second = save_and_build_commit(writer, OTHER, "b", "c", source="from-library")
+    assert [await commit_path.commit(first), await commit_path.commit(second)] == ["taken", "taken"]
 
     await writer.writer().drain(OTHER, by="grace")
 
@@ -120,10 +118,10 @@ async def test_two_sources_are_carried_out_in_the_order_of_their_commits_and_the
 
 
 @pytest.mark.rules("G3")
-async def test_g03_a_run_is_stopped_and_resumed(way: CommitPath, writer: RealWriter) -> None:
-    # an order to stop that is found while the destination is still being opened ends in another event
+async def test_g03_run_is_stopped_and_resumed(commit_path: CommitPath, writer: RealWriter) -> None:
+    # Disable polling: a stop that is seen while the destination is being opened records a different event.
     writer.changes["poll_interval"] = 3600.0
-    await way.commit(planned(writer, RUN, "a", "b"))
+    await commit_path.commit(save_and_build_commit(writer, RUN, "a", "b"))
     await writer.ledger.submit_stop(await writer.binding_id(), run_id=RUN, by="ada", reason="wait")
     stopped = await writer.writer().drain(RUN, by="grace")
     assert (stopped.ending, stopped.findings) == ("run.stopped", ())
