@@ -24,12 +24,7 @@ from aiokafka.errors import (
 )
 from tenacity import AsyncRetrying, RetryError, retry_if_exception_type, stop_after_delay, wait_random_exponential
 
-from consumers.intake.errors import (
-    BrokerUnavailableError,
-    IntakeStuckError,
-    MissingTopicError,
-    OffsetsDeletedError,
-)
+from consumers.intake.errors import BrokerUnavailableError, IntakeStuckError, MissingTopicError, OffsetsDeletedError
 from consumers.intake.handler import ReceivedMessage
 from consumers.intake.settings import IntakeSettings
 from ledger.kafka.broker import capture_client_log, describe_client_error

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
@@ -20,13 +20,8 @@ from consumers.relay.errors import EventsNotSentError, RelayDivergedError
 from consumers.relay.settings import RelaySettings
 from ledger.events.catalog import StoredEvent
 from ledger.runtime.cancellation import wait_unless_stopped
-from ledger.store.db.errors import (
-    AlarmError,
-    RelayFencedError,
-    RelayHeldError,
-    StoreError,
-    TransientStoreError,
-)
+from ledger.store.db.errors import AlarmError, RelayFencedError, RelayHeldError, StoreError, TransientStoreError
+from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
 from ledger.store.queries.relay import RelayClaim
 
@@ -37,24 +32,6 @@ _TRANSIENT_ERRORS = (TransientStoreError, EventsNotSentError)
 
 _ALARM_BACKOFF = 30
 """Multiplier of the retry delay for a binding that needs an operator's attention."""
-
-
-class RelayLedger(Protocol):
-    """The methods of :class:`ledger.store.ledger.Ledger` that the relay uses."""
-
-    async def list_bindings(self) -> list[BindingRow]: ...  # noqa: D102 - see the class
-
-    def iter_events(  # noqa: D102
-        self, binding_id: int, *, after: int = 0, until: int | None = None
-    ) -> AsyncIterator[StoredEvent]: ...
-
-    async def claim_relay(self, binding_id: int, topic: str, *, owner: str, ttl: float) -> RelayClaim: ...  # noqa: D102
-
-    async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None: ...  # noqa: D102
-
-    async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> tuple[int, bytes]: ...  # noqa: D102
-
-    async def release_relay(self, claim: RelayClaim) -> None: ...  # noqa: D102
 
 
 class EventSink(Protocol):
@@ -73,7 +50,7 @@ class Relay:
     """Publishes the events of all bindings. Several relays can run at the same time."""
 
     def __init__(
-        self, settings: RelaySettings, ledger: RelayLedger, sink: EventSink, *, on_batch: BatchObserver | None = None
+        self, settings: RelaySettings, ledger: Ledger, sink: EventSink, *, on_batch: BatchObserver | None = None
     ) -> None:
         self._settings = settings
         self._ledger = ledger

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Protocol
 
 import structlog
 
@@ -21,7 +20,6 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.runtime.cancellation import wait_unless_stopped
 from ledger.store.ledger import Ledger
-from ledger.store.queries.checkpoints import CheckpointEvent
 from ledger.store.queries.records import BindingRow
 
 _log = structlog.get_logger(__name__)
@@ -46,16 +44,6 @@ class CheckpointPolicy:
     folder: Path
     poll_interval: float = 5.0
     known: Callable[[], Sequence[VerifyingKey]] = tuple
-
-
-class HeadLedger(Protocol):
-    """The methods of :class:`ledger.store.ledger.Ledger` that show whether a checkpoint is due."""
-
-    async def get_binding(self, binding: DestinationBinding) -> BindingRow | None: ...  # noqa: D102 - see the class
-
-    async def get_last_checkpoint(self, binding_id: int) -> CheckpointEvent | None: ...  # noqa: D102
-
-    async def get_recorded_at(self, binding_id: int, position: int) -> datetime | None: ...  # noqa: D102
 
 
 @dataclass
@@ -85,7 +73,7 @@ class CheckpointScheduler:
                     await self._publish(ledger, row)
             await wait_unless_stopped(stop, self.policy.poll_interval)
 
-    async def is_due(self, ledger: HeadLedger, row: BindingRow) -> bool:
+    async def is_due(self, ledger: Ledger, row: BindingRow) -> bool:
         """Return whether the binding needs a new checkpoint."""
         last = await ledger.get_last_checkpoint(row.id)
         uncovered = count_uncovered_events(row.head_position, last)

@@ -6,7 +6,6 @@ The sampler has its own connection, so that scrapes and appends never wait for e
 from __future__ import annotations
 
 import asyncio
-from types import TracebackType
 from typing import Self
 
 from ledger.core.errors import ApplyLedgerError
@@ -27,9 +26,7 @@ class LedgerSampler:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, exc: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_exc_info: object) -> None:
         if self._ledger is not None:
             await self._ledger.close()
 

@@ -28,40 +28,6 @@ from ledger.store.queries.workers import OtherWorker
 _log = structlog.get_logger(__name__)
 
 
-class Balancer(Protocol):
-    """The policy that a writer consults before claiming a binding and between runs."""
-
-    def may_claim(self, binding: DestinationBinding) -> bool:
-        """Return whether this worker should try to claim the binding."""
-        ...
-
-    def must_yield(self, binding: DestinationBinding) -> bool:
-        """Return whether this worker should release the binding to a less loaded one."""
-        ...
-
-    @contextmanager
-    def holding(self, binding: DestinationBinding) -> Iterator[None]:
-        """Count the binding as held for the duration of the block."""
-        ...
-
-
-class NoBalancer:
-    """A balancer that leaves every decision to the lease."""
-
-    def may_claim(self, binding: DestinationBinding) -> bool:  # noqa: ARG002
-        """Allow every claim."""
-        return True
-
-    def must_yield(self, binding: DestinationBinding) -> bool:  # noqa: ARG002
-        """Keep every binding."""
-        return False
-
-    @contextmanager
-    def holding(self, binding: DestinationBinding) -> Iterator[None]:  # noqa: ARG002
-        """Do nothing."""
-        yield
-
-
 class BalancerSettings(BaseModel):
     """Timing of load balancing, in seconds.
 
@@ -93,7 +59,7 @@ class WorkerRegistry(Protocol):
 
 
 class LoadBalancer:
-    """A :class:`Balancer` that compares this worker's load with the heartbeats of the others."""
+    """Decides which bindings this worker claims and releases, from the heartbeats of the others."""
 
     def __init__(
         self,

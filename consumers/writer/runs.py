@@ -217,10 +217,10 @@ class _Execution:
             return RunOutcome(self._command.run_id, "left_open")
         except ApplyLedgerError as error:
             _raise_if_exhausted(error)
-            return await self._refuse(error.findings)
+            return await self._executor.refuse(self._command, self._recorder, error.findings)
         except Exception as exc:  # Close the command, so that it does not block the inbox.
             _raise_if_exhausted(exc)
-            await self._refuse(_describe_internal_error(exc))
+            await self._executor.refuse(self._command, self._recorder, _describe_internal_error(exc))
             raise
         await self._executor.failpoints.reached(Failpoint.BEFORE_PLAN_STORED)
         await self._store_plan(admitted)
@@ -277,9 +277,6 @@ class _Execution:
                 next_action="configure the same timeout for both",
             )
         return opened
-
-    async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
-        return await self._executor.refuse(self._command, self._recorder, findings)
 
     async def _store_plan(self, admitted: AdmittedPlan) -> None:
         """Store the plan before the run starts, so that an audit needs only the database."""

@@ -6,14 +6,13 @@ import asyncio
 import socket
 import uuid
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
-from typing import Protocol
 
 import structlog
 from pydantic import ValidationError
 
-from consumers.writer.balancing import Balancer, NoBalancer
+from consumers.writer.balancing import LoadBalancer
 from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
 from consumers.writer.state.control import RunControl, StopRequest
 from consumers.writer.state.errors import (
@@ -38,6 +37,7 @@ from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.destination import DestinationOpener
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
+from ledger.store.db.notifications import CommandListener
 from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)
@@ -59,12 +59,6 @@ _MAX_RETRY_DELAY = 60.0
 """The maximum number of seconds between attempts to execute a command."""
 
 
-class ListenerPort(Protocol):
-    """Notifies a writer of new commands. See :mod:`ledger.store.db.notifications`."""
-
-    def subscribe(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
-
-
 class BindingWriter:
     """Applies the plans committed to one destination. Several may run, but only the lease holder writes."""
 
@@ -80,8 +74,8 @@ class BindingWriter:
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
         on_append: AppendObserver = ignore_events,
-        balancer: Balancer | None = None,
-        listener: ListenerPort | None = None,
+        balancer: LoadBalancer | None = None,
+        listener: CommandListener | None = None,
         clock: Clock = suspend_clock,
     ) -> None:
         """Set up the writer without connecting.
@@ -109,7 +103,7 @@ class BindingWriter:
         self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
         self._on_append = on_append
-        self._balancer = balancer or NoBalancer()
+        self._balancer = balancer
         self._listener = listener
         self._clock = clock
 
@@ -130,14 +124,14 @@ class BindingWriter:
         """
         last_logged = ""
         while not stop.is_set():
-            if not self._balancer.may_claim(self._binding):
+            if self._balancer and not self._balancer.may_claim(self._binding):
                 await _wait(stop, self._settings.poll_interval)
                 continue
             try:
                 async with self._hold_lease() as executor:
                     last_logged = ""
                     self._log_takeover(executor.keeper)
-                    with self._balancer.holding(self._binding):
+                    with self._balancer.holding(self._binding) if self._balancer else nullcontext():
                         await self._serve(executor, stop)
             except _RECLAIM_ERRORS as exc:
                 if _describe_wait(exc) != last_logged:
@@ -154,12 +148,7 @@ class BindingWriter:
                 await _wait(stop, self._settings.poll_interval)
 
     async def drain(
-        self,
-        run_id: str,
-        *,
-        by: str,
-        interrupted: asyncio.Event | None = None,
-        shutdown: asyncio.Event | None = None,
+        self, run_id: str, *, by: str, interrupted: asyncio.Event | None = None, shutdown: asyncio.Event | None = None
     ) -> RunOutcome:
         """Claim the binding and execute its commands in order until the given run has ended.
 
@@ -189,8 +178,7 @@ class BindingWriter:
                 if not is_target:
                     await self._require_files(executor, command)
                 control = self._create_control(
-                    executor.ledger,
-                    executor.keeper,
+                    executor,
                     command,
                     shutdown=shutdown,
                     interrupt=request if is_target else None,
@@ -282,7 +270,7 @@ class BindingWriter:
         notified = (
             asyncio.Event() if self._listener is None else self._listener.subscribe(executor.keeper.lease.binding_id)
         )
-        while not (stop.is_set() or self._balancer.must_yield(self._binding)):
+        while not (stop.is_set() or (self._balancer and self._balancer.must_yield(self._binding))):
             notified.clear()
             command = await self._fetch_next_command(executor)
             if command is None:
@@ -291,9 +279,7 @@ class BindingWriter:
                 continue
             started_at = self._clock()
             try:
-                outcome = await executor.execute(
-                    command, self._create_control(executor.ledger, executor.keeper, command, shutdown=stop)
-                )
+                outcome = await executor.execute(command, self._create_control(executor, command, shutdown=stop))
             except RETRYABLE_ERRORS as exc:
                 if str(exc) != last_logged:
                     last_logged = str(exc)
@@ -341,8 +327,7 @@ class BindingWriter:
 
     def _create_control(
         self,
-        ledger: LedgerPort,
-        keeper: LeaseKeeper,
+        executor: CommandExecutor,
         command: RunCommand,
         *,
         shutdown: asyncio.Event,
@@ -350,8 +335,8 @@ class BindingWriter:
         interrupted: asyncio.Event | None = None,
     ) -> RunControl:
         return RunControl(
-            ledger,
-            keeper.lease.binding_id,
+            executor.ledger,
+            executor.keeper.lease.binding_id,
             command.run_id,
             shutdown=shutdown,
             interrupt=interrupt,

@@ -11,11 +11,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from consumers.infrahub.adapter.connection import InfrahubOpener
-from consumers.writer.balancing import Balancer
+from consumers.writer.balancing import LoadBalancer
 from consumers.writer.state.errors import DispatchRefusedError, LeaseLostError
 from consumers.writer.state.progress import AppendObserver, WriterObserver, WriterProgress, ignore_events
 from consumers.writer.state.settings import WriterSettings
-from consumers.writer.writer import BindingWriter, ListenerPort
+from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context, ProgressCallback, Reporter, build_infrahub_settings, get_schema_cache
 from ledger.app.queries.run_models import Run
 from ledger.app.queries.runs import build_open_command
@@ -26,6 +26,7 @@ from ledger.plan.format.layout import MANIFEST_FILE
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.projections.run_summary import SUMMARY_KEYS
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError
+from ledger.store.db.notifications import CommandListener
 from ledger.store.ledger import Ledger
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import finish_run, write_rowcounts
@@ -127,8 +128,8 @@ def create_writer(
     *,
     observe: WriterObserver,
     on_append: AppendObserver = ignore_events,
-    balancer: Balancer | None = None,
-    listener: ListenerPort | None = None,
+    balancer: LoadBalancer | None = None,
+    listener: CommandListener | None = None,
 ) -> BindingWriter:
     """Return a writer for a declared destination. It announces settle periods through the reporter."""
     settings, notices = context.settings, WaitNoticeFilter()

@@ -7,23 +7,13 @@ from __future__ import annotations
 
 import json
 from datetime import datetime
-from typing import Protocol
 
 from consumers.writer.state.errors import StalePlanError
-
-
-class AppliedPlans(Protocol):
-    """The methods of :class:`ledger.store.ledger.Ledger` that the staleness check uses."""
-
-    async def find_newer_apply(  # noqa: D102 - see the class
-        self, binding_id: int, *, source: str, run_id: str, after_position: int
-    ) -> int | None: ...
-
-    async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
+from consumers.writer.state.ports import LedgerPort
 
 
 async def check_staleness(
-    ledger: AppliedPlans, binding_id: int, *, source: str, run_id: str, ledger_position: int | None, created_at: str
+    ledger: LedgerPort, binding_id: int, *, source: str, run_id: str, ledger_position: int | None, created_at: str
 ) -> StalePlanError | None:
     """Return an error if the plan is stale, otherwise None.
 
@@ -48,7 +38,7 @@ async def check_staleness(
 
 
 async def _check_by_time(
-    ledger: AppliedPlans, binding_id: int, source: str, run_id: str, created_at: str
+    ledger: LedgerPort, binding_id: int, source: str, run_id: str, created_at: str
 ) -> StalePlanError | None:
     """Compare creation times, for a plan that has no ledger position."""
     stored = await ledger.get_last_applied_manifest(binding_id, source)

@@ -13,7 +13,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
-from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 import structlog
@@ -94,9 +93,7 @@ class LeaseKeeper:
         self._renewal = asyncio.create_task(self._keep_renewing(), name="lease renewal")
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, exc: BaseException | None, tb: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_exc_info: object) -> None:
         """Stop renewing and release the lease if it is still held."""
         if self._renewal is not None:
             self._renewal.cancel()

@@ -86,10 +86,7 @@ class RunRecorder:
         )
 
     def build_terminal_event(
-        self,
-        kind: Literal["run.applied", "run.failed", "run.interrupted"],
-        *,
-        failed_operation: str | None = None,
+        self, kind: Literal["run.applied", "run.failed", "run.interrupted"], *, failed_operation: str | None = None
     ) -> NewEvent:
         """Build a terminal event whose counts include the pending outcomes."""
         applied = len(self.history.applied) + self._count_pending("operation.applied")

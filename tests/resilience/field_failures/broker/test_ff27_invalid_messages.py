@@ -208,9 +208,9 @@ def test_ff27_cases_cover_every_message_error() -> None:
 
     modules: Sequence[Any] = (errors, commit_message)
     refused = {
-        name
+        value.code
         for module in modules
-        for name, value in vars(module).items()
+        for value in vars(module).values()
         if isinstance(value, type)
         and issubclass(value, commit_message.MessageRefusedError)
         and value is not commit_message.MessageRefusedError
