@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
 from consumers.writer.outcomes import (
     OPERATIONAL_FAILURES,
@@ -115,12 +114,7 @@ class Dispatcher:
             note=self._build_note(operation),
         )
 
-    def _write(self, operation: PlannedOperation) -> Coroutine[Any, Any, str]:
-        if spans.is_enabled():
-            return self._write_in_span(operation)
-        return self._destination.apply_planned_operation(operation=operation, peers=self._peers)
-
-    async def _write_in_span(self, operation: PlannedOperation) -> str:
+    async def _write(self, operation: PlannedOperation) -> str:
         """Apply the operation in a tracing span that identifies it but contains none of its values."""
         attributes = {"apply_ledger.operation_id": operation.operation_id, "apply_ledger.kind": operation.kind}
         with spans.span(operation.action, attributes=attributes):

@@ -39,7 +39,13 @@ async def open_unless_stopped(
         DestinationUnavailableError: All ``open_attempts`` attempts failed.
         ApplyLedgerError: Any other error of ``open_once``, which is not retried.
     """
-    opening = asyncio.ensure_future(_open_with_retry(open_once, settings))
+    retrying = AsyncRetrying(
+        retry=retry_if_exception_type(_TRANSIENT_ERRORS),
+        stop=stop_after_attempt(settings.open_attempts),
+        wait=wait_exponential(multiplier=settings.open_retry_wait),
+        reraise=True,
+    )
+    opening: asyncio.Future[OpenDestination] = asyncio.ensure_future(retrying(open_once))
     try:
         while not opening.done():
             await control.wait(settings.poll_interval, task=opening)
@@ -49,18 +55,6 @@ async def open_unless_stopped(
     finally:
         opening.cancel()
         await asyncio.gather(opening, return_exceptions=True)
-
-
-async def _open_with_retry(
-    open_once: Callable[[], Awaitable[OpenDestination]], settings: WriterSettings
-) -> OpenDestination:
-    retrying = AsyncRetrying(
-        retry=retry_if_exception_type(_TRANSIENT_ERRORS),
-        stop=stop_after_attempt(settings.open_attempts),
-        wait=wait_exponential(multiplier=settings.open_retry_wait),
-        reraise=True,
-    )
-    return await retrying(open_once)
 
 
 async def _raise_if_stopped(command: RunCommand, control: RunControl) -> None:

@@ -144,16 +144,12 @@ class CommandExecutor:
         return span("apply", kind="consumer", parent=commit.traceparent, attributes=attributes)
 
     async def _read_history(self, run_id: str) -> RunHistory:
-        return await read_history(run_id, self.ledger.iter_events(self._binding_id, run_id=run_id))
-
-    @property
-    def _binding_id(self) -> int:
-        return self.keeper.lease.binding_id
+        return await read_history(run_id, self.ledger.iter_events(self.keeper.lease.binding_id, run_id=run_id))
 
     async def _load_commit(self, command: RunCommand) -> PlanCommit:
         if command.kind == "commit":
             return parse_commit(command)
-        commit = await self.ledger.get_run_commit(self._binding_id, command.run_id)
+        commit = await self.ledger.get_run_commit(self.keeper.lease.binding_id, command.run_id)
         if commit is None:
             raise build_command_error(command, "a commit of that run", "none")
         return commit

@@ -95,7 +95,7 @@ class BindingWriter:
             clock: Returns monotonic seconds, including time spent suspended.
         """
         self._dsn = dsn
-        self._binding = binding.normalised()
+        self.binding = binding.normalised()
         self._opener = opener
         self._settings = settings
         self._aliases = tuple(aliases)
@@ -106,11 +106,6 @@ class BindingWriter:
         self._balancer = balancer
         self._listener = listener
         self._clock = clock
-
-    @property
-    def binding(self) -> DestinationBinding:
-        """The destination."""
-        return self._binding
 
     async def run_until(self, stop: asyncio.Event) -> None:
         """Wait for the lease and execute commands as they arrive, until ``stop`` is set.
@@ -124,27 +119,28 @@ class BindingWriter:
         """
         last_logged = ""
         while not stop.is_set():
-            if self._balancer and not self._balancer.may_claim(self._binding):
+            if self._balancer and not self._balancer.may_claim(self.binding):
                 await _wait(stop, self._settings.poll_interval)
                 continue
             try:
                 async with self._hold_lease() as executor:
                     last_logged = ""
                     self._log_takeover(executor.keeper)
-                    with self._balancer.holding(self._binding) if self._balancer else nullcontext():
+                    with self._balancer.holding(self.binding) if self._balancer else nullcontext():
                         await self._serve(executor, stop)
             except _RECLAIM_ERRORS as exc:
                 if _describe_wait(exc) != last_logged:
                     last_logged = _describe_wait(exc)
                     if isinstance(exc, LeaseHeldError):  # Standing by is normal.
                         _log.info(
-                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                            "waiting for the lease", url=self.binding.url, branch=self.binding.branch, error=str(exc)
                         )
                     else:
                         _log.warning(
-                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                            "waiting for the lease", url=self.binding.url, branch=self.binding.branch, error=str(exc)
                         )
-                self._observe(WriterProgress("claiming", seconds=_get_lease_remaining(exc), detail=str(exc)))
+                seconds = float(exc.facts.get("seconds", 0.0)) if isinstance(exc, LeaseHeldError) else 0.0
+                self._observe(WriterProgress("claiming", seconds=seconds, detail=str(exc)))
                 await _wait(stop, self._settings.poll_interval)
 
     async def drain(
@@ -214,7 +210,7 @@ class BindingWriter:
         """Claim the lease, recover any operation in flight, and release the lease on exit."""
         async with self._connect(self._dsn) as stores:
             await self._check_aliases(stores.ledger)
-            binding_id = await stores.ledger.register_binding(self._binding)
+            binding_id = await stores.ledger.register_binding(self.binding)
             await self._failpoints.reached(Failpoint.BEFORE_CLAIM)
             claim_sent_at = self._clock()
             owner = uuid.uuid4().hex  # A restarted process must count as a different writer.
@@ -241,7 +237,7 @@ class BindingWriter:
                 yield CommandExecutor(
                     ledger=stores.ledger,
                     keeper=keeper,
-                    binding=self._binding,
+                    binding=self.binding,
                     opener=self._opener,
                     settings=self._settings,
                     aliases=self._aliases,
@@ -254,7 +250,7 @@ class BindingWriter:
         """Check that no alias has its own binding, whose lease would allow a second writer (G2)."""
         for alias in self._aliases:
             if await ledger.get_binding(alias) is not None:
-                raise AliasRecordedError(self._binding, alias)
+                raise AliasRecordedError(self.binding, alias)
 
     async def _take_over(self, ledger: LedgerPort, keeper: LeaseKeeper) -> None:
         marker = keeper.lease.in_flight
@@ -270,7 +266,7 @@ class BindingWriter:
         notified = (
             asyncio.Event() if self._listener is None else self._listener.subscribe(executor.keeper.lease.binding_id)
         )
-        while not (stop.is_set() or (self._balancer and self._balancer.must_yield(self._binding))):
+        while not (stop.is_set() or (self._balancer and self._balancer.must_yield(self.binding))):
             notified.clear()
             command = await self._fetch_next_command(executor)
             if command is None:
@@ -295,8 +291,8 @@ class BindingWriter:
         if marker is not None:
             _log.warning(
                 "run taken over from a dead writer",
-                url=self._binding.url,
-                branch=self._binding.branch,
+                url=self.binding.url,
+                branch=self.binding.branch,
                 run_id=marker.run_id,
                 ordinal=marker.ordinal,
             )
@@ -305,8 +301,8 @@ class BindingWriter:
         """Log the end of a run, as a warning if it needs attention."""
         findings = "; ".join(f"{finding.name}: {finding.found}" for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
         fields = {
-            "url": self._binding.url,
-            "branch": self._binding.branch,
+            "url": self.binding.url,
+            "branch": self.binding.branch,
             "run_id": outcome.run_id,
             "ending": outcome.ending,
             **({"findings": findings} if findings else {}),
@@ -349,10 +345,6 @@ class BindingWriter:
 def _describe_wait(exc: Exception) -> str:
     """Describe why the writer is waiting, without the countdown, so that each reason is logged once."""
     return f"held by {exc.facts.get('owner')}" if isinstance(exc, LeaseHeldError) else str(exc)
-
-
-def _get_lease_remaining(exc: Exception) -> float:
-    return float(exc.facts.get("seconds", 0.0)) if isinstance(exc, LeaseHeldError) else 0.0
 
 
 async def _wait(stop: asyncio.Event, seconds: float, *, wakeup: asyncio.Event | None = None) -> None:

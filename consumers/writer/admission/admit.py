@@ -58,7 +58,11 @@ def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
         ArtifactLocationError: The location is not a run directory below ``root``.
         PlanArtifactError: The directory has no readable plan.
     """
-    run_dir = _locate(root, commit.artifact)
+    validate_location(commit.artifact)
+    try:
+        run_dir = resolve_inside(root, commit.artifact)
+    except PlanArtifactError as exc:
+        raise _location_error(exc.found) from exc
     require_plan_directory(run_dir)
     return read_raw_artifact(run_dir)
 
@@ -74,14 +78,6 @@ def validate_location(artifact: str) -> None:
     try:
         require_inside(artifact)
     except PathOutsideRunError as exc:
-        raise _location_error(exc.found) from exc
-
-
-def _locate(root: Path, artifact: str) -> Path:
-    validate_location(artifact)
-    try:
-        return resolve_inside(root, artifact)
-    except PlanArtifactError as exc:
         raise _location_error(exc.found) from exc
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import structlog
 
 from consumers.writer.state.lease import Clock, suspend_clock
-from consumers.writer.state.ports import LedgerPort
+from consumers.writer.state.ports import StopCommandPort
 from ledger.store.db.errors import StoreError
 
 _log = structlog.get_logger(__name__)
@@ -29,7 +29,7 @@ class RunControl:
 
     def __init__(
         self,
-        ledger: LedgerPort,
+        ledger: StopCommandPort,
         binding_id: int,
         run_id: str,
         *,

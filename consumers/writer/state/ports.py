@@ -24,6 +24,12 @@ from ledger.store.queries.records import (
 from ledger.store.writer import WriterStore
 
 
+class StopCommandPort(Protocol):
+    """A source of stop commands."""
+
+    async def get_pending_stop(self, binding_id: int, run_id: str) -> RunCommand | None: ...  # noqa: D102 - see LedgerPort
+
+
 class LedgerPort(Protocol):
     """The methods of :class:`ledger.store.ledger.Ledger` that the writer uses. None needs the lease."""
 

@@ -125,23 +125,18 @@ class RunRecorder:
 
         See :meth:`consumers.writer.state.lease.LeaseKeeper.append` for the arguments and errors.
         """
-        return await run_to_completion(self._commit(in_flight, settle, close_commands, on_wait))
 
-    async def _commit(
-        self,
-        in_flight: InFlight | None,
-        settle: float | None,
-        close_commands: Sequence[tuple[int, CommandState]],
-        on_wait: Callable[[], None] | None,
-    ) -> AppendResult:
-        appended = await self.keeper.append(
-            tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
-        )
-        for event in self.pending:
-            self.history.fold(event)
-        self.pending.clear()
-        self.in_flight = in_flight
-        return appended
+        async def append() -> AppendResult:
+            appended = await self.keeper.append(
+                tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
+            )
+            for event in self.pending:
+                self.history.fold(event)
+            self.pending.clear()
+            self.in_flight = in_flight
+            return appended
+
+        return await run_to_completion(append())
 
     def _count_pending(self, kind: str) -> int:
         return sum(event.kind == kind for event in self.pending)

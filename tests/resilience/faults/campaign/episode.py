@@ -28,6 +28,10 @@ _MAX_FAULT_SECONDS = 25.0
 """The maximum duration of the fault phase in seconds."""
 
 _LOOK_EVERY = 0.25
+_OPEN_COMMANDS = (
+    "select count(*) from ledger.inbox i join ledger.binding b on b.id = i.binding_id"
+    " where b.branch = any($1) and i.state = 'open'"
+)
 _THROUGH = (
     "select count(distinct e.run_id) from ledger.event e join ledger.binding b on b.id = e.binding_id"
     " where b.branch = any($1::text[]) and (e.kind = 'run.applied'"
@@ -154,9 +158,13 @@ class Episode:
         started_at = time.monotonic()
         doomed = [run.files.run_id for run in runs if run.files.doomed is not None]
         while (passed := time.monotonic() - started_at) < _MAX_FAULT_SECONDS:
-            if passed > self._script.lasts and (writers.are_exhausted or not operator.is_alive):
+            if passed > self._script.lasts and writers.are_exhausted:
                 return
             try:
+                # Wait for the inbox to drain, or a slow machine would stop the writers before their faults.
+                operator_is_done = passed > self._script.lasts and not operator.is_alive
+                if operator_is_done and not await _value(database.admin, _OPEN_COMMANDS, list(self._branches)):
+                    return
                 if await _value(database.admin, _THROUGH, list(self._branches), doomed) == len(runs):
                     return
             except _AWAY:
