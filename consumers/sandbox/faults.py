@@ -20,7 +20,7 @@ class FaultAnswer(StrEnum):
     """The response that a fault produces. ``TRUE`` is the normal response."""
 
     TRUE = "true"
-    TRUE_THEN_GONE = "true-then-gone"
+    TRUE_THEN_DISCONNECT = "true-then-gone"
     """Respond normally, then drop the connection at its next request, as Infrahub does after a very large write."""
     DROP = "drop"
     TEXT_500 = "text-500"
@@ -31,7 +31,7 @@ class FaultAnswer(StrEnum):
     OTHER_ID = "other-id"
     EMPTY_ID = "empty-id"
     DEFUNCT_CONNECTION = "defunct-connection"
-    DATABASE_AWAY = "database-away"
+    DATABASE_UNAVAILABLE = "database-away"
     TRUNCATED = "truncated"
     # By default, the following faults do not execute the write.
     SHED_429 = "shed-429"

@@ -178,11 +178,11 @@ def build_fault_response(
             return build_json_response({"data": None, "errors": [error]}, 503)
         case FaultAnswer.UNAUTHORISED_401:
             return build_unauthorized()
-        case FaultAnswer.TRUE_THEN_GONE:
+        case FaultAnswer.TRUE_THEN_DISCONNECT:
             return replace(build_json_response(result), drop_next=True)
         case FaultAnswer.DEFUNCT_CONNECTION:
             return _fail_all(mutations, _DEFUNCT)
-        case FaultAnswer.DATABASE_AWAY:
+        case FaultAnswer.DATABASE_UNAVAILABLE:
             return _fail_all(mutations, _DATABASE_DOWN, http_status=503)
         case FaultAnswer.MERGE_IN_PROGRESS:
             return _fail_all(mutations, _MERGING, code="MERGE_IN_PROGRESS", http_status=423)

@@ -73,7 +73,7 @@ class Doctor:
             ]
         if branch is not None:
             raise UsageError(
-                "--branch applies to a sync, but none is named.",
+                "--branch requires --name or --config-file.",
                 checked="--branch",
                 expected="--config-file or --name",
                 found="neither",

@@ -63,7 +63,7 @@ class DestinationSettings(BaseModel):
     @model_validator(mode="after")
     def _validate_token_source(self) -> Self:
         if self.token_env and self.token_file:
-            raise ValueError("give token_env or token_file, not both")
+            raise ValueError("set token_env or token_file, not both")
         return self
 
     @property
@@ -85,13 +85,13 @@ class DestinationSettings(BaseModel):
         if self.token_file is not None:
             token = read_secret_file("token_file", self.token_file)
             if not token:
-                raise _build_token_error(f"{self.token_file} is empty", "write a token of that Infrahub into it")
+                raise _build_token_error(f"{self.token_file} is empty", "write the destination's API token to it")
             return SecretStr(token)
         name = self.token_env or "INFRAHUB_API_TOKEN"
         value = environ.get(name, "").strip()
         if not value:
             raise _build_token_error(
-                f"the variable {name} is unset or empty", f"export {name} with a token of that Infrahub"
+                f"the variable {name} is unset or empty", f"export {name} with the destination's API token"
             )
         return SecretStr(value)
 

@@ -63,7 +63,7 @@ class KafkaSettings(BaseModel):
     @model_validator(mode="after")
     def _validate_password_source(self) -> Self:
         if self.password and self.password_file:
-            raise ValueError("give password or password_file, not both")
+            raise ValueError("set password or password_file, not both")
         return self
 
     @property

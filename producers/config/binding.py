@@ -72,14 +72,14 @@ def _resolve_branch(from_file: object, flag: str | None, environ: Mapping[str, s
             "The setting destination.settings.branch is not a branch name.",
             checked="destination.settings.branch",
             expected="the name of a branch",
-            found="a blank text" if isinstance(from_file, str) else f"a {type(from_file).__name__}",
+            found="a blank string" if isinstance(from_file, str) else f"a {type(from_file).__name__}",
             next_action="correct the branch in the file or leave it out",
         )
     if flag is not None and flag != from_file:
         raise UsageError(
             f"--branch is {flag!r}, but the configuration file sets the branch to {from_file!r}.",
             checked="the branch to plan for",
-            expected=f"{from_file!r}, as the configuration file says",
+            expected=f"{from_file!r}, from the configuration file",
             found=f"{flag!r} on the command line",
             next_action="omit --branch, or remove the branch from the file",
         )

@@ -74,7 +74,7 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
         raise _unreadable_error(path, "YAML", type(exc).__name__) from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
         raise _unreadable_error(
-            path, "a mapping with text keys", f"its top level ({type(document).__name__}) is not a table of settings"
+            path, "a mapping with text keys", f"its top level ({type(document).__name__}) is not a mapping"
         )
     return document
 

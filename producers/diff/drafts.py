@@ -155,8 +155,8 @@ def warn_about_ineffective_updates(drafts: Iterable[Draft]) -> list[str]:
                 (draft.record.kind, name) for name in draft.differing if _refers_to_itself(draft, name)
             )
     return [
-        f"{kind}.{name}: {count:,} updates will change nothing and be planned again, because inside a list or a "
-        "mapping 1, 1.0 and true are one value to the destination; clear the field there, or give the source its type"
+        f"{kind}.{name}: {count:,} updates will change nothing and be planned again, because the destination treats "
+        "1, 1.0 and true as equal in lists and mappings. Clear the field there, or use the same type in the source"
         for (kind, name), count in sorted(ignored.items())
     ] + [
         f"{kind}.{name}: {count:,} objects refer to themselves. Infrahub accepts this but stores no peer, "

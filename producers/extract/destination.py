@@ -110,7 +110,9 @@ class _Extraction:
             self._done += 1
             self._progress(self._done, self._total)
         if len(records) != expected:
-            raise _incomplete_error(kind, f"{expected} objects, as counted before", f"{len(records)} distinct ids")
+            raise _incomplete_error(
+                kind, f"{expected} objects, as reported by the destination", f"{len(records)} distinct ids"
+            )
 
     def _build_record(self, item: ObservedObject) -> ObservedRecord:
         attributes = self._mapping.schema.kinds[item.kind].attributes

@@ -121,7 +121,7 @@ def _read_rows(source: Source, endpoint: str, expected: int | None) -> Iterator[
             seen.add(local_id)
         yield number, row
     if expected is not None and number != expected:
-        raise _incomplete_error(endpoint, f"{expected} rows, as the source counted before", f"{number} rows")
+        raise _incomplete_error(endpoint, f"{expected} rows, as reported by the source", f"{number} rows")
 
 
 def _incomplete_error(endpoint: str, expected: str, found: str) -> IncompleteExtractionError:

@@ -132,7 +132,7 @@ def _report_invalid_fields(manifest: PlanManifest) -> Iterator[None]:
         raise ManifestInvalidError(
             f"The plan cannot be committed because these fields are invalid: {', '.join(fields)}.",
             checked=f"the commit of plan {manifest.plan_checksum}",
-            expected="names of letters, digits, '.', '_' and '-', and texts in UTF-8",
+            expected="names of letters, digits, '.', '_' and '-', and valid UTF-8 text",
             found=f"unusable: {', '.join(fields)}",
             next_action="correct these values and plan again",
         ) from None  # the cause would show the values

@@ -46,13 +46,13 @@ def require_no_rowcount_drop(
         )
 
 
-def _build_finding(kind: str, now: int, before: int) -> Finding:
+def _build_finding(kind: str, current: int, before: int) -> Finding:
     return Finding(
         name=RowCountDropError.code,
-        message=f"{kind} dropped from {before:,} to {now:,} rows since the last apply.",
+        message=f"{kind} dropped from {before:,} to {current:,} rows since the last apply.",
         checked=f"the rows of {kind}",
         expected=f"at least half of {before:,}",
-        found=f"{now:,}",
+        found=f"{current:,}",
         next_action=_NEXT_ACTION,
     )
 

@@ -37,7 +37,7 @@ _MAX_BYTES = 64 * 1024 * 1024
 _DIGEST_LENGTH = 64
 """Length of the hexadecimal SHA-256 digest at the start of a cache file."""
 
-_OTHERS_MAY_WRITE = stat.S_IWGRP | stat.S_IWOTH
+_GROUP_OR_OTHER_WRITABLE = stat.S_IWGRP | stat.S_IWOTH
 
 
 @dataclass
@@ -111,7 +111,7 @@ def _read_private_file(path: Path) -> bytes | None:
 
 
 def _is_private(status: os.stat_result) -> bool:
-    return status.st_uid == os.geteuid() and not status.st_mode & _OTHERS_MAY_WRITE
+    return status.st_uid == os.geteuid() and not status.st_mode & _GROUP_OR_OTHER_WRITABLE
 
 
 def _prune(folder: Path) -> None:

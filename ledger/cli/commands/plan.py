@@ -134,7 +134,7 @@ def _parse_source_settings(pairs: list[str]) -> dict[str, str]:
                 checked="--source-setting",
                 expected="NAME=VALUE, each name once",
                 found=repr(name),
-                next_action="give each setting once, as in --source-setting directory=../data/day0",
+                next_action="pass each setting once, as in --source-setting directory=../data/day0",
             )
         settings[name] = value
     return settings

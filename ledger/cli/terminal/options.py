@@ -104,11 +104,13 @@ def select_config(app: Application, name: str | None, config_file: Path | None, 
     if name is not None and config_file is None:
         return app.plans.find_config(name, directory or Path())
     raise UsageError(
-        "No sync is named." if name is None else "--name and --config-file cannot be combined.",
+        "Either --name or --config-file is required."
+        if name is None
+        else "--name and --config-file cannot be combined.",
         checked="--name and --config-file",
         expected="exactly one of them",
         found="neither" if name is None else "both",
-        next_action="give either --config-file FILE or --name NAME",
+        next_action="pass either --config-file FILE or --name NAME",
     )
 
 

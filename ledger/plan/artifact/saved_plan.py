@@ -72,7 +72,7 @@ class Resource:
     def _source(self) -> PlannedOperation | CoverageLine:
         source = self.operation or self.line
         if source is None:
-            raise ValueError("a resource has an operation or a coverage line")
+            raise ValueError("a resource must have an operation or a coverage line")
         return source
 
     @property

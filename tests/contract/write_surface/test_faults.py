@@ -29,7 +29,7 @@ EXPECTED_ERRORS = {
     FaultAnswer.EMPTY_ID: errors.UnconfirmedWriteError,
     FaultAnswer.OTHER_ID: errors.UnconfirmedWriteError,
     FaultAnswer.DEFUNCT_CONNECTION: errors.DestinationFaultError,
-    FaultAnswer.DATABASE_AWAY: errors.DestinationFaultError,
+    FaultAnswer.DATABASE_UNAVAILABLE: errors.DestinationFaultError,
     FaultAnswer.SHED_429: errors.DestinationBusyError,
     FaultAnswer.UNAVAILABLE_503: errors.DestinationFaultError,
     FaultAnswer.UNAUTHORISED_401: errors.CredentialRejectedError,
@@ -55,7 +55,7 @@ def create_device(lab: Lab) -> str:
 
 
 def test_every_sandbox_fault_is_covered() -> None:
-    assert set(EXPECTED_ERRORS) == set(FaultAnswer) - {FaultAnswer.TRUE, FaultAnswer.TRUE_THEN_GONE}
+    assert set(EXPECTED_ERRORS) == set(FaultAnswer) - {FaultAnswer.TRUE, FaultAnswer.TRUE_THEN_DISCONNECT}
 
 
 @pytest.mark.rules("G5", "G6", "P127", "P128", "P130", "P131")
@@ -107,7 +107,7 @@ async def test_g05_operation_after_large_write_is_not_lost(lab: Lab) -> None:
 async def test_g05_operation_after_replacing_large_value_is_not_lost(lab: Lab) -> None:
     """The change event also contains the old value, whose size the client does not know."""
     device = create_device(lab)
-    lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_GONE))
+    lab.sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_DISCONNECT))
     small = update("LabDevice", {"name": "sw1"}, {"name": "sw1", "notes": "small"}, destination_id=device)
     await apply(lab, small, create("LabSite", {"name": "b"}, {"name": "b", "asset": "b"}))
     assert [entry.written for entry in lab.sandbox.journal.entries()] == [True, True]

@@ -133,9 +133,9 @@ UNKNOWN = {
     "no protocol": CONFIRMED,
     "ssh": b"SSH-2.0-OpenSSH_9.2\r\n",
     "tls": b"\x16\x03\x01\x00\xa5\x01\x00\x00\xa1\x03\x03",
-    "a status that is no number": b"HTTP/1.1 OK 200\r\n\r\n" + CONFIRMED,
+    "a status that is not a number": b"HTTP/1.1 OK 200\r\n\r\n" + CONFIRMED,
     "a status of four digits": framed(CONFIRMED, b"HTTP/1.1 2000 OK\r\n"),
-    "only informational answers": b"HTTP/1.1 103 Early Hints\r\nlink: </x>\r\n\r\n" * 3,
+    "only informational responses": b"HTTP/1.1 103 Early Hints\r\nlink: </x>\r\n\r\n" * 3,
     "switching protocols": b"HTTP/1.1 101 Switching Protocols\r\nupgrade: h2c\r\nconnection: upgrade\r\n\r\n"
     + CONFIRMED,
     "no content": b"HTTP/1.1 204 No Content\r\n\r\n" + CONFIRMED,
@@ -149,7 +149,7 @@ UNKNOWN = {
 }
 
 ACCEPTED = {
-    "informational answers before it": b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n"
+    "informational responses before it": b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 100 Continue\r\n\r\n"
     + framed(CONFIRMED),
     "a content type that is wrong": framed(CONFIRMED, headers=b"content-type: text/html; charset=utf-16\r\n"),
     "cookies": framed(CONFIRMED, headers=b"set-cookie: a=b\r\nset-cookie: c=d\r\n"),
@@ -157,7 +157,7 @@ ACCEPTED = {
     "a long header": framed(CONFIRMED, headers=b"x: " + b"h" * 60_000 + b"\r\n"),
     "another version": framed(CONFIRMED, b"HTTP/2.0 200 OK\r\n"),
     "no reason phrase": framed(CONFIRMED, b"HTTP/1.1 200\r\n"),
-    "trailers behind the chunks": chunked(CONFIRMED)[:-2] + b"x-checksum: 1\r\n\r\n",
+    "trailers after the chunks": chunked(CONFIRMED)[:-2] + b"x-checksum: 1\r\n\r\n",
     "chunk extensions": OK
     + b"transfer-encoding: chunked\r\n\r\n%x;a=b\r\n" % len(CONFIRMED)
     + CONFIRMED

@@ -78,14 +78,14 @@ FENCE = [
     Call("no binding", append(holder="99, 'writer-1', 1"), "LG010"),
     Call("no binding and no name", append(holder="99, null, null"), "LG010"),
     Call("a lease that is held", claim('{"epoch": 2, "role": "ledger_writer"}'), "LG003"),
-    Call("another's lease, prolonged", "select ledger.renew_v1(2, 'writer-1', 1, 60)", "LG001"),
-    Call("another's lease, given back", "select ledger.release_v1(2, 'writer-1', 1)", "LG001"),
+    Call("renewing another writer's lease", "select ledger.renew_v1(2, 'writer-1', 1, 60)", "LG001"),
+    Call("releasing another writer's lease", "select ledger.release_v1(2, 'writer-1', 1)", "LG001"),
     Call("another's command", "select ledger.close_command_v1(1, 'writer-2', 1, 1, 'done')", "LG001"),
-    Call("a success at another's binding", success(holder="2, 'writer-1', 1"), "LG001"),
+    Call("a success on another writer's binding", success(holder="2, 'writer-1', 1"), "LG001"),
     Call("a success of a future epoch", success(holder="1, 'writer-1', 2"), "LG001"),
     Call("a success with no epoch", success(holder="1, 'writer-1', null"), "LG001"),
     Call("a success with no owner", success(holder="1, null, 1"), "LG001"),
-    Call("a success nowhere", success(holder="99, 'writer-1', 1"), "LG010"),
+    Call("a success on an unknown binding", success(holder="99, 'writer-1', 1"), "LG010"),
     Call("a success and half a marker", success(marker="'r', null, 1"), "LG021"),
     Call("a success and no marker", success(marker="null, null, null"), "LG021"),
     Call("a success without a body", success(body="null"), "23502"),
@@ -112,7 +112,7 @@ KINDS = [
             "made.up",
         )
     ),
-    Call("the end of another's run", control(run="committed-run"), "LG023"),
+    Call("ending another writer's run", control(run="committed-run"), "LG023"),
     Call("writer.opened without a claim", append(event(kind="array['writer.opened']")), "LG009"),
     Call("plan.committed without a command", append(event(kind="array['plan.committed']")), "LG009"),
     Call("a kind that is not valid", append(event(kind="array['made.up']")), "LG009"),
@@ -134,8 +134,8 @@ EVENTS = [
     Call("an outcome with no operation", append(event(operation="array[null::text]")), "23514"),
     Call("an outcome with no run", append(event(run="array[null::text]")), "23514"),
     Call("a run with no name", append(event(run="array['']")), "23514"),
-    Call("a run of a long name", append(event(run="array[repeat('x', 129)]")), "23514"),
-    Call("an operation of a long name", append(event(operation="array[repeat('x', 129)]")), "23514"),
+    Call("a run with a long name", append(event(run="array[repeat('x', 129)]")), "23514"),
+    Call("an operation with a long name", append(event(operation="array[repeat('x', 129)]")), "23514"),
     Call("an event of a run without it", append(event(kind="array['run.stopped']", run="array[null::text]")), "23514"),
 ]
 BODIES = [
@@ -163,18 +163,18 @@ ARRAYS = [
     Call("a marker with no operation", append(marker="'set', null, null, null, null"), "LG021"),
     Call("a marker before the first", append(marker="'set', 'r', -1, 1, null"), "23514"),
     Call("a marker and a settle period", append(marker="'set', 'r', 1, 1, 1"), "LG021"),
-    Call("a marker of its own", append(marker="'drop', null, null, null, null"), "LG021"),
+    Call("an invalid marker action", append(marker="'drop', null, null, null, null"), "LG021"),
     Call("a settle period that is over", append(marker="'keep', null, null, null, -1"), "LG021"),
-    Call("a command that is not there", append(closes="array[99::bigint], array['done']"), "LG018"),
+    Call("an unknown command", append(closes="array[99::bigint], array['done']"), "LG018"),
     Call("a command, opened", append(closes="array[1::bigint], array['open']"), "LG018"),
-    Call("a command in a state of its own", append(closes="array[1::bigint], array['mine']"), "LG018"),
+    Call("a command with an invalid state", append(closes="array[1::bigint], array['mine']"), "LG018"),
     Call("commands without states", append(closes="array[1::bigint], null"), "23502"),
     Call("commands in two dimensions", append(closes="array[array[1::bigint]], array[array['done']]"), "LG018"),
 ]
 
 FORGERIES = [
     Call(
-        "a claim in another's name",
+        "a claim with another role's name",
         "select ledger.claim_v1(3, 'mine', 60, 0, 'host', 0, gen_random_uuid(), 1,"
         ' \'{"epoch": 1, "role": "postgres"}\')',
         "LG021",
@@ -186,13 +186,13 @@ FORGERIES = [
         "LG021",
     ),
     Call(
-        "a commit beside another event",
+        "a commit with a mismatched event",
         f"select ledger.submit_commit_v1(1, gen_random_uuid(), '{_COMMIT}', gen_random_uuid(), 1,"
         " '{\"commit\": {}}')",
         "LG021",
     ),
     Call(
-        "a commit of nothing",
+        "an empty commit",
         "select ledger.submit_commit_v1(1, gen_random_uuid(), '{}', gen_random_uuid(), 1, '{\"commit\": {}}')",
         "23502",
     ),
@@ -219,7 +219,7 @@ FORGERIES = [
         "LG021",
     ),
     Call(
-        "a command that is no object",
+        "a command that is not an object",
         "select ledger.submit_command_v1(1, gen_random_uuid(), 'stop', 'committed-run', '[]')",
         "23514",
     ),
@@ -248,7 +248,7 @@ PLANS = [
     ),
     Call("no detail", "select ledger.store_detail_v1(null)", "23502"),
     Call(
-        "a refusal from before the first place",
+        "a refusal with a negative offset",
         "select ledger.refuse_message_v1('topic', 0, -1, sha256('y'), 'r', null, null, null, null)",
         "23514",
     ),
@@ -268,7 +268,7 @@ RELAY = [
         "a cursor that goes back", f"select ledger.advance_relay_v1(1, 'held', 'relay-1', 1, 0, {_GENESIS}, 1)", "LG027"
     ),
     Call(
-        "a cursor behind the end",
+        "a cursor past the end",
         f"select ledger.advance_relay_v1(1, 'held', 'relay-1', 1, 999, {_GENESIS}, 1)",
         "LG027",
     ),
@@ -299,8 +299,8 @@ TOKENS = [
     Call("a token with an unknown role", _TOKEN.format("'1111111111111111', 'n', 'owner'"), "23514"),
     Call("a token with no name", _TOKEN.format("'1111111111111111', null, 'reader'"), "23502"),
     Call("a token of another shape", _TOKEN.format("'1', 'n', 'reader'"), "23514"),
-    Call("a second token of one name", _TOKEN.format("'1111111111111111', 'a token', 'reader'"), "LG030"),
-    Call("a second token of one id", _TOKEN.format("'0000000000000000', 'n', 'reader'"), "23505"),
+    Call("a duplicate token name", _TOKEN.format("'1111111111111111', 'a token', 'reader'"), "LG030"),
+    Call("a duplicate token id", _TOKEN.format("'0000000000000000', 'n', 'reader'"), "23505"),
 ]
 
 CALLS = [*TOKENS, *WORKERS, *RELAY, *FENCE, *KINDS, *EVENTS, *BODIES, *ARRAYS, *FORGERIES, *PLANS]

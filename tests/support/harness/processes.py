@@ -33,10 +33,10 @@ class RealProcess:
     """Runs ``target`` in a child process and passes it a pipe as its last argument."""
 
     def __init__(self, target: Callable[..., None], *arguments: Any) -> None:
-        self._connection, theirs = _CONTEXT.Pipe()
-        self._process = _CONTEXT.Process(target=target, args=(*arguments, theirs))
+        self._connection, child_end = _CONTEXT.Pipe()
+        self._process = _CONTEXT.Process(target=target, args=(*arguments, child_end))
         self._process.start()
-        theirs.close()
+        child_end.close()
 
     @property
     def connection(self) -> Connection:

@@ -33,7 +33,7 @@ def test_dropped_response_hides_whether_write_happened(
 
 
 def test_connection_can_drop_after_normal_response(lab: GraphQLClient, sandbox: RunningSandbox) -> None:
-    fault = sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_GONE))
+    fault = sandbox.faults.add(FaultRule(answer=FaultAnswer.TRUE_THEN_DISCONNECT))
     assert _upsert(lab, "first").json()["data"]["LabTagUpsert"]["ok"] is True
     with pytest.raises(httpx.RemoteProtocolError, match="without sending a response"):
         _upsert(lab, "second")
@@ -55,7 +55,7 @@ def test_oversized_write_drops_connection(lab: GraphQLClient, sandbox: RunningSa
     ("answer", "extensions", "written"),
     [
         (FaultAnswer.DEFUNCT_CONNECTION, {"code": "UNDEFINED_ERROR", "http_status": 500}, 1),
-        (FaultAnswer.DATABASE_AWAY, {"code": "UNDEFINED_ERROR", "http_status": 503}, 1),
+        (FaultAnswer.DATABASE_UNAVAILABLE, {"code": "UNDEFINED_ERROR", "http_status": 503}, 1),
         (FaultAnswer.MERGE_IN_PROGRESS, {"code": "MERGE_IN_PROGRESS", "http_status": 423}, 0),
         (FaultAnswer.MERGE_RECOVERY_REQUIRED, {"code": "MERGE_RECOVERY_REQUIRED", "http_status": 423}, 0),
     ],

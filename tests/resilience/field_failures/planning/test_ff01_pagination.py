@@ -125,7 +125,7 @@ async def test_ff01_row_count_mismatch_fails_extraction(
     with pytest.raises(IncompleteExtractionError) as caught:
         await lab.plan(ROWS, [TAGS])
     assert (caught.value.expected, caught.value.found) == (
-        f"{counted} rows, as the source counted before",
+        f"{counted} rows, as reported by the source",
         "101 rows",
     )
     assert lab.saved_plans() == []

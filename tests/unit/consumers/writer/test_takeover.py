@@ -292,16 +292,16 @@ async def test_g05_failed_append_leaves_the_operation_in_doubt_for_the_successor
 @pytest.mark.rules("P143", "G3", "G4")
 async def test_g04_cancellation_records_operation_in_flight(harness: WriterHarness) -> None:
     operations = harness.commit([tag("a"), tag("b"), tag("c")])
-    under_way = asyncio.Event()
+    in_progress = asyncio.Event()
 
     async def hang(operation: PlannedOperation) -> str:
-        under_way.set()
+        in_progress.set()
         await asyncio.Event().wait()
         raise AssertionError
 
     harness.destination.answers = {operations[1].operation_id: [hang]}
     task = asyncio.create_task(harness.drain())
-    await under_way.wait()
+    await in_progress.wait()
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task

@@ -58,7 +58,7 @@ HOSTILE: dict[str, tuple[bytes, str]] = {
     "a raw line break in text": (b'{"a":"x\ny"}', "malformed-json"),
     "a trailing comma": (b'{"a":1,}', "malformed-json"),
     "a leading zero": (b'{"a":01}', "malformed-json"),
-    "a string that never ends, behind many brackets": (b"[" * 101 + b'"' + b'\\"' * 50, "nesting-too-deep"),
+    "a string that never ends, after many brackets": (b"[" * 101 + b'"' + b'\\"' * 50, "nesting-too-deep"),
 }
 
 

@@ -61,7 +61,7 @@ WRONG: dict[str, dict[str, Any]] = {
     "a binding with a user": {"destination_binding": {**BINDING, "url": "http://hunter2@infrahub"}},
     "a binding with a raw query": {"destination_binding": {**BINDING, "url": "http://infrahub/?token=hunter2"}},
     "a binding with a fragment": {"destination_binding": {**BINDING, "url": "http://infrahub/#hunter2"}},
-    "a binding that is no address": {"destination_binding": {**BINDING, "url": "hunter2"}},
+    "a binding with an invalid URL": {"destination_binding": {**BINDING, "url": "hunter2"}},
     "a binding with a broken address": {"destination_binding": {**BINDING, "url": "http://[hunter2"}},
     "coverage without counts": {"coverage": {"digest": "0" * 64}},
     "coverage with a negative count": {"coverage": {"digest": "0" * 64, "counts": {"create": -1}}},
@@ -106,7 +106,7 @@ REGISTRY_FAULTS = {
     **{f"without {name}": {k: v for k, v in REGISTRY.items() if k != name} for name in REGISTRY},
     "config_id alone": {"config_id": "config-001"},
     "a short fingerprint": {**REGISTRY, "schema_fingerprint": "b" * 63},
-    "a fingerprint alone that is no digest": {"schema_fingerprint": "x"},
+    "a lone fingerprint that is not a digest": {"schema_fingerprint": "x"},
     "a version as text": {**REGISTRY, "registry_version": "1"},
 }
 

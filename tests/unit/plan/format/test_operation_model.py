@@ -62,7 +62,7 @@ WRONG: dict[str, dict[str, Any]] = {
     "a tier as a float": {"tier": 1.0},
     "a tier as a boolean": {"tier": True},
     "a negative tier": {"tier": -1},
-    "a kind that is no text": {"kind": 1},
+    "a kind that is not a string": {"kind": 1},
     "an empty kind": {"kind": ""},
     "an identity that is a list": {"identity": ["prod"]},
     "a payload that is a list": {"payload": []},

@@ -84,7 +84,7 @@ async def test_ff01_source_count_mismatch_fails_extraction(tmp_path: Path, monke
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert (caught.value.expected, caught.value.found) == ("3 rows, as the source counted before", "2 rows")
+    assert (caught.value.expected, caught.value.found) == ("3 rows, as reported by the source", "2 rows")
 
 
 @pytest.mark.parametrize("concurrent", [True, False])

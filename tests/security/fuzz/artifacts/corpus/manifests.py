@@ -92,7 +92,7 @@ MANIFESTS = (
         "DestinationBindingMismatchError",
     ),
     DamageCase("half of the registry", with_manifest(config_id="x"), "manifest"),
-    DamageCase("snapshots that are no list", with_manifest(source_snapshot={}), "source_snapshot"),
+    DamageCase("snapshots that are not a list", with_manifest(source_snapshot={}), "source_snapshot"),
     DamageCase("a checksum that is not the committed one", with_manifest(note="x"), "CommittedChecksumMismatchError"),
 )
 
