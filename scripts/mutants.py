@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant(
         "G4 in-flight marker is stored",
         "consumers/writer/apply.py",
-        "await self._recorder.commit(in_flight=marker, meanwhile=prepare)",
+        "await self._recorder.commit(in_flight=marker, on_wait=prepare)",
         "await self._recorder.commit(in_flight=None)",
         "tests/unit/consumers/writer/test_apply.py::test_g04_marker_is_durable_before_request",
     ),

@@ -191,7 +191,7 @@ def _read_number(headers: Headers, name: str) -> int:
 def _read_hash(headers: Headers, name: str) -> bytes:
     value = _get_header(headers, name)
     if value is None or not _HASH.fullmatch(value):
-        raise _unreadable_error(f"the header {name}", "a sha256 in lower case", "something else")
+        raise _unreadable_error(f"the header {name}", "a lowercase SHA-256 digest", "something else")
     return bytes.fromhex(value.decode())
 
 

@@ -64,7 +64,7 @@ class _Sink(io.BufferedIOBase):
         """Return True."""
         return True
 
-    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # typeshed's Buffer is 3.12's
+    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # the Buffer type requires Python 3.12
         """Pass ``data`` to the callback."""
         self._callback(bytes(data))
         return len(data)

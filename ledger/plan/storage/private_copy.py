@@ -55,15 +55,15 @@ class PrivateCopy:
         copy._copy_to_disk(start, file, path, max_size)
         return copy
 
-    def _copy_to_disk(self, start: bytes, file: IO[bytes], path: Path, at_most: int) -> None:
+    def _copy_to_disk(self, start: bytes, file: IO[bytes], path: Path, max_size: int) -> None:
         folder = get_temp_folder()
         with translate_copy_errors(folder, path):
             self._descriptor = _open_anonymous_file(folder)
         weakref.finalize(self, os.close, self._descriptor)
         data = start
         while data:
-            if self._size + len(data) > at_most:
-                raise unreadable_error(path, f"more than {at_most} bytes")
+            if self._size + len(data) > max_size:
+                raise unreadable_error(path, f"more than {max_size} bytes")
             with translate_copy_errors(folder, path):
                 _write_all(self._descriptor, data)
             self._size += len(data)
@@ -163,7 +163,7 @@ class _CopyReader(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]  # typeshed's Buffer is 3.12's
+    def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]  # the Buffer type requires Python 3.12
         data = self._copy.read(self._offset, len(buffer))
         buffer[: len(data)] = data
         self._offset += len(data)

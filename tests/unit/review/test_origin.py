@@ -140,9 +140,9 @@ class TestOrigin:
             "1 of 1,200 rows of x",
             "",
         ]
-        of_devices = render_text(run_dir, origin=self.ORIGIN, kind="DcimDevice")
-        assert "13 of 63 rows of dcim.devices" in of_devices
-        assert "rows of x" not in of_devices
+        devices_review = render_text(run_dir, origin=self.ORIGIN, kind="DcimDevice")
+        assert "13 of 63 rows of dcim.devices" in devices_review
+        assert "rows of x" not in devices_review
         assert build_review_document(read_saved_plan(run_dir), origin=self.ORIGIN)["origin"]["source_rows"][
             "dcim.racks"
         ] == {
