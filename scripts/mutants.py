@@ -44,7 +44,7 @@ MUTANTS = (
         "ledger/plan/artifact/verify.py",
         "if computed != recorded:",
         "if False:",
-        "tests/unit/plan/artifact/test_verify.py::test_g01_an_operation_edited_by_hand_is_refused",
+        "tests/unit/plan/artifact/test_verify.py::test_g01_operation_edited_by_hand_is_refused",
     ),
     Mutant(
         "G1 artifact digest is compared",
@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant(
         "G4 in-flight marker is stored",
         "consumers/writer/apply.py",
-        "await self._recorder.commit(in_flight=marker, meanwhile=prepare)",
+        "await self._recorder.commit(in_flight=marker, on_wait=prepare)",
         "await self._recorder.commit(in_flight=None)",
         "tests/unit/consumers/writer/test_apply.py::test_g04_marker_is_durable_before_request",
     ),

@@ -144,16 +144,12 @@ class CommandExecutor:
         return span("apply", kind="consumer", parent=commit.traceparent, attributes=attributes)
 
     async def _read_history(self, run_id: str) -> RunHistory:
-        return await read_history(run_id, self.ledger.iter_events(self._binding_id, run_id=run_id))
-
-    @property
-    def _binding_id(self) -> int:
-        return self.keeper.lease.binding_id
+        return await read_history(run_id, self.ledger.iter_events(self.keeper.lease.binding_id, run_id=run_id))
 
     async def _load_commit(self, command: RunCommand) -> PlanCommit:
         if command.kind == "commit":
             return parse_commit(command)
-        commit = await self.ledger.get_run_commit(self._binding_id, command.run_id)
+        commit = await self.ledger.get_run_commit(self.keeper.lease.binding_id, command.run_id)
         if commit is None:
             raise build_command_error(command, "a commit of that run", "none")
         return commit
@@ -217,10 +213,10 @@ class _Execution:
             return RunOutcome(self._command.run_id, "left_open")
         except ApplyLedgerError as error:
             _raise_if_exhausted(error)
-            return await self._refuse(error.findings)
+            return await self._executor.refuse(self._command, self._recorder, error.findings)
         except Exception as exc:  # Close the command, so that it does not block the inbox.
             _raise_if_exhausted(exc)
-            await self._refuse(_describe_internal_error(exc))
+            await self._executor.refuse(self._command, self._recorder, _describe_internal_error(exc))
             raise
         await self._executor.failpoints.reached(Failpoint.BEFORE_PLAN_STORED)
         await self._store_plan(admitted)
@@ -267,19 +263,16 @@ class _Execution:
                 exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
             ) from exc
         timeout = self._executor.settings.request_timeout
-        if opened.longest_request > timeout:
+        if opened.request_timeout > timeout:
             # A request that outlives the lease could overlap with the next writer's (G2).
             raise WriterConfigurationError(
-                f"The client's timeout of {opened.longest_request:g} s exceeds the writer's {timeout:g} s.",
+                f"The client's timeout of {opened.request_timeout:g} s exceeds the writer's {timeout:g} s.",
                 checked=f"the request timeout for {self._executor.binding}",
                 expected=f"at most {timeout:g} s, the writer's request_timeout",
-                found=f"{opened.longest_request:g} s in the destination's client",
+                found=f"{opened.request_timeout:g} s in the destination's client",
                 next_action="configure the same timeout for both",
             )
         return opened
-
-    async def _refuse(self, findings: Sequence[Finding]) -> RunOutcome:
-        return await self._executor.refuse(self._command, self._recorder, findings)
 
     async def _store_plan(self, admitted: AdmittedPlan) -> None:
         """Store the plan before the run starts, so that an audit needs only the database."""

@@ -6,19 +6,18 @@ import asyncio
 import socket
 import uuid
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
-from typing import Protocol
 
 import structlog
 from pydantic import ValidationError
 
-from consumers.writer.balancing import Balancer, NoBalancer
+from consumers.writer.balancing import LoadBalancer
 from consumers.writer.runs import RETRYABLE_ERRORS, CommandExecutor, RunOutcome
 from consumers.writer.state.control import RunControl, StopRequest
 from consumers.writer.state.errors import (
     AliasRecordedError,
-    ArtifactElsewhereError,
+    ArtifactNotLocalError,
     DispatchRefusedError,
     LeaseLostError,
 )
@@ -38,6 +37,7 @@ from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
 from ledger.destination import DestinationOpener
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
+from ledger.store.db.notifications import CommandListener
 from ledger.store.queries.records import RunCommand
 
 _log = structlog.get_logger(__name__)
@@ -59,12 +59,6 @@ _MAX_RETRY_DELAY = 60.0
 """The maximum number of seconds between attempts to execute a command."""
 
 
-class ListenerPort(Protocol):
-    """Notifies a writer of new commands. See :mod:`ledger.store.db.notifications`."""
-
-    def subscribe(self, binding_id: int) -> asyncio.Event: ...  # noqa: D102 - see the class
-
-
 class BindingWriter:
     """Applies the plans committed to one destination. Several may run, but only the lease holder writes."""
 
@@ -80,8 +74,8 @@ class BindingWriter:
         failpoints: FailpointHook | None = None,
         observe: WriterObserver = ignore_progress,
         on_append: AppendObserver = ignore_events,
-        balancer: Balancer | None = None,
-        listener: ListenerPort | None = None,
+        balancer: LoadBalancer | None = None,
+        listener: CommandListener | None = None,
         clock: Clock = suspend_clock,
     ) -> None:
         """Set up the writer without connecting.
@@ -101,7 +95,7 @@ class BindingWriter:
             clock: Returns monotonic seconds, including time spent suspended.
         """
         self._dsn = dsn
-        self._binding = binding.normalised()
+        self.binding = binding.normalised()
         self._opener = opener
         self._settings = settings
         self._aliases = tuple(aliases)
@@ -109,14 +103,9 @@ class BindingWriter:
         self._failpoints = failpoints or NoFailpoints()
         self._observe = observe
         self._on_append = on_append
-        self._balancer = balancer or NoBalancer()
+        self._balancer = balancer
         self._listener = listener
         self._clock = clock
-
-    @property
-    def binding(self) -> DestinationBinding:
-        """The destination."""
-        return self._binding
 
     async def run_until(self, stop: asyncio.Event) -> None:
         """Wait for the lease and execute commands as they arrive, until ``stop`` is set.
@@ -130,36 +119,32 @@ class BindingWriter:
         """
         last_logged = ""
         while not stop.is_set():
-            if not self._balancer.may_claim(self._binding):
+            if self._balancer and not self._balancer.may_claim(self.binding):
                 await _wait(stop, self._settings.poll_interval)
                 continue
             try:
                 async with self._hold_lease() as executor:
                     last_logged = ""
                     self._log_takeover(executor.keeper)
-                    with self._balancer.holding(self._binding):
+                    with self._balancer.holding(self.binding) if self._balancer else nullcontext():
                         await self._serve(executor, stop)
             except _RECLAIM_ERRORS as exc:
                 if _describe_wait(exc) != last_logged:
                     last_logged = _describe_wait(exc)
                     if isinstance(exc, LeaseHeldError):  # Standing by is normal.
                         _log.info(
-                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                            "waiting for the lease", url=self.binding.url, branch=self.binding.branch, error=str(exc)
                         )
                     else:
                         _log.warning(
-                            "waiting for the lease", url=self._binding.url, branch=self._binding.branch, error=str(exc)
+                            "waiting for the lease", url=self.binding.url, branch=self.binding.branch, error=str(exc)
                         )
-                self._observe(WriterProgress("claiming", seconds=_get_lease_remaining(exc), detail=str(exc)))
+                seconds = float(exc.facts.get("seconds", 0.0)) if isinstance(exc, LeaseHeldError) else 0.0
+                self._observe(WriterProgress("claiming", seconds=seconds, detail=str(exc)))
                 await _wait(stop, self._settings.poll_interval)
 
     async def drain(
-        self,
-        run_id: str,
-        *,
-        by: str,
-        interrupted: asyncio.Event | None = None,
-        shutdown: asyncio.Event | None = None,
+        self, run_id: str, *, by: str, interrupted: asyncio.Event | None = None, shutdown: asyncio.Event | None = None
     ) -> RunOutcome:
         """Claim the binding and execute its commands in order until the given run has ended.
 
@@ -172,7 +157,7 @@ class BindingWriter:
         Raises:
             LeaseHeldError: Another writer holds the lease and will execute the run.
             LookupError: The run has no open command and no recorded outcome.
-            ArtifactElsewhereError: The files of an earlier run in the queue are not on this host.
+            ArtifactNotLocalError: The files of an earlier run in the queue are not on this host.
             StoreError, LeaseLostError: This process cannot record anything more.
             ApplyLedgerError: One of the ``RETRYABLE_ERRORS``. The command stays open.
             Exception: An unexpected error, after it was recorded.
@@ -189,8 +174,7 @@ class BindingWriter:
                 if not is_target:
                     await self._require_files(executor, command)
                 control = self._create_control(
-                    executor.ledger,
-                    executor.keeper,
+                    executor,
                     command,
                     shutdown=shutdown,
                     interrupt=request if is_target else None,
@@ -209,7 +193,7 @@ class BindingWriter:
             return  # The invalid command is refused when it is executed.
         if commit is None or await asyncio.to_thread(self._has_artifact, commit.artifact):
             return
-        raise ArtifactElsewhereError(
+        raise ArtifactNotLocalError(
             f"Run {command.run_id} is ahead in the queue, but its files are not on this host.",
             checked=f"run {command.run_id} of source {commit.source}",
             expected=f"its files in {commit.artifact} below {self._settings.artifact_root}",
@@ -226,7 +210,7 @@ class BindingWriter:
         """Claim the lease, recover any operation in flight, and release the lease on exit."""
         async with self._connect(self._dsn) as stores:
             await self._check_aliases(stores.ledger)
-            binding_id = await stores.ledger.register_binding(self._binding)
+            binding_id = await stores.ledger.register_binding(self.binding)
             await self._failpoints.reached(Failpoint.BEFORE_CLAIM)
             claim_sent_at = self._clock()
             owner = uuid.uuid4().hex  # A restarted process must count as a different writer.
@@ -253,7 +237,7 @@ class BindingWriter:
                 yield CommandExecutor(
                     ledger=stores.ledger,
                     keeper=keeper,
-                    binding=self._binding,
+                    binding=self.binding,
                     opener=self._opener,
                     settings=self._settings,
                     aliases=self._aliases,
@@ -266,7 +250,7 @@ class BindingWriter:
         """Check that no alias has its own binding, whose lease would allow a second writer (G2)."""
         for alias in self._aliases:
             if await ledger.get_binding(alias) is not None:
-                raise AliasRecordedError(self._binding, alias)
+                raise AliasRecordedError(self.binding, alias)
 
     async def _take_over(self, ledger: LedgerPort, keeper: LeaseKeeper) -> None:
         marker = keeper.lease.in_flight
@@ -282,7 +266,7 @@ class BindingWriter:
         notified = (
             asyncio.Event() if self._listener is None else self._listener.subscribe(executor.keeper.lease.binding_id)
         )
-        while not (stop.is_set() or self._balancer.must_yield(self._binding)):
+        while not (stop.is_set() or (self._balancer and self._balancer.must_yield(self.binding))):
             notified.clear()
             command = await self._fetch_next_command(executor)
             if command is None:
@@ -291,9 +275,7 @@ class BindingWriter:
                 continue
             started_at = self._clock()
             try:
-                outcome = await executor.execute(
-                    command, self._create_control(executor.ledger, executor.keeper, command, shutdown=stop)
-                )
+                outcome = await executor.execute(command, self._create_control(executor, command, shutdown=stop))
             except RETRYABLE_ERRORS as exc:
                 if str(exc) != last_logged:
                     last_logged = str(exc)
@@ -309,8 +291,8 @@ class BindingWriter:
         if marker is not None:
             _log.warning(
                 "run taken over from a dead writer",
-                url=self._binding.url,
-                branch=self._binding.branch,
+                url=self.binding.url,
+                branch=self.binding.branch,
                 run_id=marker.run_id,
                 ordinal=marker.ordinal,
             )
@@ -319,8 +301,8 @@ class BindingWriter:
         """Log the end of a run, as a warning if it needs attention."""
         findings = "; ".join(f"{finding.name}: {finding.found}" for finding in outcome.findings[:_MAX_LOGGED_FINDINGS])
         fields = {
-            "url": self._binding.url,
-            "branch": self._binding.branch,
+            "url": self.binding.url,
+            "branch": self.binding.branch,
             "run_id": outcome.run_id,
             "ending": outcome.ending,
             **({"findings": findings} if findings else {}),
@@ -341,8 +323,7 @@ class BindingWriter:
 
     def _create_control(
         self,
-        ledger: LedgerPort,
-        keeper: LeaseKeeper,
+        executor: CommandExecutor,
         command: RunCommand,
         *,
         shutdown: asyncio.Event,
@@ -350,8 +331,8 @@ class BindingWriter:
         interrupted: asyncio.Event | None = None,
     ) -> RunControl:
         return RunControl(
-            ledger,
-            keeper.lease.binding_id,
+            executor.ledger,
+            executor.keeper.lease.binding_id,
             command.run_id,
             shutdown=shutdown,
             interrupt=interrupt,
@@ -364,10 +345,6 @@ class BindingWriter:
 def _describe_wait(exc: Exception) -> str:
     """Describe why the writer is waiting, without the countdown, so that each reason is logged once."""
     return f"held by {exc.facts.get('owner')}" if isinstance(exc, LeaseHeldError) else str(exc)
-
-
-def _get_lease_remaining(exc: Exception) -> float:
-    return float(exc.facts.get("seconds", 0.0)) if isinstance(exc, LeaseHeldError) else 0.0
 
 
 async def _wait(stop: asyncio.Event, seconds: float, *, wakeup: asyncio.Event | None = None) -> None:

@@ -73,7 +73,7 @@ class Doctor:
             return [self._context.resolve_destination(loaded.config, branch)]
         if branch is not None:
             raise UsageError(
-                "--branch applies to a sync, but none is named.",
+                "--branch requires --name or --config-file.",
                 checked="--branch",
                 expected="--config-file or --name",
                 found="neither",

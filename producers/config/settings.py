@@ -11,7 +11,7 @@ from pydantic import SecretStr
 from ledger.core.errors import ConfigurationError
 
 _SECRET_NAME = re.compile(r"auth|authorization|headers|.*(token|password|secret|api[-_]?key)", re.IGNORECASE)
-"""Names under which credentials occur in settings; their values are never stored or shown (G12)."""
+"""The names of settings that hold credentials. Their values are never stored or shown (G12)."""
 
 _PUBLIC_PREFIX = re.compile(r"^((Bearer|Token|Basic|Api-Key|Key) +)?(nbt_\w+\.)?", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")

@@ -86,10 +86,7 @@ class RunRecorder:
         )
 
     def build_terminal_event(
-        self,
-        kind: Literal["run.applied", "run.failed", "run.interrupted"],
-        *,
-        failed_operation: str | None = None,
+        self, kind: Literal["run.applied", "run.failed", "run.interrupted"], *, failed_operation: str | None = None
     ) -> NewEvent:
         """Build a terminal event whose counts include the pending outcomes."""
         applied = len(self.history.applied) + self._count_pending("operation.applied")
@@ -122,29 +119,24 @@ class RunRecorder:
         in_flight: InFlight | None,
         settle: float | None = None,
         close_commands: Sequence[tuple[int, CommandState]] = (),
-        meanwhile: Callable[[], None] | None = None,
+        on_wait: Callable[[], None] | None = None,
     ) -> AppendResult:
         """Append the pending events and set or clear the in-flight marker, deferring any cancellation.
 
         See :meth:`consumers.writer.state.lease.LeaseKeeper.append` for the arguments and errors.
         """
-        return await run_to_completion(self._commit(in_flight, settle, close_commands, meanwhile))
 
-    async def _commit(
-        self,
-        in_flight: InFlight | None,
-        settle: float | None,
-        close_commands: Sequence[tuple[int, CommandState]],
-        meanwhile: Callable[[], None] | None,
-    ) -> AppendResult:
-        appended = await self.keeper.append(
-            tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, meanwhile=meanwhile
-        )
-        for event in self.pending:
-            self.history.fold(event)
-        self.pending.clear()
-        self.in_flight = in_flight
-        return appended
+        async def append() -> AppendResult:
+            appended = await self.keeper.append(
+                tuple(self.pending), in_flight=in_flight, settle=settle, close_commands=close_commands, on_wait=on_wait
+            )
+            for event in self.pending:
+                self.history.fold(event)
+            self.pending.clear()
+            self.in_flight = in_flight
+            return appended
+
+        return await run_to_completion(append())
 
     def _count_pending(self, kind: str) -> int:
         return sum(event.kind == kind for event in self.pending)

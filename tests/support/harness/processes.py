@@ -33,10 +33,10 @@ class RealProcess:
     """Runs ``target`` in a child process and passes it a pipe as its last argument."""
 
     def __init__(self, target: Callable[..., None], *arguments: Any) -> None:
-        self._connection, theirs = _CONTEXT.Pipe()
-        self._process = _CONTEXT.Process(target=target, args=(*arguments, theirs))
+        self._connection, child_end = _CONTEXT.Pipe()
+        self._process = _CONTEXT.Process(target=target, args=(*arguments, child_end))
         self._process.start()
-        theirs.close()
+        child_end.close()
 
     @property
     def connection(self) -> Connection:
@@ -57,10 +57,10 @@ class RealProcess:
     async def expect_message(self, message: str) -> None:
         """Wait for this message, and fail on any other message or on exit."""
         if not await asyncio.to_thread(self._connection.poll, _TIMEOUT):
-            raise AssertionError(f"expected {message!r}, the process said nothing for {_TIMEOUT:.0f} s")
-        heard = self._connection.recv()
-        if heard != message:
-            raise AssertionError(f"expected {message!r}, the process said {heard!r}")
+            raise AssertionError(f"expected {message!r}, but the process sent nothing for {_TIMEOUT:.0f} s")
+        received = self._connection.recv()
+        if received != message:
+            raise AssertionError(f"expected {message!r}, but the process sent {received!r}")
 
     @property
     def is_alive(self) -> bool:

@@ -61,7 +61,7 @@ WRONG: dict[str, dict[str, Any]] = {
     "a binding with a user": {"destination_binding": {**BINDING, "url": "http://hunter2@infrahub"}},
     "a binding with a raw query": {"destination_binding": {**BINDING, "url": "http://infrahub/?token=hunter2"}},
     "a binding with a fragment": {"destination_binding": {**BINDING, "url": "http://infrahub/#hunter2"}},
-    "a binding that is no address": {"destination_binding": {**BINDING, "url": "hunter2"}},
+    "a binding with an invalid URL": {"destination_binding": {**BINDING, "url": "hunter2"}},
     "a binding with a broken address": {"destination_binding": {**BINDING, "url": "http://[hunter2"}},
     "coverage without counts": {"coverage": {"digest": "0" * 64}},
     "coverage with a negative count": {"coverage": {"digest": "0" * 64, "counts": {"create": -1}}},
@@ -87,13 +87,13 @@ def test_g11_all_invalid_fields_are_reported() -> None:
 
 
 @pytest.mark.rules("A60")
-def test_a_configuration_version_is_opaque() -> None:
+def test_configuration_version_is_opaque() -> None:
     for version in ("1", "a b", "sha256:abc", "~!@#$%^&*()"):
         assert parse_manifest(manifest_document(b"", config_version=version)).config_version == version
 
 
 @pytest.mark.rules("A64", "A65", "C25", "C26")
-def test_a_binding_may_be_absent_or_hold_the_fingerprint_of_a_query() -> None:
+def test_binding_may_be_absent_or_hold_the_fingerprint_of_a_query() -> None:
     assert parse_manifest(manifest_document(b"", destination_binding=...)).destination_binding is None
     url = "http://infrahub/?query-sha256=" + "0" * 64
     binding = parse_manifest(manifest_document(b"", destination_binding={**BINDING, "url": url})).destination_binding
@@ -106,7 +106,7 @@ REGISTRY_FAULTS = {
     **{f"without {name}": {k: v for k, v in REGISTRY.items() if k != name} for name in REGISTRY},
     "config_id alone": {"config_id": "config-001"},
     "a short fingerprint": {**REGISTRY, "schema_fingerprint": "b" * 63},
-    "a fingerprint alone that is no digest": {"schema_fingerprint": "x"},
+    "a lone fingerprint that is not a digest": {"schema_fingerprint": "x"},
     "a version as text": {**REGISTRY, "registry_version": "1"},
 }
 
@@ -125,7 +125,7 @@ def test_complete_registry_keys_are_accepted(keys: dict[str, Any]) -> None:
 
 
 @pytest.mark.rules("A67", "C30")
-def test_an_unknown_key_is_kept_and_inside_the_checksum() -> None:
+def test_unknown_key_is_kept_and_inside_the_checksum() -> None:
     document = manifest_document(b"", note={"by": ["me"]})
     manifest = parse_manifest(document)
 
@@ -158,7 +158,7 @@ def test_there_is_no_separator_between_body_and_operations() -> None:
 @pytest.mark.parametrize(
     "data", [None, b"", b"{", b"[]", b"1", b"{}", b'{"a":1}', b'{"format_version":3,"format_version":3}']
 )
-def test_an_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
+def test_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
     with pytest.raises(TornPlanArtifactError) as caught:
         decode_manifest(data)
 
