@@ -41,7 +41,6 @@ from producers.config.loader import LoadedConfiguration, find_configuration, loa
 from producers.errors import RunDirectoryError
 from producers.runs.guards import count_snapshot_rows
 from producers.runs.run_directory import RUN_FILE, EndpointRows, read_run_record
-from producers.sources import require_source
 
 if TYPE_CHECKING:
     from producers.planning.sync import PlannedRun
@@ -151,6 +150,7 @@ class Plans:
         # A review needs neither the Infrahub SDK nor the planner, which take a second to import.
         from consumers.infrahub.adapter.connection import open_reader
         from producers.planning.sync import PlanOptions, make_plan
+        from producers.sources import require_source
 
         loaded = load_configuration(Path(config_file), source_settings=source_settings or {})
         require_source(loaded.config.source.name)

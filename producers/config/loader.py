@@ -27,7 +27,6 @@ from producers.config.checks import (
 from producers.config.model import SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
 from producers.errors import PlanRefusedError
-from producers.sources import require_source
 
 
 class _StrictLoader(yaml.SafeLoader):
@@ -135,6 +134,8 @@ def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None 
     config = _validate(_apply_overrides(document, overrides), path)
     findings = check_configuration(document, config)
     if findings:
+        from producers.sources import require_source  # The sources are slow to import.
+
         require_source(config.source.name)  # A missing plug-in explains other errors, such as an unknown filter.
         raise _invalid_error(path, findings)
     return LoadedConfiguration(

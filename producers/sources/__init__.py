@@ -114,7 +114,8 @@ def close_source(source: Source | None) -> None:
 
 def require_source(name: str) -> None:
     """Raise ``ConfigurationError`` unless a source of this name is installed."""
-    _load_factory(name)
+    if name not in BUILT_IN_SOURCES:
+        _load_factory(name)
 
 
 def get_location(source: Source) -> str | None:

@@ -1,34 +1,40 @@
 """The ``plan`` and ``show`` commands."""
 
 from __future__ import annotations
-import typer
+
 from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
 from ledger.app.lookup import require_kind
 from ledger.cli.terminal.invocation import call_app
-from ledger.cli.terminal.options import AllowDropOfOption
-from ledger.cli.terminal.options import AllowDropOption
-from ledger.cli.terminal.options import ConcurrentLoadOption
-from ledger.cli.terminal.options import ConfigFileOption
-from ledger.cli.terminal.options import ContinueOnErrorOption
-from ledger.cli.terminal.options import DirectoryOption
-from ledger.cli.terminal.options import NameOption
-from ledger.cli.terminal.options import OutputOption
-from ledger.cli.terminal.options import RunArgument
-from ledger.cli.terminal.options import SourceSettingOption
-from ledger.cli.terminal.options import SyncBranchOption
-from ledger.cli.terminal.options import parse_source_settings
-from ledger.cli.terminal.options import select_config
-from ledger.cli.terminal.output import OutputFormat
-from ledger.cli.terminal.output import get_stdout_console
-from ledger.cli.terminal.output import print_next
-from ledger.cli.terminal.output import write_document
-from ledger.cli.terminal.output import write_records
-from ledger.cli.terminal.output import write_result
+from ledger.cli.terminal.options import (
+    AllowDropOfOption,
+    AllowDropOption,
+    ConcurrentLoadOption,
+    ConfigFileOption,
+    ContinueOnErrorOption,
+    DirectoryOption,
+    NameOption,
+    OutputOption,
+    RunArgument,
+    SourceSettingOption,
+    SyncBranchOption,
+    parse_source_settings,
+    select_config,
+)
+from ledger.cli.terminal.output import (
+    OutputFormat,
+    get_stdout_console,
+    print_next,
+    write_document,
+    write_records,
+    write_result,
+)
 from ledger.core.exit_codes import ExitCode
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
-from typing import Annotated
-from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from rich.console import Console

@@ -69,6 +69,7 @@ def _list_calls(scenario: Scenario) -> Mapping[str, tuple[Call, Call]]:
         "apply --dry-run": twice("apply", "--dry-run", scenario.run),
         "commit": twice("commit", scenario.run, *checked),
         "apply": twice("apply", scenario.run, *checked),
+        "sync": twice("sync", "--config-file", "config.yml", "--yes"),
         "runs": twice("runs"),
         "runs show": twice("runs", "show", scenario.run),
         "replay": twice("replay", *scenario.destination),

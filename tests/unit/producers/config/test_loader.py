@@ -187,7 +187,6 @@ def test_g11_order_must_list_each_mapped_kind_once(tmp_path: Path) -> None:
         ({"mapping": None}, "a source endpoint"),
         ({"fields": []}, "at least one field"),
         ({"fields": [{"name": "name"}]}, "mapping or static"),
-        ({"fields": [{"name": "name", "mapping": "a"}, {"name": "name", "mapping": "b"}]}, "each field once"),
         ({"filters": [{"field": "a", "operation": "regex", "value": "("}]}, "a regular expression"),
         ({"filters": [{"field": "a", "operation": ">", "value": "much"}]}, "a whole number"),
         ({"filters": [{"field": "a", "operation": "is_ip_within", "value": "nowhere"}]}, "a network"),

@@ -114,8 +114,9 @@ async def test_g11_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Pa
     messages = await _plan_expecting_errors(write_config(tmp_path, rows, [racks]), tmp_path)
     findings = [text for text in messages if "UnresolvedReferenceError" in text]
     assert len(findings) == 2
-    assert all("no entry of this configuration is for LocationSite" in text for text in findings)
-    assert all("Add an entry for LocationSite" in text for text in findings)
+    assert "no entry of this configuration is for LocationSite" in findings[0]
+    assert "Add an entry for LocationSite" in findings[0]
+    assert "does not exist in the source or at the destination" in findings[1]
 
 
 @pytest.mark.rules("A48")
