@@ -282,3 +282,10 @@ def test_g11_missing_required_key_error_suggests_misspelt_key(tmp_path: Path) ->
     first = caught.value.findings[0]
     assert first.checked == "configuration key schema_mapping.0.name"
     assert first.found.endswith("unknown keys: nmae (did you mean name?)")
+
+
+def test_missing_source_is_reported_instead_of_its_filters(tmp_path: Path) -> None:
+    document = _make_document(source={"name": "aci"})
+    document["schema_mapping"][0]["transforms"] = [{"field": "a", "expression": "{{ a | aci_device_name }}"}]
+    with pytest.raises(ConfigurationError, match="No source named 'aci'"):
+        load_configuration(_write(tmp_path, document))

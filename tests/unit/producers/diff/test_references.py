@@ -286,3 +286,59 @@ async def test_circular_identity_is_rejected(tmp_path: Path) -> None:
     findings = await _plan_expecting_errors(write_config(tmp_path / "t", by_text, [groups]), tmp_path / "t")
     (finding,) = findings
     assert "(UnresolvedReferenceError: " in finding
+
+
+async def test_last_of_repeated_field_wins_with_warning(tmp_path: Path) -> None:
+    fields = (mapped("name"), mapped("site", "old", "IpamVLANGroup"), mapped("site", "new", "LocationSite"))
+    rows: Rows = {"sites": [{"name": "s1"}], "racks": [{"name": "r1", "old": "missing", "new": "s1"}]}
+    loaded = write_config(tmp_path, rows, [SITES, entry("LocationRack", "racks", ["site", "name"], *fields)])
+    assert "lists the field 'site' more than once" in loaded.warnings[0]
+    assert (await _plan(loaded, tmp_path))["LocationRack", "r1"].identity["site"]["identity"] == {"name": "s1"}
+
+
+async def test_peers_are_found_at_destination_and_not_deleted(tmp_path: Path) -> None:
+    destination = FakeDestination()
+    destination.add("LocationSite", name="s1")
+    for name in ("theirs", "unused"):
+        destination.add("BuiltinTag", name=name)
+    fields = (mapped("name"), mapped("site", reference="LocationSite"), mapped("tags", reference="BuiltinTag"))
+    mapping = [
+        entry("BuiltinTag", "tags", ["name"], mapped("name")),
+        entry("LocationRack", "racks", ["site", "name"], *fields),
+    ]
+    rows: Rows = {"tags": [{"name": "ours"}], "racks": [{"name": "r1", "site": "s1", "tags": ["ours", "theirs"]}]}
+    loaded = write_config(tmp_path, rows, mapping)
+    destination.apply(operations(await plan(loaded, destination, tmp_path)))
+    assert len(destination.named("LocationRack", name="r1").many["tags"]) == 2
+    remaining = operations(await plan(loaded, destination, tmp_path))
+    assert [(item.action, item.identity) for item in remaining] == [("delete", {"name": "unused"})]
+
+
+async def test_parent_of_destination_peer_is_not_deleted(tmp_path: Path) -> None:
+    destination = FakeDestination()
+    rack = destination.add("LocationRack", name="r1", site=destination.add("LocationSite", name="s1"))
+    destination.add("DcimDevice", name="d1", location=rack)
+    devices = entry("DcimDevice", "devices", ["name"], mapped("name"), mapped("location", reference="LocationHosting"))
+    rows: Rows = {"sites": [], "devices": [{"name": "d1", "location": "s1__r1"}]}
+    assert operations(await plan(write_config(tmp_path, rows, [SITES, devices]), destination, tmp_path)) == ()
+
+
+async def test_generic_peer_is_ambiguous_at_destination_unless_source_has_it(tmp_path: Path) -> None:
+    destination = FakeDestination()
+    destination.add("IpamVLANGroup", name="same")
+    destination.add("LocationSite", name="same")
+    vlans = _make_vlan_entry(reference="IpamVLANDomain", path="group")
+    rows: Rows = {"sites": [{"name": "same"}], "vlans": [{"vid": 10, "name": "a", "group": "same"}]}
+    with pytest.raises(PlanRefusedError, match="is ambiguous"):
+        await plan(write_config(tmp_path, rows, [vlans]), destination, tmp_path)
+    (create,) = operations(await plan(write_config(tmp_path, rows, [vlans, SITES]), destination, tmp_path))
+    assert create.identity["vlan_group"]["peer_kind"] == "LocationSite"
+
+
+async def test_deferred_reference_asks_for_another_run(tmp_path: Path) -> None:
+    sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("racks", reference="LocationRack"))
+    racks = entry("LocationRack", "racks", ["site", "name"], mapped("name"), mapped("site", reference="LocationSite"))
+    rows: Rows = {"sites": [{"name": "s1", "racks": ["s1__r1"]}], "racks": [{"name": "r1", "site": "s1"}]}
+    run = await plan(write_config(tmp_path, rows, [sites, racks]), FakeDestination(), tmp_path)
+    assert run.deferred_references == 1
+    assert "Another run is needed to set LocationSite.racks" in run.warnings[-1]
