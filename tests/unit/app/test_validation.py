@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.plans.planning import entry, mapped, write_config
 from ledger.app.validation import validate_command
 from ledger.core.errors import SecretInTextError
 from ledger.settings.installation import DestinationSettings, Settings
@@ -83,3 +84,24 @@ def test_g12_short_password_matches_as_whole_word(monkeypatch: pytest.MonkeyPatc
     validate_command(Settings(), reason="tracked in CHG-1")
     with pytest.raises(SecretInTextError):
         validate_command(Settings(), reason="pw rack")
+
+
+@pytest.mark.parametrize(
+    "source_settings",
+    [
+        {"auth": ["service-user", SECRET]},
+        {"headers": {"Authorization": "Bearer ${CMDB}"}},
+        {"headers": {"X-Custom": SECRET}},
+        {"params": {"api_key": SECRET}},
+        {"token": f"nbt_key.{SECRET}"},
+        {"token_env_vars": ["CMDB"]},
+    ],
+)
+def test_g12_source_credential_is_hidden_and_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source_settings: dict[str, object]
+) -> None:
+    monkeypatch.setenv("CMDB", SECRET)
+    mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"))]
+    loaded = write_config(tmp_path, {}, mapping, source={"name": "genericrestapi", "settings": source_settings})
+    assert SECRET not in repr(loaded)
+    assert_rejected(Settings(), loaded.path)

@@ -1,0 +1,101 @@
+"""Syncs from recorded NetBox and Nautobot servers, and from Infrahub, to the sandbox."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from consumers.sandbox.server import RunningSandbox
+from ledger.app import Application
+from ledger.core.diagnostics import Verdict
+from producers.errors import SourceUnreadableError
+from scripts.paths import ROOT
+from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.servers.rest_source import TOKEN, serve_recording
+
+pytestmark = pytest.mark.integration
+
+TAGS = entry("BuiltinTag", "BuiltinTag", ["name"], mapped("name"))
+
+
+@pytest.fixture
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox(ROOT / "examples/data/schema-api.json", token="destination-token") as running:
+        yield running
+
+
+@pytest.fixture
+async def app(
+    sandbox: RunningSandbox, postgres18_ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Application]:
+    monkeypatch.chdir(tmp_path)
+    for name, value in {
+        "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],
+        "APPLY_LEDGER_ALLOW_UNSAFE_FSYNC": "true",
+        "INFRAHUB_ADDRESS": sandbox.url,
+        "INFRAHUB_API_TOKEN": sandbox.token,
+        "INFRAHUB_DEFAULT_BRANCH": "main",
+        "INFRAHUB_SYNC_CACHE_DIR": str(tmp_path / "runs"),
+        "XDG_CACHE_HOME": str(tmp_path / "cache"),
+        "NETBOX_TOKEN": TOKEN,
+        "NAUTOBOT_TOKEN": TOKEN,
+    }.items():
+        monkeypatch.setenv(name, value)
+    async with Application.open() as opened:
+        yield opened
+
+
+async def assert_converges(app: Application, config: Path, objects: int) -> None:
+    plan = await app.plans.create(config)
+    assert (await app.runs.apply(plan.run, expected_checksum=plan.plan_checksum)).applied == objects
+    assert not (await app.plans.create(config)).has_changes
+
+
+async def check_source(app: Application, config: Path) -> list[Verdict]:
+    return [result.diagnosis.verdict async for result in app.doctor.check(config) if "the source" in result.subject]
+
+
+@pytest.mark.parametrize(("name", "objects"), [("netbox", 35), ("nautobot", 31)])
+async def test_example_converges_and_stores_no_token(
+    app: Application, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, objects: int
+) -> None:
+    with serve_recording(name) as server:
+        monkeypatch.setenv(f"{name.upper()}_ADDRESS", server.url)
+        # The counts taken before the reads are out of date.
+        server.edit_page = lambda page: server.requests[-1].url.params["limit"] == "1" and page.update(count=99)
+        await assert_converges(app, ROOT / "examples" / name / "config.yml", objects)
+    assert not [path for path in tmp_path.rglob("*") if path.is_file() and TOKEN.encode() in path.read_bytes()]
+
+
+async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: pytest.MonkeyPatch) -> None:
+    with serve_recording("netbox") as server:
+        monkeypatch.setenv("NETBOX_ADDRESS", server.url)
+        monkeypatch.setenv("NETBOX_TOKEN", "wrong")
+        assert await check_source(app, ROOT / "examples/netbox/config.yml") == [Verdict.GOOD, Verdict.FAILURE]
+
+
+async def test_infrahub_source_copies_a_branch(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
+    sandbox.store.create_branch("staging")
+    for name in ("ams", "fra", "lon"):
+        site = sandbox.store.create("LocationSite", {"name": name}, branch="staging")
+        sandbox.store.create("LocationRack", {"name": "r1", "site": site}, branch="staging")
+    racks = entry("LocationRack", "LocationRack", ["site", "name"], mapped("name"), mapped("site", "site", "LocationSite"))
+    racks["filters"] = [{"field": "site.name", "operation": "==", "value": "fra"}]
+    mapping = [entry("LocationSite", "LocationSite", ["name"], mapped("name")), racks]
+    source = {"name": "infrahub", "settings": {"branch": "staging", "page_size": 2}}
+    config = write_config(tmp_path, {}, mapping, source=source).path
+    assert await check_source(app, config) == [Verdict.GOOD, Verdict.GOOD]
+    await assert_converges(app, config, 4)
+
+
+async def test_g12_destination_token_is_not_sent_to_another_infrahub(
+    app: Application, sandbox: RunningSandbox, tmp_path: Path
+) -> None:
+    with serve_recording("netbox") as server:
+        loaded = write_config(tmp_path, {}, [TAGS], source={"name": "infrahub", "settings": {"url": server.url}})
+        with pytest.raises(SourceUnreadableError, match="Cannot read the source Infrahub"):
+            await app.plans.create(loaded.path)
+    assert server.requests
+    assert all(sandbox.token not in request.headers.values() for request in server.requests)
