@@ -63,6 +63,7 @@ nav:
       - reference/exit-codes.md
       - reference/errors.md
       - reference/settings.md
+      - reference/sources.md
       - reference/python-api.md
       - reference/api.md
       - reference/messages/README.md

@@ -33,7 +33,6 @@ async def app(
     monkeypatch.chdir(tmp_path)
     for name, value in {
         "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],
-        "APPLY_LEDGER_ALLOW_UNSAFE_FSYNC": "true",
         "INFRAHUB_ADDRESS": sandbox.url,
         "INFRAHUB_API_TOKEN": sandbox.token,
         "INFRAHUB_DEFAULT_BRANCH": "main",
@@ -81,7 +80,9 @@ async def test_infrahub_source_copies_a_branch(app: Application, sandbox: Runnin
     for name in ("ams", "fra", "lon"):
         site = sandbox.store.create("LocationSite", {"name": name}, branch="staging")
         sandbox.store.create("LocationRack", {"name": "r1", "site": site}, branch="staging")
-    racks = entry("LocationRack", "LocationRack", ["site", "name"], mapped("name"), mapped("site", "site", "LocationSite"))
+    racks = entry(
+        "LocationRack", "LocationRack", ["site", "name"], mapped("name"), mapped("site", "site", "LocationSite")
+    )
     racks["filters"] = [{"field": "site.name", "operation": "==", "value": "fra"}]
     mapping = [entry("LocationSite", "LocationSite", ["name"], mapped("name")), racks]
     source = {"name": "infrahub", "settings": {"branch": "staging", "page_size": 2}}

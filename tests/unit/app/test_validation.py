@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.plans.planning import entry, mapped, write_config
 from ledger.app.validation import validate_command
 from ledger.core.errors import SecretInTextError
 from ledger.settings.installation import DestinationSettings, Settings
 from tests.support.harness.cli import CONFIGURATION
+from tests.support.plans.planning import entry, mapped, write_config
 
 pytestmark = pytest.mark.rules("G12")
 

@@ -63,7 +63,10 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
     destination = FakeDestination()
     destination.apply(operations(await plan(load_configuration(tmp_path / "config.yml"), destination, tmp_path)))
     stored = destination.read("LocationRack", FieldSelection(["name", "height"], many=["tags"]))
-    assert {(*rack.attributes.values(), len(rack.many["tags"])) async for rack in stored} == {("01", 48, 2), ("02", 24, 0)}
+    assert {(*rack.attributes.values(), len(rack.many["tags"])) async for rack in stored} == {
+        ("01", 48, 2),
+        ("02", 24, 0),
+    }
 
 
 @pytest.mark.parametrize(

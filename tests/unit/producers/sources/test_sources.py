@@ -29,8 +29,8 @@ def _install_plugins(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) 
 
 
 def test_plugin_is_found_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    _install_plugins(monkeypatch, ("jsonl", "producers.sources.jsonl:JsonLinesSource"))
-    source = open_source("jsonl", settings={"directory": str(tmp_path)}, base_directory=Path())
+    _install_plugins(monkeypatch, ("custom", "producers.sources.jsonl:JsonLinesSource"))
+    source = open_source("custom", settings={"directory": str(tmp_path)}, base_directory=Path())
     assert isinstance(source, JsonLinesSource)
 
 
