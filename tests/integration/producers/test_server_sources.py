@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -31,6 +32,8 @@ async def app(
     sandbox: RunningSandbox, postgres18_ledger_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Application]:
     monkeypatch.chdir(tmp_path)
+    for module in ("ledger.store.db.pool", "ledger.store.writer"):  # Test clusters run without fsync.
+        monkeypatch.setattr(f"{module}.check_server", AsyncMock())
     for name, value in {
         "APPLY_LEDGER_DSN": postgres18_ledger_dsns["writer"],
         "INFRAHUB_ADDRESS": sandbox.url,
