@@ -59,18 +59,21 @@ async def check_source(app: Application, config: Path) -> list[Verdict]:
     return [result.diagnosis.verdict async for result in app.doctor.check(config) if "the source" in result.subject]
 
 
-@pytest.mark.parametrize(("name", "objects"), [("netbox", 35), ("nautobot", 31)])
+@pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
 async def test_example_converges_and_stores_no_token(
     app: Application, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, objects: int
 ) -> None:
     with serve_recording(name) as server:
         monkeypatch.setenv(f"{name.upper()}_ADDRESS", server.url)
         # The counts taken before the reads are out of date.
-        server.edit_page = lambda page: server.requests[-1].url.params["limit"] == "1" and page.update(count=99)
+        server.edit_page = lambda page: (
+            page.update(count=99) if server.requests[-1].url.params["limit"] == "1" else None
+        )
         await assert_converges(app, ROOT / "examples" / name / "config.yml", objects)
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and TOKEN.encode() in path.read_bytes()]
 
 
+@pytest.mark.slow
 async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: pytest.MonkeyPatch) -> None:
     with serve_recording("netbox") as server:
         monkeypatch.setenv("NETBOX_ADDRESS", server.url)
@@ -78,6 +81,7 @@ async def test_doctor_reports_a_rejected_token(app: Application, monkeypatch: py
         assert await check_source(app, ROOT / "examples/netbox/config.yml") == [Verdict.GOOD, Verdict.FAILURE]
 
 
+@pytest.mark.slow
 async def test_infrahub_source_copies_a_branch(app: Application, sandbox: RunningSandbox, tmp_path: Path) -> None:
     sandbox.store.create_branch("staging")
     for name in ("ams", "fra", "lon"):
