@@ -43,6 +43,7 @@ nav:
       - tutorials/python-api.md
       - tutorials/source-plugin.md
   - How-to guides:
+      - how-to/migrate-from-infrahub-sync.md
       - how-to/deployment.md
       - how-to/upgrading.md
       - how-to/backup.md

@@ -328,6 +328,7 @@ def test_failed_and_refused_runs_show_cause_and_next_step(cli: CommandLine) -> N
 
 def test_undeclared_destination_exits_1(cli: CommandLine) -> None:
     cli.source(*TAGS)
+    (cli.folder / "apply-ledger.toml").write_text(f'[[destination]]\nurl = "{cli.sandbox.url}"\n', encoding="utf-8")
     result = cli.run("plan", "--config-file", "config.yml", "--branch", "another")
     assert result.returncode == 1
     assert "declare" in result.stderr

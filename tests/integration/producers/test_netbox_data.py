@@ -237,17 +237,15 @@ async def test_two_tenants_are_invalid_without_transform(tmp_path: Path, express
         assert any(tenant in finding.checked and "customer_id" in finding.checked for finding in error.findings)
 
 
-@pytest.mark.rules("P56", "A43", "C15")
-async def test_ff06_prefix_identity_without_namespace_is_rejected(tmp_path: Path) -> None:
+async def test_ff06_namespace_is_added_to_prefix_identity(tmp_path: Path) -> None:
     def edit(document: dict[str, Any]) -> None:
         for item in entries(document, "IpamPrefix"):
             item["identifiers"] = ["prefix", "vrf"]
             if all(field["name"] != "vrf" for field in item["fields"]):
                 item["fields"].append({"name": "vrf", "mapping": "vrf", "reference": "IpamVRF"})
 
-    error = await _plan_expecting_error(tmp_path, edit)
-    assert [finding.name for finding in error.findings] == ["UnkeyedCreateRefusedError"] * 68
-    assert all("ip_namespace" in finding.expected for finding in error.findings)
+    run = await plan(edit_config(NETBOX, tmp_path, edit), FakeDestination(), tmp_path)
+    assert ["ip_namespace" in item.identity for item in operations(run) if item.kind == "IpamPrefix"] == [True] * 68
 
 
 @pytest.mark.rules("P60", "A43")
