@@ -168,7 +168,7 @@ class _RelayBenchmark:
             sender = EventSender(settings)
             started = time.perf_counter()
             try:
-                await Relay(settings, _SingleBindingLedger(ledger, row.id), sender, on_batch=stop_at_head).run_until(
+                await Relay(settings, _SingleBindingLedger(ledger, row.id), sender, on_batch=stop_at_head).run_until(  # type: ignore[arg-type]
                     stop
                 )
                 return row.head_position / (time.perf_counter() - started)

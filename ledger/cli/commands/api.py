@@ -91,7 +91,8 @@ async def _serve(
                     " api.secure_cookies if a proxy terminates TLS."
                 )
             if local:
-                reporter.warning("Authentication is disabled: every user of this machine has the operator role.")
+                access = "can read the ledger" if read_only else "has the operator role"
+                reporter.warning(f"Authentication is disabled: every user of this machine {access}.")
             elif not any(token.state == "active" for token in await app.tokens.list()):
                 reporter.warning("There is no valid token yet, so all requests will be rejected.")
                 print_next("apply-ledger token create NAME --role reader")
