@@ -7,7 +7,7 @@ import shlex
 import signal
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
@@ -29,7 +29,6 @@ from ledger.cli.terminal.runs import show_result
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from producers.config.starter import StarterSource
 
 if TYPE_CHECKING:
     from ledger.app import Application
@@ -105,7 +104,9 @@ def sync(
 def init(
     context: typer.Context,
     config_file: Annotated[Path, typer.Option("--config-file", help="The file to create.")] = Path("config.yml"),
-    source: Annotated[StarterSource, typer.Option("--source", help="The system to read from.")] = "netbox",
+    source: Annotated[
+        Literal["netbox", "nautobot"], typer.Option("--source", help="The system to read from.")
+    ] = "netbox",
 ) -> None:
     """Write a commented starting configuration for a sync. An existing file is never overwritten."""
     call_app(context, lambda app: asyncio.to_thread(app.syncs.init, config_file, source=source))
