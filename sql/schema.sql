@@ -841,8 +841,8 @@ begin
                                where e.binding_id = p_binding_id
                                  and e.position between first_position and last_position
                                order by e.position) then
-        raise exception using errcode = 'LG004', message = 'the event ID exists with different content
-            or in another batch',
+        raise exception using errcode = 'LG004',
+            message = 'the event ID exists with different content or in another batch',
             detail = json_build_object('known', v_where -> 0, 'known_count', v_known, 'same', v_same,
                                        'requested', cardinality(p_event_ids))::text;
     end if;

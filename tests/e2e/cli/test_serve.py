@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.harness.cli import CommandLine, InProcessCli
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @contextmanager

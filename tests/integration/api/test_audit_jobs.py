@@ -34,7 +34,7 @@ from tests.support.ledgers.recorded_runs import Recorder, make_plan
 from tests.support.ledgers.store import connection_to, until
 from tests.support.web.api import BASE, Served, listening, served
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 BINDING_URL = f"{BASE}/bindings/1"
 LIMITS = ApiLimits(requests_per_second=1e6, burst=10**6)

@@ -26,7 +26,7 @@ from tests.support.ledgers.store import connection_to, until
 from tests.support.ledgers.tampering import unguarded
 from tests.support.web.api import BASE, Served, served
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 RED = UPDATED.operations[0].operation_id
 BINDING_URL = f"{BASE}/bindings/1"
@@ -281,7 +281,8 @@ async def test_g08_export_matches_cli_and_verifies_offline(
     await command.run("export", "here", "--row-group", "10")
     with tarfile.open(fileobj=io.BytesIO(response.content)) as archive:
         members = archive.getmembers()
-        archive.extractall(command.folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # New in Python 3.11.4.
+        archive.extractall(command.folder)
     [name] = {member.name.split("/")[0] for member in members}
     assert response.headers["content-disposition"] == f'attachment; filename="{name}.tar"'
     assert members[-1].name == f"{name}/manifest.json"

@@ -13,7 +13,7 @@ from ledger.plan.artifact.object_store import ObjectStore
 from tests.support.harness.cli import CommandLine
 from tests.support.servers.s3_server import S3Server
 
-pytestmark = [pytest.mark.integration]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture

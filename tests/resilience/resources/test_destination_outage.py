@@ -27,7 +27,7 @@ from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.raw_http import Behaviour, hang, raw_server, respond, respond_slowly
 from tests.support.waiting import until, until_true
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 TIMEOUT = 30.0
 """Seconds to wait for something that would otherwise hang for minutes."""

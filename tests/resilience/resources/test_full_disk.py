@@ -17,7 +17,7 @@ from tests.support.plans.inventory_operations import manufacturer
 from tests.support.servers.small_disk import SmallDisk, small_disk
 from tests.support.waiting import until, until_true
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 ROWS = tuple({"name": f"tag-{number:03}", "description": "x" * 400} for number in range(60))
 

@@ -12,7 +12,7 @@ from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.store.embedded.server import EmbeddedPostgres
 from tests.support.harness.cli import CommandLine, InProcessCli
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 TAGS = ({"name": "a"}, {"name": "b"})
 

@@ -89,7 +89,7 @@ async def test_ff26_duplicate_event_in_batch_reports_original_error(
         first = await writer.append(lease, [event])
         assert await writer.append(lease, [event]) == first
         for batch in ([applied(lease, 0, node_id="other")], [event, applied(lease, 1)]):
-            with pytest.raises(EventConflictError, match="a known event id came with other content") as conflict:
+            with pytest.raises(EventConflictError, match="different content or in another batch") as conflict:
                 await writer.append(lease, batch)
             assert isinstance(conflict.value, AlarmError)
         assert await real.head() == first.last_position

@@ -31,7 +31,7 @@ from tests.support.ledgers.store import connection_to
 from tests.support.plans.inventory_operations import manufacturer
 from tests.support.proxies.postgres import PostgresProxy, postgres_proxy
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 HANG_TIMEOUT = 30.0
 """Seconds after which a wait counts as a hang."""

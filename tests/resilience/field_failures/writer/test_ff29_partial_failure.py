@@ -20,7 +20,7 @@ from tests.support.harness.real_writer import RealWriter
 from tests.support.harness.sync import SyncHarness
 from tests.support.plans.planning import Rows, entry, mapped, operations
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 MANUFACTURER, TYPE = "OrganizationManufacturer", "DcimDeviceType"
 MAPPING = [

@@ -68,6 +68,6 @@ async def test_static_peer_needs_no_mapping_entry(tmp_path: Path) -> None:
 
 
 def test_all_filter_operations_are_documented() -> None:
-    table = TEXT[TEXT.index("| operation |") : TEXT.index("Rows that no entry selects")]
+    table = TEXT[TEXT.index("| Operation |") : TEXT.index("Rows that no entry selects")]
     documented = {name for row in table.splitlines()[2:] for name in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
     assert documented == set(get_args(FilterOperation))
