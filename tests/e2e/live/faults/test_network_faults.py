@@ -14,9 +14,9 @@ from tests.support.proxies.http import HttpFault, HttpProxy, Kind
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
-SHORT_TIMEOUTS = {"request_timeout": 1.0, "lease_ttl": 6.0, "settle_seconds": 3.0}
+SHORT_TIMEOUTS = {"request_timeout": 2.0, "lease_ttl": 12.0, "settle_seconds": 5.0}
 """The request times out while the relay holds it, and is released before the settle period ends."""
-HOLD_SECONDS = 2.0
+HOLD_SECONDS = 3.0
 READS = (b"GET /api/schema", b"query Peer", b"query OwnId")
 """The reads of an apply: the schema, peer lookups, and the check for a create with a derived id."""
 TIMEOUTS_BY_FAULT: dict[Kind, dict[str, float]] = {
