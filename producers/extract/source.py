@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -45,20 +46,22 @@ class SourceSide:
         filtered: The number of rows that each entry's filters excluded, by entry index.
         rows: Row counts by endpoint.
         seen_fields: The ``(entry index, field)`` pairs that at least one selected row has.
+        seen_filter_paths: The ``(endpoint, path)`` pairs of filters that at least one row has.
     """
 
     records: list[SourceRecord] = field(default_factory=list)
     filtered: Counter[int] = field(default_factory=Counter)
     rows: dict[str, EndpointRows] = field(default_factory=dict)
     seen_fields: set[tuple[int, str]] = field(default_factory=set)
+    seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
-        """Return a warning for each mapped column that no row has, which suggests a misspelling.
+        """Return a warning for each mapped or filtered column that no row has, which suggests a misspelling.
 
         Results of transforms are exempt, because a transform may validly return nothing.
         """
         selected = {record.entry.index for record in self.records}
-        return [
+        field_warnings = [
             f"schema_mapping.{entry.index} ({entry.kind}).{mapped.name}: no row of {entry.endpoint} has {mapped.source}"
             for entry in mapping.entries
             for mapped in entry.fields
@@ -66,6 +69,13 @@ class SourceSide:
             and (entry.index, mapped.name) not in self.seen_fields
             and mapped.path[:1] not in {(transform.field,) for transform in entry.transforms}
         ]
+        filter_warnings = [
+            f"schema_mapping.{entry.index} ({entry.kind}).filters: no row of {entry.endpoint} has {'.'.join(path)}"
+            for entry in mapping.entries
+            for path in sorted({condition.path for condition in entry.filters})
+            if self.rows[entry.endpoint].read and (entry.endpoint, path) not in self.seen_filter_paths
+        ]
+        return field_warnings + filter_warnings
 
     def count_rows(self, kinds: Mapping[str, Any]) -> dict[str, int]:
         """Return the number of selected rows for each kind, including zeros."""
@@ -149,6 +159,10 @@ def _build_record(
     """Return the record of a row, or None if a filter excludes the row."""
     record = SourceRecord(entry=entry, row=number, local_id=None, url_type=parse_url_type(row))
     _set_local_id(row.get("id"), record)
+    for condition in entry.filters:
+        with suppress(InvalidRowError):  # For a filter, a path below a plain value is merely absent.
+            if get_path_value(row, condition.path) is not ABSENT:
+                side.seen_filter_paths.add((entry.endpoint, condition.path))
     try:
         if not all(condition.matches(row, convert_for_filter if is_text else None) for condition in entry.filters):
             side.filtered[entry.index] += 1

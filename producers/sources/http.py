@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import logging
 import ssl
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -77,10 +78,12 @@ class RestClient:
             timeout=settings.timeout,
             verify=_build_tls_context(settings, base_directory),
         )
+        logging.getLogger("httpx").addFilter(self._hide_query)
 
     def close(self) -> None:
         """Close the connections."""
         self._client.close()
+        logging.getLogger("httpx").removeFilter(self._hide_query)
 
     def get(self, path: str, params: Mapping[str, Any]) -> httpx.Response:
         """Return the successful response for a path below the API's root, retrying transient failures.
@@ -145,6 +148,16 @@ class RestClient:
         if isinstance(body, dict):
             reason += f" ({self._redact(str(body.get('detail', body)))[:_MAX_DETAIL_LENGTH]})"
         return reason, _ADVICE.get(response.status_code, "check the server, then try again")
+
+    def _hide_query(self, record: logging.LogRecord) -> bool:
+        """Remove the query from this server's URLs in a log record of httpx, because it may hold a credential."""
+        if isinstance(record.args, tuple):
+            origin = _get_origin(httpx.URL(self.base_url))
+            record.args = tuple(
+                arg.copy_with(query=None) if isinstance(arg, httpx.URL) and _get_origin(arg) == origin else arg
+                for arg in record.args
+            )
+        return True
 
     def _redact(self, text: str) -> str:
         for secret in self._secrets:

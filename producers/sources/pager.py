@@ -20,6 +20,7 @@ Row = dict[str, Any]
 _MAX_REREADS = 3
 _MAX_STEPS_BACK = 20
 _TOTAL_KEYS = ("total_count", "total", "count")
+_PAGE_COUNT_KEYS = ("total_pages", "totalPages", "last_page")
 _CONTINUATION_KEYS = ("next", "has_more", "next_cursor", "next_page", "next_page_token", "nextPageToken")
 
 
@@ -75,7 +76,9 @@ class Pager:
             return Page(rows, total, parse_qs(link.partition("?")[2]))
         if isinstance(offset, int) and total is not None and offset + len(rows) < total:
             return Page(rows, total, {"offset": offset + len(rows)})
-        if link or any(metadata.get(key) for key in _CONTINUATION_KEYS):
+        page_counts = map(metadata.get, _PAGE_COUNT_KEYS)
+        is_first_of_several = not query and any(isinstance(count, int) and count > 1 for count in page_counts)
+        if link or is_first_of_several or any(metadata.get(key) for key in _CONTINUATION_KEYS):
             advice = "ask for all rows at once with the source's params, or write a source plug-in"
             raise self._client.build_error(self._path, "the server uses an unsupported kind of paging", advice)
         return Page(rows, total, None)

@@ -56,6 +56,14 @@ async def test_ff13_missing_source_column_warns(lab: Pipeline) -> None:
     ]
 
 
+@pytest.mark.parametrize(("field", "warns"), [("nmae", True), ("name.value", True), ("name", False)])
+async def test_ff13_filter_on_missing_source_column_warns(lab: Pipeline, field: str, warns: bool) -> None:
+    sites = entry("LabSite", "sites", ["name"], mapped("name"), mapped("asset"))
+    sites["filters"] = [{"field": field, "operation": "!=", "value": "lab"}]
+    run = await lab.plan(ROWS, [sites])
+    assert (f"schema_mapping.0 (LabSite).filters: no row of sites has {field}" in run.warnings) is warns
+
+
 def site(**payload: Any) -> PlannedOperation:
     return create("LabSite", {"name": "dc1"}, {"name": "dc1", "asset": "a", **payload})
 

@@ -127,6 +127,7 @@ def test_nautobot_query_fits_mapping_and_version(server: RestServer, version: st
     "bodies",
     [
         [[{"id": 1}, {"id": 2}]],
+        [{"total_pages": 2, "next": "?page=2", "results": [{"id": 1}]}, {"total_pages": 2, "results": [{"id": 2}]}],
         [{"count": 2, "interfaces": {"1": {"port_id": 1}, "2": {"port_id": 2}}}],
         [{"total_count": 2, "offset": offset, "interfaces": [{"id": offset + 1}]} for offset in (0, 1)],
         [{"links": {"next": "/?page=2"}, "results": [{"id": 1}]}, {"results": [{"id": 2}]}],
@@ -167,3 +168,17 @@ def test_g12_invalid_setting_is_named_but_not_shown(server: RestServer, name: st
     with pytest.raises(ConfigurationError, match=f"setting '{name}'") as caught:
         list(read(server, "netbox", None, **{name: value}))
     assert "canary" not in str(caught.value)
+
+
+def test_g12_credential_in_params_is_not_logged(server: RestServer, caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level("INFO", logger="httpx"):
+        list(read(server, "netbox", params={"api_key": "canary/key"}))
+    assert ENDPOINT in caplog.text
+    assert "canary" not in caplog.text
+
+
+@pytest.mark.parametrize("paging", [{"total_pages": 2}, {"count": 1, "totalPages": 2}, {"meta": {"last_page": 2}}])
+def test_ff01_first_of_several_pages_without_link_is_refused(server: RestServer, paging: dict[str, Any]) -> None:
+    server.responses = [httpx.Response(200, json={"results": [{"id": 1}], **paging})]
+    with pytest.raises(SourceUnreadableError, match="unsupported kind of paging"):
+        list(read(server, "genericrestapi"))
