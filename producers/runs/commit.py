@@ -38,8 +38,7 @@ def build_commit(
 ) -> PlanCommit:
     """Return the commit for the plan in a run directory.
 
-    The configuration version is recomputed from the current file, so that the writer can compare it with the manifest's
-    (A60).
+    The configuration version is recomputed from the current file, never copied from the manifest (A60).
 
     Args:
         run_dir: ``<root>/<sync-name>/<run_id>``.
@@ -54,11 +53,9 @@ def build_commit(
 
     Raises:
         PlanArtifactError: The plan is incomplete or cannot be applied.
-        AlteredPlanError: The plan was modified after it was saved.
-        UnexpectedChecksumError: The plan is not the one that was reviewed.
+        AlteredPlanError, UnexpectedChecksumError: The plan is not the one that was saved, or reviewed.
         RunDirectoryError: ``run.json`` is missing or damaged.
-        ConfigurationChangedError: The configuration has changed, or its path is unknown.
-        ConfigurationError: The configuration cannot be read.
+        ConfigurationError, ConfigurationChangedError: The configuration is unreadable or has changed.
     """
     raw = read_raw_artifact(run_dir)
     artifact = parse_artifact(raw)

@@ -54,21 +54,13 @@ async def verify_binding(
         BindingNotFoundError: The ledger has no such binding.
         StoreError: The database cannot be read.
     """
-    row = await ledger.get_binding(binding)
+    row = await _require_binding(ledger, binding)
     if resume_from is not None and resume_from.position == 0:
         # An empty checkpoint skips nothing, so compare it like any other.
         checkpoints, resume_from = [*checkpoints, resume_from], None
-    projections = [] if row is None or resume_from is not None else await load_projections(ledger, row)
+    projections = [] if resume_from is not None else await load_projections(ledger, row)
     # Read the head again, so that no projection is ahead of it.
-    row = await ledger.get_binding(binding)
-    if row is None:
-        raise BindingNotFoundError(
-            f"The ledger has no binding {binding}.",
-            checked=f"the binding {binding}",
-            expected="a binding of this ledger",
-            found="none",
-            next_action="list the bindings with `apply-ledger runs`",
-        )
+    row = await _require_binding(ledger, binding)
     reports = {level: LevelReport(level) for level in Level if level not in EXPORT_LEVELS}
     external = [checkpoint for checkpoint in checkpoints if checkpoint.belongs_to(row.url, row.branch)]
     if not external and resume_from is None:
@@ -174,3 +166,16 @@ async def _check_guards(ledger: AuditSource, report: LevelReport) -> None:
             expected=f"a valid unique index over {columns}",
             found="none",
         )
+
+
+async def _require_binding(ledger: AuditSource, binding: DestinationBinding) -> BindingRow:
+    row = await ledger.get_binding(binding)
+    if row is None:
+        raise BindingNotFoundError(
+            f"The ledger has no binding {binding}.",
+            checked=f"the binding {binding}",
+            expected="a binding of this ledger",
+            found="none",
+            next_action="list the bindings with `apply-ledger runs`",
+        )
+    return row

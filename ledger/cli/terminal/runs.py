@@ -64,7 +64,7 @@ def _format_positions(run: Run) -> str:
     if run.committed_position is None:
         return f"ledger positions up to {run.position:,}"
     others = run.position - run.committed_position + 1 - run.events
-    breakdown = f" ({run.events:,} events of this run, {others:,} unrelated)" if others > 0 else ""
+    breakdown = f" ({run.events:,} events of this run, {others:,} of the writer or other runs)" if others > 0 else ""
     return f"ledger positions {run.committed_position:,} to {run.position:,}{breakdown}"
 
 

@@ -11,7 +11,7 @@ from consumers.sandbox.faults import FaultAnswer, FaultRule
 from ledger.destination import OutcomeUnknownError, ProvenUnwrittenError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import apply, open_surface
+from tests.contract.write_surface.lab import apply, open_surface
 from tests.support.fakes.scripted_infrahub import RUN_ID
 from tests.support.plans.operations import create, one, update
 from tests.support.plans.sandbox_schema import sandbox_schema

@@ -9,7 +9,7 @@ from consumers.sandbox.faults import FaultRule
 from ledger.destination import FieldSelection, IncompleteExtractionError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import apply, read_all
+from tests.contract.write_surface.lab import apply, read_all
 from tests.support.plans.operations import create, many, update
 from tests.support.waiting import until
 

@@ -17,7 +17,7 @@ from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.destination import FieldSelection
 from scripts.paths import ROOT
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import read_all
+from tests.contract.write_surface.lab import read_all
 from tests.support.plans.sandbox_schema import sandbox_schema
 
 pytestmark = pytest.mark.contract

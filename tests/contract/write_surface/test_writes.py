@@ -11,7 +11,7 @@ from ledger.destination import FieldSelection, OutcomeUnknownError, PeerPointer
 from ledger.plan.format.errors import UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation
 from tests.contract.write_surface.conftest import Lab
-from tests.contract.write_surface.helpers import apply, open_surface, read_all
+from tests.contract.write_surface.lab import apply, open_surface, read_all
 from tests.support.plans.operations import create, many, one, update
 
 pytestmark = pytest.mark.contract

@@ -69,15 +69,14 @@ async def test_partial_device_type_key_is_rejected(tmp_path: Path, identifiers: 
 
 
 @pytest.mark.rules("G11")
-async def test_float_heights_and_weights_are_all_reported(tmp_path: Path) -> None:
+async def test_only_fractional_heights_and_weights_are_reported(tmp_path: Path) -> None:
     def edit(document: dict[str, Any]) -> None:
         for transform in entries(document, "DcimDeviceType")[0]["transforms"]:
-            transform["expression"] = transform["expression"].replace(" | int", "")
+            transform["expression"] = transform["expression"].replace(" | round(0, 'ceil') | int", "")
 
     error = await _plan_expecting_error(tmp_path, edit)
     fields = Counter(finding.checked.split(" ")[1].strip('"') for finding in error.findings)
-    assert fields["height"] == 2881
-    assert fields["weight"] > 606
+    assert fields == {"height": 2, "weight": 606}
     assert {finding.name for finding in error.findings} == {"SchemaMismatchError"}
 
 

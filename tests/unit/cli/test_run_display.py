@@ -88,7 +88,7 @@ def test_timeline_shows_latest_entries_in_order(capsys: pytest.CaptureFixture[st
 
 def test_unrelated_events_are_counted_separately(capsys: pytest.CaptureFixture[str]) -> None:
     mixed = " ".join(_render(capsys, committed_position=9147, position=20714, events=68))
-    assert "ledger positions 9,147 to 20,714 (68 events of this run, 11,500 unrelated)" in mixed
+    assert "ledger positions 9,147 to 20,714 (68 events of this run, 11,500 of the writer or other runs)" in mixed
     assert "unrelated" not in " ".join(_render(capsys))
 
 

@@ -59,7 +59,7 @@ def test_g03_run_shows_actors_timeline_and_attempts(cli: CommandLine, here: InPr
     assert document["events"] == len(log)
     others = document["position"] - document["committed_position"] + 1 - len(log)
     assert others == 2  # each of the two writers opened the binding in between
-    assert f"({len(log)} events of this run, {others} unrelated)" in shown.stdout
+    assert f"({len(log)} events of this run, {others} of the writer or other runs)" in shown.stdout
 
 
 @pytest.mark.slow
