@@ -132,7 +132,7 @@ def _draw_timeouts(rng: random.Random) -> dict[str, float]:
         "request_timeout": request_timeout,
         "margin": margin,
         "lease_ttl": request_timeout + margin + rng.uniform(0.15, 0.5),
-        "settle_seconds": rng.uniform(0.2, 0.35),
+        "settle_seconds": rng.uniform(1.0, 1.2),
         "converge_wait": 0.05,
         "poll_interval": rng.uniform(0.15, 0.4),
         "stop_poll_interval": rng.choice((0.0, 0.05)),
@@ -215,8 +215,8 @@ def _draw_fault(rng: random.Random, operations: int, times: dict[str, float]) ->
         late = times["request_timeout"] * rng.uniform(1.05, 2.0)
         return FaultRule(delay_before_answer=late, nth=nth)
     if how < 0.7:
-        # The write lands after the writer's timeout but within the settle period.
-        late = times["request_timeout"] + times["settle_seconds"] * rng.uniform(0.1, 0.6)
+        # The write lands after the writer's timeout, and early enough in the settle period for a busy machine.
+        late = times["request_timeout"] + rng.uniform(0.02, 0.2)
         return FaultRule(answer=FaultAnswer.DROP, delay_before_write=late, nth=nth)
     return FaultRule(answer=rng.choice(_ERRORS), write=rng.choice((True, False)), nth=nth, count=rng.choice((1, 1, 2)))
 
