@@ -21,6 +21,8 @@ SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 """A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe (FF14)."""
 
+_OPPOSITE_DIRECTIONS = {"inbound": "outbound", "outbound": "inbound"}
+
 
 @dataclass(frozen=True, slots=True)
 class KeyPath:
@@ -72,7 +74,11 @@ class Attribute:
 
 @dataclass(frozen=True, slots=True)
 class Relationship:
-    """A relationship of a kind; ``peer`` may be a generic."""
+    """A relationship of a kind; ``peer`` may be a generic.
+
+    The two ends of one link have the same ``identifier``. ``direction`` is ``bidirectional``, ``inbound`` or
+    ``outbound``. ``on_delete`` is ``cascade`` if deleting the object also deletes its peers, else ``no-action``.
+    """
 
     name: str
     peer: str
@@ -83,6 +89,9 @@ class Relationship:
     min_count: int = 0
     max_count: int = 0
     inherited: bool = False
+    identifier: str | None = None
+    direction: str = "bidirectional"
+    on_delete: str = "no-action"
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +137,18 @@ class DestinationSchema:
         if definition.is_node:
             return (peer,)
         return tuple(sorted(k.kind for k in self.kinds.values() if k.is_node and peer in k.inherit_from))
+
+    def find_reverse(self, relationship: Relationship, peer_kind: str | None = None) -> Relationship | None:
+        """Return the peer's end of a relationship, or None if the peer declares none.
+
+        Pass the concrete ``peer_kind`` if it is known, because a node may declare an end that its generic lacks. A
+        bidirectional relationship from a kind to itself is its own reverse.
+        """
+        peer = self.kinds.get(peer_kind or relationship.peer)
+        if peer is None or relationship.identifier is None:
+            return None
+        wanted = (relationship.identifier, _OPPOSITE_DIRECTIONS.get(relationship.direction, relationship.direction))
+        return next((end for end in peer.relationships.values() if (end.identifier, end.direction) == wanted), None)
 
 
 def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
@@ -265,4 +286,7 @@ def _parse_relationship(raw: Mapping[str, Any]) -> Relationship:
         min_count=raw.get("min_count") or 0,
         max_count=raw.get("max_count") or 0,
         inherited=bool(raw.get("inherited")),
+        identifier=raw.get("identifier"),
+        direction=raw.get("direction") or "bidirectional",
+        on_delete=raw.get("on_delete") or "no-action",
     )
