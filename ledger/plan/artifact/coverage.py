@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.errors import Finding
+from ledger.plan.artifact.steps import group_steps
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
@@ -50,7 +51,7 @@ def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
     return lines
 
 
-def verify_coverage(coverage: PrivateCopy, operations: Iterable[PlannedOperation]) -> list[Finding]:
+def verify_coverage(coverage: PrivateCopy, operations: Sequence[PlannedOperation]) -> list[Finding]:
     """Return the findings about lines that are invalid or contradict the operations.
 
     Both arguments are streamed, so ``operations`` must be in stored order.
@@ -126,10 +127,11 @@ class _CoverageReader:
 
 
 class _OperationMatcher:
-    """A merge join of coverage lines and operations, both sorted by tier and id."""
+    """A merge join of coverage lines and operations, both sorted by tier and id. Steps have no line of their own."""
 
-    def __init__(self, operations: Iterable[PlannedOperation], errors: FindingList) -> None:
-        self._operations = iter(operations)
+    def __init__(self, operations: Sequence[PlannedOperation], errors: FindingList) -> None:
+        self._steps = group_steps(operations)
+        self._operations = (operation for operation in operations if operation.step is None)
         self._errors = errors
         self._next = next(self._operations, None)
         self._matched = ""
@@ -172,8 +174,15 @@ class _OperationMatcher:
             return
         if operation.destination_id not in (None, line.destination_id):
             self._report(operation.operation_id, "the operation's destination_id", "the wrong destination_id")
+        steps = self._steps.get(operation.target, [])
+        if operation.action == "update":
+            for step in steps:
+                for name in sorted(step.field_values.keys() - step.identity.keys() - line.differences.keys()):
+                    self._report(step.operation_id, "an observed value", f"no observed value of {format_name(name)}")
+        writes = sorted([operation, *steps], key=lambda item: (item.tier, item.operation_id)) if steps else []
+        last_write = {name: item for item in writes for name in item.field_values}
         for name, difference in line.differences.items():
-            if not _writes_value(operation, name, difference.desired):
+            if not _writes_value(last_write.get(name, operation), name, difference.desired):
                 self._report(operation.operation_id, "the operation's value", f"the wrong value of {format_name(name)}")
 
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from pydantic import ValidationError
 
+from ledger.plan.artifact.steps import check_steps
 from ledger.plan.artifact.stored_operations import LineIndex, StoredLines, StoredOperations
 from ledger.plan.format.canonical import MAX_VALUE_NESTING, canonical_identity
 from ledger.plan.format.decode import (
@@ -28,7 +29,7 @@ from ledger.plan.format.errors import (
     UnsupportedOperationActionError,
 )
 from ledger.plan.format.layout import OPERATIONS_FILE, REPLAN, short_repr
-from ledger.plan.format.model import ACTIONS, DECODED, PlannedOperation
+from ledger.plan.format.model import ACTIONS, DECODED, EXTENDED_FORMAT_VERSION, PlannedOperation
 from ledger.plan.storage.private_copy import PrivateCopy
 
 
@@ -77,6 +78,9 @@ class _Parser:
             if self._errors.limit_reached:
                 return
         self._check_duplicates()
+        if self._version >= EXTENDED_FORMAT_VERSION and not self._errors.total:
+            for number, error in check_steps(StoredOperations(self._copy, self.index)):
+                self._report(error, number)
 
     def raise_for_errors(self) -> None:
         """Raise one error that holds all collected findings, if there are any."""
@@ -154,7 +158,16 @@ def _parse_line(line: bytes, number: int, format_version: int) -> PlannedOperati
         raise _record_error(record, exc, label) from None
     if line.count(b"[") + line.count(b"{") > MAX_VALUE_NESTING:
         _check_value_nesting(operation)
-    has_id = operation.destination_id is not None
+    if format_version < EXTENDED_FORMAT_VERSION and operation.needs_extended_format:
+        found = "a step" if operation.step else "a relationship with cardinality one and 0 peers"  # A34
+        raise PlanOperationInvalidError(
+            f"The update on {label} has {found}, which needs plan format {EXTENDED_FORMAT_VERSION}.",
+            checked=label,
+            expected=f"an operation of plan format {format_version}",
+            found=found,
+            next_action=REPLAN,
+        )
+    has_id = operation.destination_id is not None or operation.created_by is not None
     if operation.action == "update" and has_id != (format_version >= 3):
         expected = "no destination_id" if has_id else "a destination_id"
         raise PlanOperationInvalidError(

@@ -96,6 +96,12 @@ class StoredOperations(_LineSequence[PlannedOperation]):
         """Yield the operation ids in stored order, without reading the file."""
         return (f"op_{number:016x}" for number in self._index.numbers)
 
+    def iter_containing(self, key: str) -> Iterator[PlannedOperation]:
+        """Yield the operations whose line has the JSON key ``key`` at any depth, without decoding the others."""
+        needle = f'"{key}":'.encode()
+        with self._copy.open_at() as reader:
+            yield from (self._decode(line) for line in reader if needle in line)
+
     def object_keys(self) -> Sequence[bytes]:
         """Return the object key of each operation, as a lazy sequence."""
         return _ObjectKeys(self._copy, self._index)

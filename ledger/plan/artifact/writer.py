@@ -15,6 +15,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.plan.artifact.checksum import plan_checksum
 from ledger.plan.artifact.coverage import ActionCounter
+from ledger.plan.artifact.steps import check_steps
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
 from ledger.plan.format.decode import require_bounded_line
 from ledger.plan.format.errors import (
@@ -34,6 +35,7 @@ from ledger.plan.format.layout import (
 )
 from ledger.plan.format.manifest import parse_manifest
 from ledger.plan.format.model import (
+    EXTENDED_FORMAT_VERSION,
     FORMAT_VERSION,
     PlanManifest,
     PlannedOperation,
@@ -57,9 +59,10 @@ def write_plan_artifact(
     binding: DestinationBinding | None,
     source_snapshot: Sequence[SourceSnapshotRecord],
     delete_operations_computed: bool,
+    partial_updates: bool = False,
     extra: Mapping[str, Any] | None = None,
 ) -> PlanManifest:
-    """Write the ``plan/`` directory of a run and return its manifest.
+    """Write the ``plan/`` directory of a run and return its manifest. The format is 3 unless an operation needs 4.
 
     Args:
         run_dir: The run directory, named after the run. It already contains the snapshots.
@@ -73,15 +76,18 @@ def write_plan_artifact(
         binding: The destination, without credentials.
         source_snapshot: One record per source snapshot, in any order.
         delete_operations_computed: False if the destination was not read completely (A63, C37).
+        partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 
     Raises:
         PlanArtifactError: An argument is invalid, the run already has a plan, or a write fails. No manifest is written.
     """
     _check_directory_name(run_dir, run_id)
-    lines = _encode_operations(operations)
+    ordered = sorted(operations, key=lambda operation: (operation.tier, operation.operation_id))
+    lines = _encode_operations(ordered)
+    extended = any(operation.needs_extended_format for operation in ordered)
     document = {
-        "format_version": FORMAT_VERSION,
+        "format_version": EXTENDED_FORMAT_VERSION if extended else FORMAT_VERSION,
         "run_id": run_id,
         "created_at": _to_utc(created_at).isoformat(timespec="microseconds"),
         "config_version": config_version,
@@ -92,6 +98,8 @@ def write_plan_artifact(
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
         **_validate_extra_keys(extra or {}),
     }
+    if partial_updates and any(operation.action == "update" for operation in ordered):
+        document["partial_updates"] = True
     # Validate with a placeholder checksum, so that an invalid manifest fails before anything is written.
     parse_manifest({**document, "plan_checksum": "0" * 64})
     _create_plan_directory(run_dir)
@@ -117,8 +125,7 @@ def _check_directory_name(run_dir: Path, run_id: str) -> None:
         )
 
 
-def _encode_operations(operations: Iterable[PlannedOperation]) -> list[bytes]:
-    ordered = sorted(operations, key=lambda operation: (operation.tier, operation.operation_id))
+def _encode_operations(ordered: Sequence[PlannedOperation]) -> list[bytes]:
     seen: dict[str, PlannedOperation] = {}
     for operation in ordered:
         other = seen.setdefault(operation.operation_id, operation)
@@ -130,7 +137,7 @@ def _encode_operations(operations: Iterable[PlannedOperation]) -> list[bytes]:
                 found=f"two: {_describe_operation(other)} and {_describe_operation(operation)}",
                 next_action="give the two source objects different identities, or filter one out",
             )
-        if operation.action == "update" and operation.destination_id is None:
+        if operation.action == "update" and operation.destination_id is None and operation.created_by is None:
             raise PlanOperationInvalidError(
                 f"The operation to {_describe_operation(operation)} has no destination id.",
                 checked=f"operation {operation.operation_id}",
@@ -138,6 +145,8 @@ def _encode_operations(operations: Iterable[PlannedOperation]) -> list[bytes]:
                 found="none",
                 next_action="read the destination again and make a fresh plan",
             )
+    for _, error in check_steps(ordered):
+        raise error
     return [_encode_operation(operation) for operation in ordered]
 
 

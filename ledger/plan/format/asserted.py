@@ -16,7 +16,7 @@ from ledger.plan.format.canonical import canonical_json_text, operation_id
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values that an operation record writes, sorted by field name.
 
-    A relationship is ``{"identity": ..., "peer_kind": ...}``, or a list of those for cardinality many, as in the
+    A relationship is ``{"identity": ..., "peer_kind": ...}`` or None, or a list of peers for cardinality many, as in the
     coverage report.
     """
     payload = record.get("payload")
@@ -91,7 +91,7 @@ def _get_peers(reference: Mapping[str, Any]) -> Any:
         {"identity": peer, "peer_kind": reference.get("peer_kind")}
         for peer in (peers if isinstance(peers, list) else ())
     ]
-    return references[0] if reference.get("cardinality") == "one" and references else references
+    return next(iter(references), None) if reference.get("cardinality") == "one" else references
 
 
 def _encode(values: Mapping[str, Any]) -> str:

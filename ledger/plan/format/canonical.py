@@ -155,12 +155,13 @@ def object_key(kind: str, identity: Mapping[str, Any]) -> bytes:
     return hashlib.sha256(identity_bytes(kind, identity)).digest()
 
 
-def operation_id(action: str, kind: str, identity: Mapping[str, Any]) -> str:
-    """Return ``op_`` and 16 hex digits derived from action, kind and identity, but not the payload (A53, A54)."""
-    return canonical_operation_id(action, kind, canonical_identity(identity, kind=kind))
+def operation_id(action: str, kind: str, identity: Mapping[str, Any], step: int | None = None) -> str:
+    """Return ``op_`` and 16 hex digits derived from action, kind, identity and step, not the payload (A53, A54)."""
+    return canonical_operation_id(action, kind, canonical_identity(identity, kind=kind), step)
 
 
-def canonical_operation_id(action: str, kind: str, identity: Identity) -> str:
+def canonical_operation_id(action: str, kind: str, identity: Identity, step: int | None = None) -> str:
     """Return the operation id for an identity that is already canonical."""
-    digest = hashlib.sha256(canonical_json_bytes([action, kind, identity])).hexdigest()
+    parts: list[Any] = [action, kind, identity] if step is None else [action, kind, identity, step]
+    digest = hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
     return f"op_{digest[:16]}"

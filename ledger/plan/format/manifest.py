@@ -22,8 +22,9 @@ MAX_MANIFEST_BYTES = 16 * 1024 * 1024
 
 
 def describe_readable_formats() -> str:
-    """Return the readable format versions as text, such as ``2 or 3``."""
-    return " or ".join(str(version) for version in sorted(READABLE_FORMATS))
+    """Return the readable format versions as text, such as ``2, 3 or 4``."""
+    *older, newest = sorted(READABLE_FORMATS)
+    return f"{', '.join(map(str, older))} or {newest}"
 
 
 def decode_manifest(manifest_bytes: bytes | None) -> dict[str, Any]:

@@ -35,8 +35,10 @@ from ledger.plan.format.canonical import (
 )
 
 FORMAT_VERSION = 3
-READABLE_FORMATS = frozenset({2, 3})
-APPLICABLE_FORMATS = frozenset({3})
+EXTENDED_FORMAT_VERSION = 4
+"""The format with clears and steps. It is written only when needed, as infrahub-sync cannot read it (ADR 0022)."""
+READABLE_FORMATS = frozenset({2, 3, 4})
+APPLICABLE_FORMATS = frozenset({3, 4})
 
 Action = Literal["create", "update", "delete"]
 ACTIONS: tuple[Action, ...] = ("create", "update", "delete")
@@ -75,7 +77,7 @@ class RelationshipReference(BaseModel):
     """The peers of one relationship, given by kind and identity rather than by destination id (A47, C19).
 
     With cardinality many, ``peers`` is unique and sorted by canonical bytes (A21). An empty list clears the
-    relationship (A32).
+    relationship (A32). With cardinality one, that needs format 4.
     """
 
     model_config = _STRICT
@@ -87,10 +89,15 @@ class RelationshipReference(BaseModel):
     peers: Annotated[list[Identity], Field(fail_fast=True)]
 
     @property
+    def is_clear(self) -> bool:
+        """Whether the reference removes the peer of a cardinality-one relationship."""
+        return self.cardinality == "one" and not self.peers
+
+    @property
     def value(self) -> Any:
-        """The peer as ``{"identity": ..., "peer_kind": ...}``, or a list of those for cardinality many."""
+        """The peer as ``{"identity": ..., "peer_kind": ...}`` or None, or a list of peers for cardinality many."""
         peers = [{"identity": peer, "peer_kind": self.peer_kind} for peer in self.peers]
-        return peers[0] if self.cardinality == "one" else peers
+        return next(iter(peers), None) if self.cardinality == "one" else peers
 
     @model_validator(mode="before")
     @classmethod
@@ -106,7 +113,7 @@ class RelationshipReference(BaseModel):
 
     @model_validator(mode="after")
     def _validate_peers(self) -> Self:
-        if self.cardinality == "one" and len(self.peers) != 1:
+        if self.cardinality == "one" and len(self.peers) > 1:
             raise ValueError(f"relationship {self.field!r} has cardinality one and {len(self.peers)} peers")  # A34
         if not all(self.peers):
             raise ValueError(f"relationship {self.field!r} has a peer with an empty identity")
@@ -118,7 +125,15 @@ class RelationshipReference(BaseModel):
 
 
 class PlannedOperation(BaseModel):
-    """One change to one object. ``tier`` orders the writes, and ``destination_id`` is the target of an update (P24)."""
+    """One change to one object.
+
+    Attributes:
+        identity: The identity of the object after the operation.
+        tier: The position in the order of writes. Operations of one tier are ordered by id.
+        destination_id: The node that an update writes (P24).
+        step: The number of an additional update, before or after the object's main operation, which has no step.
+        created_by: The id of the create whose node a step writes. It replaces ``destination_id``.
+    """
 
     model_config = _STRICT
 
@@ -132,6 +147,23 @@ class PlannedOperation(BaseModel):
         Annotated[list[Annotated[RelationshipReference, BeforeValidator(limit_keys)]], Field(fail_fast=True)] | None
     ) = None
     destination_id: str | None = None
+    step: int | None = Field(default=None, ge=1)
+    created_by: OperationId | None = None
+
+    @property
+    def needs_extended_format(self) -> bool:
+        """Whether the operation is a step or has a clear."""
+        return self.step is not None or any(reference.is_clear for reference in self.relationships or ())
+
+    @property
+    def target(self) -> str:
+        """A key shared by all operations on one object: its node id, or else the id of its main operation."""
+        return self.destination_id or self.created_by or self.operation_id
+
+    @property
+    def field_values(self) -> dict[str, Any]:
+        """The attributes and relationships by name, in the form that the coverage report uses."""
+        return {**(self.payload or {}), **{item.field: item.value for item in self.relationships or ()}}
 
     @model_validator(mode="before")
     @classmethod
@@ -139,7 +171,7 @@ class PlannedOperation(BaseModel):
         if not isinstance(limit_keys(data), Mapping):
             return data
         if _is_decoded(info):
-            for name in ("payload", "relationships", "destination_id"):
+            for name in ("payload", "relationships", "destination_id", "step", "created_by"):
                 if name in data and data[name] is None:
                     raise ValueError(f"{name} must be omitted instead of null")  # A28, A29
             return data
@@ -158,7 +190,7 @@ class PlannedOperation(BaseModel):
         return self
 
     def _find_problems(self) -> list[str]:
-        problems = [*self._check_id(), *self._check_action()]
+        problems = [*self._check_id(), *self._check_action(), *self._check_extensions()]
         if self.relationships is not None and not self.relationships:
             problems.append("relationships must be omitted instead of empty")  # A29
         fields = Counter(reference.field for reference in self.relationships or ())
@@ -170,7 +202,7 @@ class PlannedOperation(BaseModel):
     def _check_id(self) -> list[str]:
         if not self.identity:
             return ["identity is empty"]  # A26
-        if self.operation_id != canonical_operation_id(self.action, self.kind, self.identity):
+        if self.operation_id != canonical_operation_id(self.action, self.kind, self.identity, self.step):
             return ["operation_id does not match action, kind and identity"]  # A56
         return []
 
@@ -184,6 +216,14 @@ class PlannedOperation(BaseModel):
             problems.append("destination_id is blank")
         if self.action != "update" and self.destination_id is not None:
             problems.append(f"a {self.action} must not have a destination_id")  # A41
+        return problems
+
+    def _check_extensions(self) -> list[str]:
+        problems = []
+        if self.action != "update" and self.needs_extended_format:
+            problems.append(f"a {self.action} must not have a step or a relationship with cardinality one and 0 peers")
+        if self.created_by is not None and (self.step is None or self.destination_id is not None):
+            problems.append("created_by requires a step and no destination_id")
         return problems
 
     def _check_identity(self) -> list[str]:
@@ -259,7 +299,10 @@ def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
 
 
 class PlanManifest(BaseModel):
-    """The manifest of a plan. Unknown keys are kept and covered by the checksum (A67)."""
+    """The manifest of a plan. Unknown keys are kept and covered by the checksum (A67).
+
+    ``partial_updates`` states that an identity field of an update changes only if the coverage report says so.
+    """
 
     model_config = ConfigDict(extra="allow", strict=True, frozen=True, hide_input_in_errors=True)
 
@@ -278,6 +321,7 @@ class PlanManifest(BaseModel):
     ) = None
     source: str | None = None
     coverage: Annotated[CoverageRecord, BeforeValidator(limit_keys)] | None = None
+    partial_updates: bool = False
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)
     package_checksum: NonEmptyText | None = None

@@ -120,8 +120,12 @@ class CollisionIndex:
         )
 
     def add_operation(self, operation: PlannedOperation) -> None:
-        """Add the object of an operation. Deletes are not executed, so their objects still count."""
-        self.add(operation.kind, operation.identity, *_get_final_state(operation))
+        """Add the object of an operation. Deletes are not executed, so their objects still count.
+
+        A step is ignored, because the main operation stands for its object.
+        """
+        if operation.step is None:
+            self.add(operation.kind, operation.identity, *_get_final_state(operation))
 
     def hash_keys(self, operation: PlannedOperation) -> list[int]:
         """Return a 64-bit hash of each key of the operation's object, without adding the object.
@@ -129,7 +133,7 @@ class CollisionIndex:
         The hashes are comparable only within one process.
         """
         definition = self._schema.node(operation.kind)
-        if definition is None:
+        if definition is None or operation.step is not None:
             return []
         keys = self._iter_keys(definition, *_get_final_state(operation))
         return [hash((rule.scope, rule.name, key)) & _HASH_MASK for rule, key in keys]
