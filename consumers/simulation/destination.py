@@ -152,10 +152,10 @@ class DryRunDestination(PlannedWriteDestination):
     def _record_refusal(
         self, operation: PlannedOperation, refusal: ProvenUnwrittenError | OutcomeUnknownError, recorded_as: str
     ) -> Effect:
-        follows = next(
-            (name for key in _get_peer_keys(operation) if (name := self._refused.get(key)) is not None), None
-        )
-        self._refused[canonical_json_bytes([operation.kind, operation.identity])] = operation.operation_id
+        own_key = canonical_json_bytes([operation.kind, operation.identity])
+        keys = [own_key, *_get_peer_keys(operation)]
+        follows = next((self._refused[key] for key in keys if key in self._refused), None)
+        self._refused[own_key] = operation.operation_id
         effect = Effect(
             operation,
             "refused",
@@ -184,7 +184,7 @@ class DryRunDestination(PlannedWriteDestination):
         """Return the fields of the operation whose values changed or were not observed."""
         known = self._observed.get(node.kind.name, frozenset())
         effects = []
-        for name in sorted({*(operation.payload or {}), *(item.field for item in operation.relationships or ())}):
+        for name in sorted(operation.field_values):
             after = self._read_field(branch, node, name)
             if before is None:
                 effects.append(FieldEffect(name, after))
@@ -216,7 +216,7 @@ class DryRunDestination(PlannedWriteDestination):
 
 def _get_peer_keys(operation: PlannedOperation) -> list[bytes]:
     return [
-        canonical_json_bytes([reference.peer_kind, identity])
+        canonical_json_bytes([kind, identity])
         for reference in operation.relationships or ()
-        for identity in reference.peers
+        for kind, identity in reference.typed_peers
     ]

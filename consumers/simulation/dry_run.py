@@ -23,6 +23,7 @@ from ledger.core.errors import Finding
 from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import NewEvent
 from ledger.events.commit import Policy
+from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.format.model import PlannedOperation
 from ledger.store.queries.records import AppendResult, CommandState, InFlight, Lease, RunCommand
 
@@ -111,9 +112,12 @@ class DryRun:
         binding: DestinationBinding,
         run_id: str,
         on_skip: Callable[[PlannedOperation], None],
+        observed: ObservedValues | None = None,
     ) -> None:
         """Prepare the run. ``on_skip`` is called, in plan order, for each operation that is not sent."""
         self._operations = operations
+        self._observed = observed
+        self._node_ids: dict[str, str] = {}
         self._destination = destination
         self._run_id = run_id
         self._lease = Lease(0, binding.url, binding.branch, 0, "dry-run", _LEASE_SECONDS, None, 0.0)
@@ -132,9 +136,10 @@ class DryRun:
         self._ledger.offset = ordinal
         keeper = LeaseKeeper(self._ledger, self._lease, self._settings, claim_sent_at=suspend_clock())
         rest = self._operations if ordinal == 0 else _Tail(self._operations, ordinal)
-        history = RunHistory(run_id=self._run_id)
+        history = RunHistory(run_id=self._run_id, node_ids=self._node_ids)
         application = ApplyLoop(
             operations=rest,
+            observed=self._observed,
             destination=self._destination,
             recorder=RunRecorder(keeper, history, operations_count=len(rest)),
             guard=LeaseGuard(keeper),

@@ -90,8 +90,8 @@ def _collect_fields(schema: DestinationSchema, operations: Iterable[PlannedOpera
         fields = {*operation.identity, *(operation.payload or {})}
         _add_fields(schema, required, operation.kind, fields | {item.field for item in operation.relationships or ()})
         for reference in operation.relationships or ():
-            for identity in reference.peers:
-                _add_peer_fields(schema, required, reference.peer_kind, identity)
+            for kind, identity in reference.typed_peers:
+                _add_peer_fields(schema, required, kind, identity)
     return required
 
 

@@ -34,8 +34,9 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.destination import PlannedWriteDestination
 from ledger.events.catalog import BY_WRITER, MAX_EVENTS_PER_APPEND, NewEvent, RunStopped
 from ledger.events.commit import Policy
+from ledger.plan.artifact.reader import ObservedValues
 from ledger.plan.artifact.stored_operations import iter_operation_ids
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import PartialUpdate, PlannedOperation
 from ledger.store.db.errors import SettlePeriodError, StoreError
 from ledger.store.queries.records import InFlight
 
@@ -64,6 +65,7 @@ class ApplyLoop:
         self,
         *,
         operations: Sequence[PlannedOperation],
+        observed: ObservedValues | None = None,
         destination: PlannedWriteDestination,
         prepare_early: bool = False,
         recorder: RunRecorder,
@@ -81,9 +83,10 @@ class ApplyLoop:
 
         Set ``prepare_early`` only if the destination's requests wait for the guard. An operation is then prepared while
         the database stores its in-flight marker. ``command_inbox_id`` is the command to close with the terminal event.
-        ``build_note`` returns the note for the outcome of an applied operation.
+        ``build_note`` returns the note for the outcome of an applied operation. ``observed`` makes updates partial.
         """
         self._operations = operations
+        self._observed = observed
         self._prepare_early = prepare_early
         self._recorder = recorder
         self._history = recorder.history
@@ -133,7 +136,7 @@ class ApplyLoop:
             if operation.action == "delete":
                 await self._skip(operation, ordinal)
                 continue
-            ending = await self._apply(operation, ordinal)
+            ending = await self._apply(self._bind(operation), ordinal)
             if ending is not None:
                 return ending
             self._report_progress("applying")
@@ -143,6 +146,16 @@ class ApplyLoop:
         """Return the operation at ``ordinal``, using the prefetched one if it matches."""
         prefetched, self._prefetched = self._prefetched, None
         return prefetched[1] if prefetched is not None and prefetched[0] == ordinal else self._operations[ordinal]
+
+    def _bind(self, operation: PlannedOperation) -> PlannedOperation:
+        """Add what an update's line does not contain: the node that this run created, and the observed values."""
+        if operation.created_by is not None:
+            # A pending outcome is stored with this operation's marker, so before its request is sent (G4).
+            node_id = self._recorder.get_node_id(operation.created_by)
+            operation = operation.model_copy(update={"destination_id": node_id})
+        if operation.action != "update" or self._observed is None:
+            return operation
+        return PartialUpdate.model_construct(**dict(operation), observed=self._observed.get(operation.target, {}))
 
     async def _skip(self, operation: PlannedOperation, ordinal: int) -> None:
         self._recorder.pending.append(self._recorder.build_skipped_event(operation, ordinal))

@@ -332,6 +332,7 @@ class _Execution:
     def _build_loop(self, admitted: AdmittedPlan, policy: Policy) -> ApplyLoop:
         return ApplyLoop(
             operations=admitted.artifact.operations,
+            observed=admitted.observed,
             destination=admitted.destination,
             prepare_early=admitted.waits_for_guard,
             recorder=self._recorder,

@@ -206,7 +206,12 @@ class Simulation:
             async with open_dry_run(document, baseline.objects, run_id=commit.run_id, on_effect=collect) as sandbox:
                 target = sandbox.destination
                 await DryRun(
-                    operations, target, binding=commit.binding, run_id=commit.run_id, on_skip=target.report_skip
+                    operations,
+                    target,
+                    binding=commit.binding,
+                    run_id=commit.run_id,
+                    on_skip=target.report_skip,
+                    observed=artifact.read_observed(),
                 ).run()
         if sandbox.seeded.unknown:
             result.notes.append(f"No longer in the schema: {', '.join(sorted(sandbox.seeded.unknown))}.")

@@ -20,7 +20,7 @@ from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.validation.attribute_values import UNINDEXED_KINDS
 
 Form = Literal["Upsert", "Create", "Update"]
-Peers = str | list[str]
+Peers = str | list[str] | None
 
 _NAMESPACED_GENERICS = frozenset({"BuiltinIPPrefix", "BuiltinIPAddress"})
 """Generics for which an upsert without a namespace moves the object to the default namespace."""
@@ -48,15 +48,24 @@ def build_mutation_document(kind: str, form: Form) -> str:
 
 
 def build_upsert(
-    kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers], *, destination_id: str | None
+    kind: Kind,
+    payload: Mapping[str, Any],
+    peers: Mapping[str, Peers],
+    *,
+    destination_id: str | None,
+    reset_nulls: bool = False,
 ) -> Mutation:
     """Build the convergent write (P32): an update if ``destination_id`` is given, otherwise a create.
 
     A create omits the id, because even a null id makes the server look the object up by id (P25, P34). Prefixes and
     addresses are updated with ``Update``, because an upsert would move them to the default namespace.
+
+    With ``reset_nulls``, a null attribute loses its own value, so that its profile or its default applies again.
     """
     form: Form = "Update" if destination_id is not None and _NAMESPACED_GENERICS & {*kind.inherit_from} else "Upsert"
     data = build_input(kind, payload, peers)
+    if reset_nulls:
+        data |= {name: {"is_default": True} for name in payload if payload[name] is None and name in kind.attributes}
     if destination_id is not None:
         data["id"] = destination_id
     expected = Expectation(
@@ -78,12 +87,15 @@ def build_create(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Pee
 def build_input(kind: Kind, payload: Mapping[str, Any], peers: Mapping[str, Peers]) -> dict[str, Any]:
     """Build the input: ``{value}`` for an attribute, ``{id}`` for a peer, ``[{id}]`` for all peers (P94, P98).
 
-    A null attribute becomes ``{value: null}``, because the server ignores a bare null. A null relationship of
-    cardinality one is omitted (P88). Duplicate peer ids are removed, as the server would do.
+    A null attribute becomes ``{value: null}``, because the server ignores a bare null. A null relationship is
+    omitted if it is in ``payload`` (P88), and cleared if it is in ``peers``. Duplicate peer ids are removed.
     """
     data: dict[str, Any] = {name: {"value": value} for name, value in payload.items() if name in kind.attributes}
     for name, ids in peers.items():
-        data[name] = {"id": ids} if isinstance(ids, str) else [{"id": peer} for peer in dict.fromkeys(ids)]
+        if isinstance(ids, list):
+            data[name] = [{"id": peer} for peer in dict.fromkeys(ids)]
+        else:
+            data[name] = None if ids is None else {"id": ids}
     return data
 
 

@@ -107,6 +107,14 @@ def require_writable_kind(operation: PlannedOperation, schema: DestinationSchema
             found="a delete",
             next_action="skip the operation, and delete the object by hand if needed",
         )
+    if operation.created_by is not None and operation.destination_id is None:
+        raise OperationRefusedError(
+            f"Update {operation.operation_id} changes a {operation.kind} that was not created.",
+            checked=f"update {operation.operation_id} of {operation.kind}",
+            expected=f"a successful create {operation.created_by}",
+            found="none",
+            next_action="fix the problem of the create first",
+        )
     if operation.action == "update" and operation.destination_id is None:
         raise OperationRefusedError(
             f"Update {operation.operation_id} does not have the id of the {operation.kind} to change.",

@@ -6,7 +6,7 @@ A resolver lasts for one apply. It caches the objects that the apply wrote and s
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from consumers.infrahub.adapter.peer_query import Component, Hits, build_lookup_query, build_lookup_variables, read_hits
@@ -41,11 +41,11 @@ class InfrahubPeerResolver:
     def __init__(self, gateway: InfrahubGateway, schema: DestinationSchema) -> None:
         self._gateway = gateway
         self._schema = schema
-        self._cache: dict[bytes, str] = {}
+        self._cache = _PeerCache()
 
     def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
-        """Cache the id of an object written by this apply (P71)."""
-        self._cache[self._make_cache_key(kind, normalise_peer_identity(self._schema, kind, identity))] = node_id
+        """Cache the id of an object written by this apply (P71). The write may have changed its key."""
+        self._cache.replace(kind, normalise_peer_identity(self._schema, kind, identity), node_id)
 
     async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
         """Return the id of the only object with this kind and identity.
@@ -87,18 +87,16 @@ class InfrahubPeerResolver:
 
     async def _find_ids(self, kind: str, peer: _Peer) -> list[str]:
         is_normalized = kind == peer.kind  # An identity given for a generic must be normalized again for the node kind.
-        key = self._make_cache_key(
-            kind, peer.identity if is_normalized else normalise_peer_identity(self._schema, kind, peer.identity)
-        )
-        if key in self._cache:
-            return [self._cache[key]]
+        identity = peer.identity if is_normalized else normalise_peer_identity(self._schema, kind, peer.identity)
+        if cached := self._cache.get(kind, identity):
+            return [cached]
         hits = await self._query(kind, peer)
         if hits.has_mismatch:
             raise peer.build_not_found_error(
                 f"the destination returned a {kind} that does not have the requested values", _CREATE_PEER
             )
         if len(hits.ids) == 1:
-            self._cache[key] = hits.ids[0]
+            self._cache.add(kind, identity, hits.ids[0])
         return list(hits.ids)
 
     async def _query(self, kind: str, peer: _Peer) -> Hits:
@@ -184,9 +182,45 @@ class InfrahubPeerResolver:
             final=row.is_final,
         )
 
-    @staticmethod
-    def _make_cache_key(kind: str, normalised: Identity) -> bytes:
-        return canonical_json_bytes([kind, normalised])
+
+class _PeerCache:
+    """Node ids by kind and normalized identity.
+
+    The identity of a child contains that of its parent, so its entry is dropped when that identity changes hands.
+    """
+
+    def __init__(self) -> None:
+        self._ids: dict[bytes, str] = {}
+        self._keys_by_node: dict[str, list[bytes]] = {}
+        self._descendants: dict[bytes, list[bytes]] = {}
+
+    def get(self, kind: str, identity: Identity) -> str | None:
+        return self._ids.get(canonical_json_bytes([kind, identity]))
+
+    def add(self, kind: str, identity: Identity, node_id: str) -> None:
+        key = canonical_json_bytes([kind, identity])
+        self._ids[key] = node_id
+        self._keys_by_node.setdefault(node_id, []).append(key)
+        for ancestor in _iter_ancestor_keys(identity):
+            self._descendants.setdefault(ancestor, []).append(key)
+
+    def replace(self, kind: str, identity: Identity, node_id: str) -> None:
+        """Give a node this identity, forgetting its earlier ones and the identity's earlier holder."""
+        key = canonical_json_bytes([kind, identity])
+        if self._ids.get(key) == node_id:
+            return
+        earlier = [item for item in self._keys_by_node.pop(node_id, ()) if self._ids.get(item) == node_id]
+        for changed in (key, *earlier):
+            for stale in (changed, *self._descendants.pop(changed, ())):
+                self._ids.pop(stale, None)
+        self.add(kind, identity, node_id)
+
+
+def _iter_ancestor_keys(identity: Identity) -> Iterator[bytes]:
+    for value in identity.values():
+        if is_reference(value):
+            yield canonical_json_bytes([value["peer_kind"], value["identity"]])
+            yield from _iter_ancestor_keys(value["identity"])
 
 
 class _Peer:

@@ -37,7 +37,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import PeerResolver, PlannedWriteDestination
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import PartialUpdate, PlannedOperation
 
 _log = structlog.get_logger(__name__)
 
@@ -73,6 +73,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         """
         kind = require_writable_kind(operation, self._schema)
         validate_operation(operation, kind, self._schema)
+        operation = _omit_unchanged(operation)
         resolved = await self._resolve_peers(operation, peers)
         self._warn_about_null_peers(operation, kind)
         node_id = await self._dispatch(operation, kind, self._build_mutation(operation, kind, resolved))
@@ -80,21 +81,21 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         return node_id
 
     async def _resolve_peers(self, operation: PlannedOperation, peers: PeerResolver) -> dict[str, Peers]:
-        """Resolve each relationship to one id, or to a list of ids in plan order (P20)."""
+        """Resolve each relationship to one id, to None for a clear, or to a list of ids in plan order (P20)."""
         resolved: dict[str, Peers] = {}
         for reference in operation.relationships or ():
             try:
                 ids = [
                     await peers.resolve(
-                        peer_kind=reference.peer_kind,
+                        peer_kind=peer_kind,
                         identity=identity,
                         referring_operation_id=operation.operation_id,
                     )
-                    for identity in reference.peers
+                    for peer_kind, identity in reference.typed_peers
                 ]
             except UnserializablePayloadValueError as exc:
                 raise combine_errors([exc], operation_id=operation.operation_id) from exc
-            resolved[reference.field] = ids[0] if reference.cardinality == "one" else ids
+            resolved[reference.field] = next(iter(ids), None) if reference.cardinality == "one" else ids
         return resolved
 
     def _warn_about_null_peers(self, operation: PlannedOperation, kind: Kind) -> None:
@@ -115,7 +116,13 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         if operation.action == "create" and kind.keyed_by_constraint_alone:
             client_id = derive_client_id(self._binding, run_id=self._run_id, operation_id=operation.operation_id)
             return build_create(kind, payload, resolved, client_id=client_id)
-        return build_upsert(kind, payload, resolved, destination_id=operation.destination_id)
+        return build_upsert(
+            kind,
+            payload,
+            resolved,
+            destination_id=operation.destination_id,
+            reset_nulls=isinstance(operation, PartialUpdate),
+        )
 
     async def _dispatch(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:
         """Send the mutation and return the confirmed node id."""
@@ -146,3 +153,13 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         if count == 0:
             raise failure.build_error()
         return client_id
+
+
+def _omit_unchanged(operation: PlannedOperation) -> PlannedOperation:
+    """Remove the unchanged key of a partial update. Sending it would cost queries and undo a manual rename."""
+    if not isinstance(operation, PartialUpdate):
+        return operation
+    unchanged = operation.unchanged_fields
+    payload = {name: value for name, value in (operation.payload or {}).items() if name not in unchanged}
+    references = [item for item in operation.relationships or () if item.field not in unchanged]
+    return operation.model_copy(update={"payload": payload, "relationships": references})

@@ -24,7 +24,13 @@ from ledger.destination import OpenDestination, PlannedWriteDestination
 from ledger.events.catalog import Overlap
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.notes import add_omitted_fields
-from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, read_raw_artifact, require_plan_directory
+from ledger.plan.artifact.reader import (
+    ObservedValues,
+    PlanArtifact,
+    RawPlanArtifact,
+    read_raw_artifact,
+    require_plan_directory,
+)
 from ledger.plan.format.errors import PathOutsideRunError, PlanArtifactError
 from ledger.plan.format.model import PlanManifest, PlannedOperation
 from ledger.plan.storage.files import require_inside, resolve_inside
@@ -43,6 +49,7 @@ class AdmittedPlan:
     notes: Mapping[str, str]
     """Notes for the outcomes of creates whose object already exists, by operation id."""
     schema: DestinationSchema
+    observed: ObservedValues | None
 
     def build_note(self, operation: PlannedOperation) -> str | None:
         """Return the note for an applied operation, including the null relationships that were not sent."""
@@ -134,6 +141,7 @@ class Admission:
             overlaps=tuple(match.overlap for match in overlaps),
             notes=build_create_notes(overlaps),
             schema=opened.schema,
+            observed=await asyncio.to_thread(artifact.read_observed),
         )
 
     async def _check_staleness(self, manifest: PlanManifest) -> list[Finding]:

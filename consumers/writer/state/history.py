@@ -20,6 +20,7 @@ class RunHistory:
     Attributes:
         episodes: The number of terminal events, which is also the index of the current start or resumption.
         applied: The ids of applied operations, in stored order.
+        node_ids: The node id that each applied operation returned, by operation id.
         skipped: The ids of skipped operations, in stored order.
         in_doubt: The ids of operations with an unknown outcome and no later success.
         refusal: The findings of the last terminal event, if it is ``plan.refused``.
@@ -32,6 +33,7 @@ class RunHistory:
     open: bool = False
     last_terminal: str | None = None
     applied: list[str] = field(default_factory=list)
+    node_ids: dict[str, str] = field(default_factory=dict)
     skipped: list[str] = field(default_factory=list)
     attempts: dict[str, int] = field(default_factory=dict)
     unknown_in_episode: dict[str, int] = field(default_factory=dict)
@@ -70,6 +72,7 @@ class RunHistory:
         self.attempts[operation_id] = max(self.attempts.get(operation_id, 0), event.attempt or 0)
         if event.kind == "operation.applied":
             self.applied.append(operation_id)
+            self.node_ids[operation_id] = json.loads(event.body).get("node_id")
             self._done.add(operation_id)
             self.in_doubt.discard(operation_id)
         elif event.kind == "operation.unknown":

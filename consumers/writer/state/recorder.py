@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 from collections.abc import Callable, Sequence
 from itertools import accumulate
@@ -112,6 +113,13 @@ class RunRecorder:
         """The ordinal of the last outcome, recorded or pending."""
         ordinals = [event.ordinal for event in self.pending if event.ordinal is not None]
         return ordinals[-1] if ordinals else self.history.last_ordinal
+
+    def get_node_id(self, operation_id: str) -> str | None:
+        """Return the node id in an operation's recorded or pending success, if it has one."""
+        for event in self.pending:
+            if event.kind == "operation.applied" and event.operation_id == operation_id:
+                return str(json.loads(event.body)["node_id"])
+        return self.history.node_ids.get(operation_id)
 
     async def commit(
         self,

@@ -76,7 +76,7 @@ def _serialize_effect(effect: Effect, secrets: SecretFields) -> dict[str, Any]:
         "identity": mask_identity(operation.kind, operation.identity, secrets),
         "outcome": effect.outcome,
         # The id of a created object exists only in the sandbox.
-        "destination_id": operation.destination_id if effect.outcome == "created" else effect.node_id,
+        "destination_id": None if effect.outcome == "created" or operation.created_by else effect.node_id,
         "fields": [field.to_dict() for field in effect.fields],
         "recorded_as": effect.recorded_as,
         "after_stop": effect.after_stop,

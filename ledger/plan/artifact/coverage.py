@@ -7,13 +7,15 @@ displayed with one value and written with another.
 from __future__ import annotations
 
 import hashlib
+import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.errors import Finding
-from ledger.plan.artifact.steps import group_steps
+from ledger.plan.artifact.steps import get_step_values, group_steps
+from ledger.plan.format.asserted import observed_values
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
@@ -49,6 +51,14 @@ def read_coverage(coverage: bytes | PrivateCopy) -> tuple[CoverageLine, ...]:
             findings=reader.errors.findings,
         )
     return lines
+
+
+def read_observed_values(lines: Iterable[bytes]) -> dict[str, dict[str, Any]]:
+    """Return the previous values of the changed fields of each updated node, by node id, from verified lines."""
+    observed: dict[str, dict[str, Any]] = {}
+    for record in (json.loads(line) for line in lines if line.startswith(_LINE_PREFIX + b'update"')):
+        observed.setdefault(record["destination_id"], {}).update(observed_values(record))
+    return observed
 
 
 def verify_coverage(coverage: PrivateCopy, operations: Sequence[PlannedOperation]) -> list[Finding]:
@@ -177,7 +187,7 @@ class _OperationMatcher:
         steps = self._steps.get(operation.target, [])
         if operation.action == "update":
             for step in steps:
-                for name in sorted(step.field_values.keys() - step.identity.keys() - line.differences.keys()):
+                for name in sorted(get_step_values(step, operation).keys() - line.differences.keys()):
                     self._report(step.operation_id, "an observed value", f"no observed value of {format_name(name)}")
         writes = sorted([operation, *steps], key=lambda item: (item.tier, item.operation_id)) if steps else []
         last_write = {name: item for item in writes for name in item.field_values}

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from ledger.plan.artifact.checksum import artifact_digest
+from ledger.plan.artifact.coverage import read_observed_values
 from ledger.plan.artifact.operations import parse_operations
 from ledger.plan.format.errors import (
     ManifestInvalidError,
@@ -26,6 +27,9 @@ from ledger.plan.format.manifest import MAX_MANIFEST_BYTES, decode_manifest, par
 from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest, PlannedOperation
 from ledger.plan.storage.files import read_regular, resolve_inside, unreadable_error
 from ledger.plan.storage.private_copy import PrivateCopy, private_copy
+
+ObservedValues = Mapping[str, dict[str, Any]]
+"""The previous values of changed fields, by node id and field name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +71,11 @@ class PlanArtifact:
     operations: Sequence[PlannedOperation]
     lines: Sequence[bytes] = field(repr=False)
     raw: RawPlanArtifact = field(repr=False)
+
+    def read_observed(self) -> ObservedValues | None:
+        """Return the values that the updates of a verified plan replace, or None without ``partial_updates``."""
+        lines = self.raw.coverage_lines if self.manifest.partial_updates else None
+        return None if lines is None else read_observed_values(lines)
 
 
 def require_plan_directory(run_dir: Path) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from ledger.plan.artifact.stored_operations import StoredOperations
+from ledger.plan.format.describe import is_reference
 from ledger.plan.format.errors import PlanOperationInvalidError
 from ledger.plan.format.layout import REPLAN
 from ledger.plan.format.model import PlannedOperation
@@ -17,6 +19,18 @@ def group_steps(operations: Sequence[PlannedOperation]) -> dict[str, list[Planne
         if operation.step is not None:
             steps.setdefault(operation.target, []).append(operation)
     return steps
+
+
+def get_step_values(step: PlannedOperation, main: PlannedOperation) -> dict[str, Any]:
+    """Return the values of a step, without the identity fields that only name the object.
+
+    A peer in the identity can differ from that in ``main`` because the peer was re-keyed, so it does not count.
+    """
+    return {
+        name: value
+        for name, value in sorted(step.field_values.items())
+        if name not in step.identity or not (is_reference(value) or value == main.identity.get(name))
+    }
 
 
 def check_steps(operations: Sequence[PlannedOperation]) -> Iterator[tuple[int, PlanOperationInvalidError]]:

@@ -86,9 +86,10 @@ def _parse_record(line: bytes) -> dict[str, Any]:
 
 
 def _get_peers(reference: Mapping[str, Any]) -> Any:
-    peers = reference.get("peers")
+    peers, kinds = reference.get("peers"), reference.get("peer_kinds")
+    remaining_kinds = iter(kinds if isinstance(kinds, list) else ())
     references = [
-        {"identity": peer, "peer_kind": reference.get("peer_kind")}
+        {"identity": peer, "peer_kind": next(remaining_kinds, reference.get("peer_kind"))}
         for peer in (peers if isinstance(peers, list) else ())
     ]
     return next(iter(references), None) if reference.get("cardinality") == "one" else references

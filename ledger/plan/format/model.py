@@ -73,11 +73,18 @@ def _is_decoded(info: ValidationInfo) -> bool:
     return bool(info.context and info.context.get("decoded"))
 
 
+def _omit_absent(model: BaseModel) -> dict[str, Any]:
+    return {name: value for name, value in model if value is not None}
+
+
 class RelationshipReference(BaseModel):
     """The peers of one relationship, given by kind and identity rather than by destination id (A47, C19).
 
     With cardinality many, ``peers`` is unique and sorted by canonical bytes (A21). An empty list clears the
     relationship (A32). With cardinality one, that needs format 4.
+
+    In format 4, peers may have different kinds. ``peer_kinds`` then has the kind of each, ``peer_kind`` is their
+    generic, and the peers are sorted by kind first.
     """
 
     model_config = _STRICT
@@ -87,6 +94,12 @@ class RelationshipReference(BaseModel):
     cardinality: Literal["one", "many"]
     # Stop at the first invalid item, because an error takes far more memory than the item.
     peers: Annotated[list[Identity], Field(fail_fast=True)]
+    peer_kinds: Annotated[list[NonEmptyText], Field(fail_fast=True)] | None = None
+
+    @property
+    def typed_peers(self) -> list[tuple[str, Identity]]:
+        """The kind and identity of each peer."""
+        return list(zip(self.peer_kinds or [self.peer_kind] * len(self.peers), self.peers, strict=True))
 
     @property
     def is_clear(self) -> bool:
@@ -96,7 +109,7 @@ class RelationshipReference(BaseModel):
     @property
     def value(self) -> Any:
         """The peer as ``{"identity": ..., "peer_kind": ...}`` or None, or a list of peers for cardinality many."""
-        peers = [{"identity": peer, "peer_kind": self.peer_kind} for peer in self.peers]
+        peers = [{"identity": peer, "peer_kind": kind} for kind, peer in self.typed_peers]
         return next(iter(peers), None) if self.cardinality == "one" else peers
 
     @model_validator(mode="before")
@@ -106,19 +119,27 @@ class RelationshipReference(BaseModel):
             return data
         kind = str(data.get("peer_kind"))
         peers = [canonical_value(peer, kind=kind, field=str(data.get("field"))) for peer in data["peers"]]
+        if kinds := data.get("peer_kinds"):
+            unique = {(name, canonical_json_bytes(peer)): peer for name, peer in zip(kinds, peers, strict=True)}
+            keys = sorted(unique)
+            return {**data, "peers": [unique[key] for key in keys], "peer_kinds": [name for name, _ in keys]}
         if data.get("cardinality") == "many":
             peers = list({canonical_json_bytes(peer): peer for peer in peers}.values())
             peers.sort(key=canonical_json_bytes)
         return {**data, "peers": peers}
 
     @model_validator(mode="after")
-    def _validate_peers(self) -> Self:
+    def _validate_peers(self, info: ValidationInfo) -> Self:
+        if self.peer_kinds is not None or (_is_decoded(info) and "peer_kinds" in self.model_fields_set):
+            kinds = self.peer_kinds or []
+            if len(kinds) != len(self.peers) or len(set(kinds)) < 2:
+                raise ValueError(f"peer_kinds of {self.field!r} must have one kind per peer, and not all the same")
         if self.cardinality == "one" and len(self.peers) > 1:
             raise ValueError(f"relationship {self.field!r} has cardinality one and {len(self.peers)} peers")  # A34
         if not all(self.peers):
             raise ValueError(f"relationship {self.field!r} has a peer with an empty identity")
         if len(self.peers) > 1:
-            encoded = [canonical_json_bytes(peer) for peer in self.peers]
+            encoded = [(kind, canonical_json_bytes(peer)) for kind, peer in self.typed_peers]
             if any(left >= right for left, right in pairwise(encoded)):
                 raise ValueError(f"the peers of {self.field!r} must be sorted and unique")  # A21
         return self
@@ -152,8 +173,8 @@ class PlannedOperation(BaseModel):
 
     @property
     def needs_extended_format(self) -> bool:
-        """Whether the operation is a step or has a clear."""
-        return self.step is not None or any(reference.is_clear for reference in self.relationships or ())
+        """Whether the operation is a step, has a clear or has peers of different kinds."""
+        return self.step is not None or any(item.is_clear or item.peer_kinds for item in self.relationships or ())
 
     @property
     def target(self) -> str:
@@ -220,10 +241,12 @@ class PlannedOperation(BaseModel):
 
     def _check_extensions(self) -> list[str]:
         problems = []
-        if self.action != "update" and self.needs_extended_format:
+        if self.action != "update" and (self.step or any(item.is_clear for item in self.relationships or ())):
             problems.append(f"a {self.action} must not have a step or a relationship with cardinality one and 0 peers")
         if self.created_by is not None and (self.step is None or self.destination_id is not None):
             problems.append("created_by requires a step and no destination_id")
+        if self.created_by and self.created_by != canonical_operation_id("create", self.kind, self.identity):
+            problems.append("created_by is not the id of the create with this kind and identity")
         return problems
 
     def _check_identity(self) -> list[str]:
@@ -245,14 +268,28 @@ class PlannedOperation(BaseModel):
 
     def record(self) -> dict[str, Any]:
         """Return the operation as a JSON object, without absent fields."""
-        values: dict[str, Any] = {name: value for name, value in self if value is not None}
+        values = _omit_absent(self)
         if self.relationships is not None:
-            values["relationships"] = [dict(reference) for reference in self.relationships]
+            values["relationships"] = [_omit_absent(reference) for reference in self.relationships]
         return values
 
     def line(self) -> bytes:
         """Return the canonical line with its newline (A14, A15)."""
         return canonical_json_bytes(self.record()) + b"\n"
+
+
+class PartialUpdate(PlannedOperation):
+    """An update of a plan with ``partial_updates``, as the writer passes it to the destination. It is never stored.
+
+    ``observed`` has the previous value of each field of the object that the plan changes.
+    """
+
+    observed: dict[str, Any]
+
+    @property
+    def unchanged_fields(self) -> set[str]:
+        """The identity fields that only name the object, and need not be sent."""
+        return self.identity.keys() - self.observed.keys()
 
 
 class SourceSnapshotRecord(BaseModel):

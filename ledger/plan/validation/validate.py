@@ -85,7 +85,7 @@ def validate_operation(
 def find_unsent_nulls(operation: PlannedOperation, kind: Kind) -> tuple[str, ...]:
     """Return the relationships that are null in the payload.
 
-    The plan format cannot clear a single peer, so the write omits these fields (P88 to P91).
+    Only a reference without peers clears a relationship, so the write omits these fields (P88 to P91).
     """
     payload = operation.payload or {}
     return tuple(sorted(name for name in payload if payload[name] is None and name in kind.relationships))

@@ -180,8 +180,9 @@ def _check_reference(subject: _Subject, reference: RelationshipReference) -> lis
     if reference.cardinality != relationship.cardinality:
         errors.append(subject.mismatch_error(name, f"cardinality {relationship.cardinality}", reference.cardinality))
     errors += _check_peer_count(subject, reference, relationship)
-    if subject.schema is not None:
-        errors += _check_peer_kind(subject, reference, relationship, subject.schema)
+    if subject.schema is not None and not reference.is_clear:
+        for peer_kind in dict.fromkeys(reference.peer_kinds or [reference.peer_kind]):
+            errors += _check_peer_kind(subject, peer_kind, relationship, subject.schema)
     return errors
 
 
@@ -198,17 +199,15 @@ def _check_peer_count(
 
 
 def _check_peer_kind(
-    subject: _Subject, reference: RelationshipReference, relationship: Relationship, schema: DestinationSchema
+    subject: _Subject, peer_kind: str, relationship: Relationship, schema: DestinationSchema
 ) -> list[ApplyLedgerError]:
-    peer = schema.node(reference.peer_kind)
+    peer = schema.node(peer_kind)
     if peer is None:
-        return [subject.mismatch_error(reference.field, "a concrete peer kind", quote_name(reference.peer_kind))]
+        return [subject.mismatch_error(relationship.name, "a concrete peer kind", quote_name(peer_kind))]
     # A saved schema may omit Infrahub's core generics. In that case, accept any known kind.
-    if relationship.peer not in schema.kinds or reference.peer_kind in schema.concrete_kinds(relationship.peer):
+    if relationship.peer not in schema.kinds or peer_kind in schema.concrete_kinds(relationship.peer):
         return []
-    return [
-        subject.mismatch_error(reference.field, f"peers of kind {relationship.peer}", quote_name(reference.peer_kind))
-    ]
+    return [subject.mismatch_error(relationship.name, f"peers of kind {relationship.peer}", quote_name(peer_kind))]
 
 
 def _check_mandatory_fields(subject: _Subject) -> Iterator[ApplyLedgerError]:
@@ -236,8 +235,8 @@ def _check_secrets(subject: _Subject) -> Iterator[ApplyLedgerError]:
         for value in operation.identity.values():
             paths |= _find_secret_peer_fields(value, schema)
         for reference in operation.relationships or ():
-            for peer in reference.peers:
-                paths |= _find_secret_peer_fields({"identity": peer, "peer_kind": reference.peer_kind}, schema)
+            for peer_kind, peer in reference.typed_peers:
+                paths |= _find_secret_peer_fields({"identity": peer, "peer_kind": peer_kind}, schema)
     for path in sorted(paths):
         yield SecretValueRefusedError(
             f"The attribute {path} is a password and cannot be stored in a plan.",
