@@ -16,7 +16,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import Account, PlannedOperation
 
 
 class PeerResolver(Protocol):
@@ -132,6 +132,15 @@ class FieldSelection:
     many: Sequence[str] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Protection:
+    """A protected value. ``peer_id`` names the link in a peer list. ``owner`` is None if it is unset or hidden."""
+
+    node_id: str
+    peer_id: str | None
+    owner: Account | None
+
+
 class DestinationReader(Protocol):
     """Reads a destination completely, page by page."""
 
@@ -153,6 +162,20 @@ class DestinationReader(Protocol):
 
         Raises:
             IncompleteExtractionError: The pages overlapped or missed objects (FF01).
+        """
+        ...
+
+    async def find_account(self, name: str, *, group: bool) -> Account | None:
+        """Return the account, or the account group, with this name."""
+        ...
+
+    async def read_protections(
+        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+    ) -> list[Protection]:
+        """Return the protected values of one field of some objects, except those of the owner with the given id.
+
+        Raises:
+            IncompleteExtractionError: The field is a peer list that does not match its count (FF01).
         """
         ...
 

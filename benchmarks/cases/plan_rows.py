@@ -25,8 +25,9 @@ from benchmarks.memory import do_nothing, run_in_subprocess
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
-from ledger.destination import FieldSelection, ObservedObject, PeerPointer
+from ledger.destination import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.plan.artifact.reader import load_plan_artifact
+from ledger.plan.format.model import Account
 from producers.config.loader import LoadedConfiguration, load_configuration
 from producers.config.transforms import apply_transforms
 from producers.extract.mapping import CompiledMapping, compile_mapping
@@ -147,6 +148,14 @@ class _FileDestination:
 
     async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
         return {kind: sum(1 for _ in self._read_lines(kind)) for kind in kinds}
+
+    async def find_account(self, name: str, *, group: bool) -> Account | None:
+        return None
+
+    async def read_protections(
+        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+    ) -> list[Protection]:
+        return []
 
     def _read_lines(self, kind: str) -> Iterator[str]:
         path = self._folder / f"{kind}.jsonl"

@@ -13,6 +13,7 @@ from ledger.plan.format.describe import SecretFields
 from ledger.plan.format.model import APPLICABLE_FORMATS
 from ledger.review.changes import NOT_RECORDED, get_field_changes, get_other_sent_fields, mask_identity, mask_value
 from ledger.review.context import NO_LEDGER, ReviewContext
+from ledger.review.lineage import get_protected_fields
 from ledger.review.origin import PlanOrigin
 from ledger.review.summary import SIGNS
 from ledger.review.writers import get_last_writer
@@ -32,7 +33,7 @@ def build_review_document(
     """Return a review as plain JSON values. See :func:`ledger.review.render.render_review` for the arguments.
 
     ``kind`` filters ``groups``, ``resources`` and ``overlaps``, but not ``counts``. A change has no ``observed`` key if
-    the plan does not record that value.
+    the plan does not record that value, and a ``protected`` key only if another owner has protected it.
     """
     secrets = SecretFields(schema)
     resources = saved.resources(kind)
@@ -61,6 +62,7 @@ def _build_header(saved: SavedPlan) -> dict[str, Any]:
     return {
         "source": manifest.source,
         "destination_binding": None if binding is None else binding.model_dump(),
+        **({"lineage": manifest.lineage.model_dump()} if manifest.lineage else {}),
         "run_id": manifest.run_id,
         "created_at": manifest.created_at,
         "config_version": manifest.config_version,
@@ -111,9 +113,11 @@ def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewCon
 def _build_changes(resource: Resource, secrets: SecretFields) -> list[dict[str, Any]]:
     changes = []
     for change in get_field_changes(resource):
-        record = {"field": change.field}
+        record: dict[str, Any] = {"field": change.field}
         for name, value in (("observed", change.observed), ("desired", change.desired)):
             if value is not NOT_RECORDED:
                 record[name] = mask_value(resource.kind, change.field, value, secrets)
+        if (owners := get_protected_fields(resource).get(change.field)) is not None:
+            record["protected"] = {"owners": owners}
         changes.append(record)
     return changes

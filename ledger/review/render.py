@@ -12,9 +12,10 @@ from ledger.core.schema import DestinationSchema
 from ledger.plan.artifact.saved_plan import SavedPlan
 from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, ReviewContext
+from ledger.review.lineage import print_protected
 from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
 from ledger.review.page import Page
-from ledger.review.resources import ResourceLists
+from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
 from ledger.review.summary import (
     print_header,
     print_notes,
@@ -59,7 +60,9 @@ def render_review(
     print_table(page, resources)
     print_filtered_rows(page, origin, resources, kind)
     print_other_writers(page, resources, ledger, saved.manifest.source)
-    lists = ResourceLists(page, SecretFields(schema), ledger, saved.manifest.source, detail=detail)
+    secrets = SecretFields(schema)
+    print_protected(page, resources, secrets, limit=SUMMARY_LIMIT)
+    lists = ResourceLists(page, secrets, ledger, saved.manifest.source, detail=detail)
     if listed:
         lists.print_groups(resources)
     lists.print_deletes(resources)

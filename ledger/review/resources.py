@@ -24,6 +24,7 @@ from ledger.plan.format.describe import (
 )
 from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields
 from ledger.review.context import ReviewContext
+from ledger.review.lineage import describe_protection, get_protected_fields
 from ledger.review.page import Page
 from ledger.review.summary import SIGNS, STYLES
 from ledger.review.writers import describe_last_writer, get_last_writer, get_other_writer
@@ -136,7 +137,10 @@ class ResourceLists:
     def _print_fields(self, resource: Resource, *, origin: bool) -> None:
         for change in get_field_changes(resource):
             formatted = format_change(resource, change, self._secrets)
-            self._page.add_line(Text.assemble((format_name(change.field), "bold"), f": {formatted.line}"), 6)
+            text = Text.assemble((format_name(change.field), "bold"), f": {formatted.line}")
+            if (owners := get_protected_fields(resource).get(change.field)) is not None:
+                text.append(f"  {describe_protection(owners)}", style="yellow")
+            self._page.add_line(text, 6)
             for excerpt in formatted.excerpt:
                 self._page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
         unchanged = get_other_sent_fields(resource)

@@ -15,6 +15,7 @@ from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, fo
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import format_name, format_object
 from ledger.plan.format.model import APPLICABLE_FORMATS
+from ledger.review.lineage import describe_lineage
 from ledger.review.origin import PlanOrigin
 from ledger.review.page import Page
 
@@ -39,6 +40,7 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
         "source": format_name(manifest.source) if manifest.source else "not recorded",
         **(origin.format_header() if origin is not None else {}),
         "destination": format_name(str(binding)) if binding else "not recorded (an older plan)",
+        **({"lineage": describe_lineage(manifest.lineage)} if manifest.lineage else {}),
         "run": format_name(manifest.run_id),
         "created": format_name(manifest.created_at),
         "config": format_name(manifest.config_version),

@@ -77,11 +77,7 @@ def _as_list(value: object) -> list[Any]:
 
 DESTINATION = "infrahub"
 LOCAL_STORE = "local"
-INEFFECTIVE_DESTINATION_SETTINGS = {
-    "source": "objects are not stamped with a source: the server does not enforce it",
-    "owner": "objects are not stamped with an owner: the server does not enforce it",
-}
-KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", *INEFFECTIVE_DESTINATION_SETTINGS})
+KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", "source", "owner"})
 INEFFECTIVE_FLAGS = {
     "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
     "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
@@ -228,9 +224,6 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
 def _warn_about_ignored_settings(config: SyncConfiguration) -> Iterator[str]:
     if config.destination.settings.get("verify_ssl") is False:
         yield "destination.settings.verify_ssl turns off TLS checks, unless apply-ledger.toml declares the destination"
-    for name, reason in INEFFECTIVE_DESTINATION_SETTINGS.items():
-        if name in config.destination.settings:
-            yield f"destination.settings.{name} has no effect: {reason}"
     for name in sorted(set(config.destination.settings) - KNOWN_DESTINATION_SETTINGS):
         if name not in find_secret_settings(config.destination.settings):
             yield f"unknown key destination.settings.{name}: ignored"

@@ -22,6 +22,7 @@ from ledger.destination import DestinationReader
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import CoverageLine, Providers, count_by_action, encode_coverage
+from ledger.plan.format.describe import format_identity
 from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import write_durably
@@ -35,6 +36,7 @@ from producers.extract.mapping import CompiledMapping, compile_mapping
 from producers.extract.progress import PlanProgress, ProgressReporter
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide
+from producers.planning.lineage import mark_protected, resolve_lineage
 from producers.runs.guards import require_no_rowcount_drop
 from producers.runs.run_directory import (
     EndpointRows,
@@ -163,7 +165,7 @@ async def make_plan(
                 warn=run.warnings.append,
                 context=SourceContext(environ, loaded.config.schema_mapping, infrahub),
             )
-            return await run.execute(source, explain)
+            return await run.execute(source, explain, environ)
         except ApplyLedgerError as exc:
             try:
                 run.record_failure(exc)
@@ -198,10 +200,11 @@ class _Run:
         self._location: str | None = None
         self.warnings: list[str] = []
 
-    async def execute(self, source: Source, explain: Explainer | None) -> PlannedRun:
+    async def execute(self, source: Source, explain: Explainer | None, environ: Mapping[str, str]) -> PlannedRun:
         """Compute and write the plan. ``run.json`` is written last."""
         self._location = get_location(source)
         mapping = compile_mapping(self._config, await self._reader.schema())
+        lineage = await resolve_lineage(self._config, self._reader, environ, self.warnings.append)
         with SnapshotSet(self._run_dir, mapping, extracted_at=self._clock()) as snapshots:
             desired, observed = await load_sides(
                 source,
@@ -216,6 +219,7 @@ class _Run:
             self._rows = desired.rows
             self._check_row_counts(desired.count_rows(mapping.kinds))
             computed = await self._reporter.run_in_thread(self._compute, mapping, desired, observed)
+            computed.coverage = await mark_protected(computed.coverage, self._reader, observed, lineage)
             self._reporter.report("writing", 0, len(computed.operations))
             source_snapshot = await self._reporter.run_in_thread(snapshots.close)
         self._write_sidecars(mapping)
@@ -229,6 +233,7 @@ class _Run:
             created_at=self._clock(),
             config_version=self._loaded.config_version,
             source=self._config.name,
+            lineage=lineage,
             binding=self._reader.binding,
             source_snapshot=source_snapshot,
             delete_operations_computed=computed.delete_operations_computed,
@@ -306,7 +311,8 @@ class _Run:
     def _log_skips(computed: ComputedPlan) -> None:
         for line in computed.coverage:
             if isinstance(line, CoverageLine) and line.action == "skip":
-                _log.warning("left out of the plan", kind=line.kind, identity=line.identity, reason=line.reason)
+                identity = format_identity(line.kind, line.identity)
+                _log.warning("left out of the plan", kind=line.kind, identity=identity, reason=line.reason)
 
 
 def compute_schema_hash(mapping: CompiledMapping) -> str:

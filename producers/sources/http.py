@@ -107,7 +107,7 @@ class RestClient:
             advice = "check the server, raise the source's timeout or lower its page_size"
         except httpx.HTTPError as exc:
             reason = self._redact(str(exc) or type(exc).__name__)
-            advice = "set the source's ca_file" if _is_untrusted(exc) else "check the source's url and the network"
+            advice = _get_connection_advice(exc)
         raise self.build_error(path, reason, advice)
 
     def get_configured_params(self, path: str) -> httpx.QueryParams:
@@ -197,6 +197,14 @@ def _build_tls_context(settings: RestSettings, base_directory: Path) -> ssl.SSLC
         return ssl.create_default_context(cafile=settings.ca_file and base_directory / settings.ca_file)
     except OSError as exc:
         raise build_setting_error("ca_file", f"is not a readable PEM file: {settings.ca_file}") from exc
+
+
+def _get_connection_advice(error: BaseException) -> str:
+    if not _is_untrusted(error):
+        return "check the source's url and the network"
+    if "mismatch" in str(error):
+        return "set the source's url to a host that the certificate names"
+    return "renew the server's certificate" if "expired" in str(error) else "set the source's ca_file"
 
 
 def _is_untrusted(error: BaseException) -> bool:

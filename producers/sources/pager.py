@@ -1,7 +1,7 @@
 """Strict paging of a REST endpoint (FF01).
 
 A read yields every row that exists from its start to its end, or raises. Rows that are created or deleted in the
-meantime may or may not be included. Only the query of a ``next`` link is used, because a proxy can change its host.
+meantime may or may not be included. The host of a ``next`` link is ignored, because a proxy can change it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, urljoin, urlsplit
 
 from ledger.destination import IncompleteExtractionError
 from producers.sources.http import RestClient
@@ -21,16 +21,19 @@ _MAX_REREADS = 3
 _MAX_STEPS_BACK = 20
 _TOTAL_KEYS = ("total_count", "total", "count")
 _PAGE_COUNT_KEYS = ("total_pages", "totalPages", "last_page")
-_CONTINUATION_KEYS = ("next", "has_more", "next_cursor", "next_page", "next_page_token", "nextPageToken")
+_LINK_KEYS = ("next", "next_page", "next_url", "next_page_url", "nextLink", "@odata.nextLink")
+_SECTION_KEYS = ("meta", "pagination", "paging", "links", "_links")
+_CONTINUATION_KEYS = ("has_more", "hasMore", "next_cursor", "nextCursor", "next_page_token", "nextPageToken")
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """The rows of one response, the total that the server reports, and the query of the next page, if any."""
+    """The rows of one response, the total that the server reports, and the next page's query and path, if any."""
 
     rows: list[Row]
     total: int | None
     next_query: Mapping[str, Any] | None
+    next_path: str | None = None
 
     @property
     def has_ids(self) -> bool:
@@ -55,13 +58,13 @@ class Pager:
         self._keys = keys
         self._seen: set[str | int] = set()
 
-    def fetch(self, query: Mapping[str, Any]) -> Page:
-        """Return one page.
+    def fetch(self, query: Mapping[str, Any], path: str | None = None) -> Page:
+        """Return one page. ``path`` replaces the endpoint's path.
 
         Raises:
             SourceUnreadableError: The request failed, or the response holds no list of rows.
         """
-        response = self._client.get(self._path, {**self._params, **query})
+        response = self._client.get(path or self._path, {**self._params, **query})
         try:
             body = response.json()
         except ValueError:
@@ -71,9 +74,9 @@ class Pager:
         rows, metadata = self._extract_rows(body), _extract_metadata(body)
         totals = (*(str(metadata.get(key)) for key in _TOTAL_KEYS), response.headers.get("x-total-count", ""))
         total = next((int(text) for text in totals if text.isdecimal()), None)
-        link, offset = response.links.get("next", {}).get("url") or metadata.get("next"), metadata.get("offset")
-        if isinstance(link, str) and "?" in link:
-            return Page(rows, total, parse_qs(link.partition("?")[2]))
+        link, offset = response.links.get("next", {}).get("url") or _find_link(metadata), metadata.get("offset")
+        if isinstance(link, str) and (target := self._parse_link(link, response.url.path)):
+            return Page(rows, total, *target)
         if isinstance(offset, int) and total is not None and offset + len(rows) < total:
             return Page(rows, total, {"offset": offset + len(rows)})
         page_counts = map(metadata.get, _PAGE_COUNT_KEYS)
@@ -110,20 +113,35 @@ class Pager:
         """Yield the rows of a first page and of all that follow it, requiring the total to stay the same."""
         # Some APIs count only the rows of the current page.
         total = None if page.total == len(page.rows) else page.total
-        queries: list[Mapping[str, Any]] = []
+        visited: list[object] = []
         count = len(page.rows)
         yield from page.rows
         while page.next_query is not None:
-            if page.next_query in queries:
+            if (page.next_query, page.next_path) in visited:
                 raise self._build_incomplete_error("its pages repeat")
-            queries.append(page.next_query)
-            page = self.fetch(page.next_query)
+            visited.append((page.next_query, page.next_path))
+            page = self.fetch(page.next_query, page.next_path)
             if total is not None and page.total not in (None, total):
                 raise self._build_incomplete_error(f"its total changed from {total} to {page.total} rows")
             count += len(page.rows)
             yield from page.rows
         if total is not None and count != total:
             raise self._build_incomplete_error(f"{count} of {total} rows arrived")
+
+    def _parse_link(self, link: str, current_path: str) -> tuple[Mapping[str, Any], str | None] | None:
+        """Return the query of a link and its path below the API's root, or None if it cannot be followed."""
+        if "?" not in link and not link.startswith(("/", "http://", "https://")):
+            return None  # A bare cursor does not say which parameter takes it.
+        try:
+            target = urlsplit(urljoin(current_path, link))
+        except ValueError:
+            return None
+        query, root = parse_qs(target.query), f"{urlsplit(self._client.base_url).path}/"
+        endpoint, separator, filters = self._path.partition("?")
+        is_endpoint = target.path.rstrip("/").endswith(f"/{endpoint.rstrip('/')}")
+        if not is_endpoint and target.path.startswith(root):
+            return query, target.path.removeprefix(root) + separator + filters
+        return (query, None) if query else None
 
     def _scan_offsets(self) -> Generator[Row, None, int]:
         """Yield the unseen rows of one scan, and return the lowest total that the server reported."""
@@ -189,9 +207,15 @@ class Pager:
         )
 
 
+def _find_link(metadata: Mapping[str, Any]) -> Any:
+    """Return the reference to the next page, unwrapping a link object such as ``{"href": ...}``."""
+    link = next(filter(None, map(metadata.get, _LINK_KEYS)), None)
+    return next((link[key] for key in ("href", "url", "link") if key in link), link) if isinstance(link, dict) else link
+
+
 def _extract_metadata(body: Any) -> dict[str, Any]:
     """Return the top-level keys of a response together with those of its paging sections."""
     if not isinstance(body, dict):
         return {}
-    sections = (body, body.get("meta"), body.get("pagination"), body.get("links"))
+    sections = (body, *map(body.get, _SECTION_KEYS))
     return {key: value for section in sections if isinstance(section, dict) for key, value in section.items()}

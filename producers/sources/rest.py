@@ -56,7 +56,9 @@ class RestSource:
         query = page.next_query or {}
         if not page.has_ids:
             return _add_ids(list(pager.read_by_link(page)))
-        if "offset" in query and 1 < len(page.rows) < (page.total or 0):
+        # Some APIs call an opaque cursor "offset".
+        is_offset = query.get("offset") in (len(page.rows), [str(len(page.rows))])
+        if is_offset and 1 < len(page.rows) < (page.total or 0):
             return self._create_pager(endpoint, query).read_by_offset()
         return pager.read_by_link(page)
 

@@ -20,19 +20,10 @@ _KIND_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A page of objects. ``peer_counts`` is the server's total of peers, by object id and relationship."""
+    """A page of objects, and the total of their kind."""
 
     count: int
     objects: tuple[ObservedObject, ...]
-    peer_counts: Mapping[str, Mapping[str, int]]
-
-
-@dataclass(frozen=True, slots=True)
-class PeersPage:
-    """A page of the peers of one relationship, and their total count."""
-
-    count: int
-    peers: tuple[PeerPointer, ...]
 
 
 @lru_cache(maxsize=1024)
@@ -43,20 +34,10 @@ def build_page_query(kind: str, attributes: tuple[str, ...], one: tuple[str, ...
         "__typename",
         *(f"{name} {{ value }}" for name in attributes),
         *(f"{name} {{ {_POINTER} }}" for name in one),
-        *(f"{name} {{ count edges {{ {_POINTER} }} }}" for name in many),
+        *(f"{name} {{ edges {{ {_POINTER} }} }}" for name in many),
     ]
     page = f"{kind}(offset: $offset, limit: $limit, {_BY_ID}) {{ count edges {{ node {{ {' '.join(fields)} }} }} }}"
     return f"query Page($offset: Int!, $limit: Int!) {{ {page} }}"
-
-
-@lru_cache(maxsize=1024)
-def build_peers_query(kind: str, relationship: str) -> str:
-    """Return the query for a further page of an object's peers."""
-    peers = f"{relationship}(offset: $offset, limit: $limit) {{ count edges {{ {_POINTER} }} }}"
-    return (
-        "query Peers($ids: [ID!]!, $offset: Int!, $limit: Int!) "
-        f"{{ {kind}(ids: $ids) {{ edges {{ node {{ id {peers} }} }} }} }}"
-    )
 
 
 @lru_cache(maxsize=1024)
@@ -82,25 +63,9 @@ def read_page(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> Pag
         count = _require_count(page["count"])
         nodes = [edge["node"] for edge in _require_list(page["edges"])]
         objects = tuple(_parse_object(node, kind, fields) for node in nodes)
-        counts = {node["id"]: {name: _require_count(node[name]["count"]) for name in fields.many} for node in nodes}
     except (KeyError, TypeError, ValueError):
         return None
-    return Page(count=count, objects=objects, peer_counts=counts)
-
-
-def read_peers(data: Mapping[str, Any], kind: str, relationship: str, *, node_id: str) -> PeersPage | None:
-    """Parse a page of peers. Return None if the response does not contain the object."""
-    try:
-        (edge,) = _require_list(data[kind]["edges"])
-        node = edge["node"]
-        if node["id"] != node_id:
-            return None
-        page = node[relationship]
-        return PeersPage(
-            _require_count(page["count"]), tuple(_parse_peer(inner["node"]) for inner in _require_list(page["edges"]))
-        )
-    except (KeyError, TypeError, ValueError):
-        return None
+    return Page(count=count, objects=objects)
 
 
 def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:

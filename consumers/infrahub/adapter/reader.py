@@ -2,7 +2,10 @@
 
 Pages are fetched by offset and sorted by id, so updates cannot reorder them. Concurrent creates and deletes can still
 repeat or skip an object. The reader therefore checks that each page starts with the last object of the previous one,
-that no id repeats, and that the total matches the count on every page. Long peer lists are read in the same way.
+that no id repeats, and that the total matches the count on every page.
+
+Peer lists are requested without a limit, so the server returns them whole. Their count costs a database query per
+object, and is checked only for the lists that a plan changes, together with their protection.
 """
 
 from __future__ import annotations
@@ -14,19 +17,19 @@ from consumers.infrahub.adapter.pages import (
     Page,
     build_count_query,
     build_page_query,
-    build_peers_query,
     read_count,
     read_page,
-    read_peers,
 )
+from consumers.infrahub.adapter.protection import ProtectionQuery, find_account
 from consumers.infrahub.adapter.schema import SchemaCache, fetch_schema, fetch_schema_document
 from consumers.infrahub.client.errors import DestinationReadError
 from consumers.infrahub.client.exchange import Event, FailedExchange
 from consumers.infrahub.client.gateway import InfrahubGateway
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject, Protection
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
+from ledger.plan.format.model import Account
 
 _MIN_PAGE_SIZE = 2
 """A page must hold the last object of the previous page and at least one new object."""
@@ -94,7 +97,7 @@ class InfrahubReader:
         """Yield all objects of a kind with the selected fields, sorted by id.
 
         Raises:
-            IncompleteExtractionError: The pages overlapped or missed objects or peers.
+            IncompleteExtractionError: The pages overlapped or missed objects, or a peer is listed twice.
             SchemaMismatchError: The branch has no such kind or field.
             SecretValueRefusedError: A Password field was selected (G12).
             DestinationReadError: A page could not be fetched.
@@ -117,9 +120,34 @@ class InfrahubReader:
                     )
                 seen.add(observed.id)
                 last = observed.id
-                yield await self._complete_peers(observed, page)
+                self._check_peers(observed)
+                yield observed
         if len(seen) != total:
             raise self._build_incomplete_error(kind, f"{total} objects", str(len(seen)), last)
+
+    async def find_account(self, name: str, *, group: bool) -> Account | None:
+        """Return the account, or the account group, with this name.
+
+        Raises:
+            DestinationReadError: The request failed.
+        """
+        kind = "CoreAccountGroup" if group else "CoreAccount"
+        return await find_account(self._gateway, kind, name) if (await self.schema()).node(kind) else None
+
+    async def read_protections(
+        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+    ) -> list[Protection]:
+        """Return the protected values of one field of some objects, except those of the owner with the given id.
+
+        Raises:
+            IncompleteExtractionError: The field is a peer list that does not match its count.
+            DestinationReadError: A request failed.
+        """
+        query = ProtectionQuery(self._gateway, await self._require_kind(kind), field)
+        protections: list[Protection] = []
+        for start in range(0, len(ids), self._page_size):
+            protections += await query.read(ids[start : start + self._page_size], exclude_owner)
+        return protections
 
     def _check_total(self, kind: str, page: Page, total: int | None) -> int:
         if total is not None and page.count != total:
@@ -154,41 +182,10 @@ class InfrahubReader:
                     raise self._gateway.build_read_error(exc.exchange, f"the {kind} objects") from None
             self._page_size = max(self._page_size // 2, _MIN_PAGE_SIZE)
 
-    async def _complete_peers(self, observed: ObservedObject, page: Page) -> ObservedObject:
-        """Return the object with complete peer lists, fetching the rest of any that the server truncated."""
-        many = dict(observed.many)
-        for name, total in page.peer_counts[observed.id].items():
-            peers = list(many[name])
-            while len(peers) < total:
-                peers += await self._fetch_more_peers(observed, name, peers, total)
-            distinct = len({peer.id for peer in peers})
-            if not len(peers) == distinct == total:
-                actual = f"{len(peers)} ({distinct} distinct)"
-                raise self._build_incomplete_error(
-                    observed.kind, f"{total} distinct peers in {name}", actual, observed.id
-                )
-            many[name] = tuple(peers)
-        return ObservedObject(observed.kind, observed.id, observed.attributes, observed.one, many)
-
-    async def _fetch_more_peers(
-        self, observed: ObservedObject, name: str, known: list[PeerPointer], total: int
-    ) -> tuple[PeerPointer, ...]:
-        """Fetch the peers after ``known``, overlapping by one to detect a shifted list."""
-        query = build_peers_query(observed.kind, name)
-        last = tuple(known[-1:])
-        variables = {"ids": [observed.id], "offset": len(known) - len(last)}
-        data = await self._fetch_page(observed.kind, query, variables)
-        page = read_peers(data, observed.kind, name, node_id=observed.id)
-        if page is None:
-            raise self._build_incomplete_error(
-                observed.kind, f"more peers in {name}", "that the object is gone", observed.id
-            )
-        new_peers = page.peers[len(last) :]
-        if page.count != total or page.peers[: len(last)] != last or not new_peers:
-            expected = f"{total} peers in {name} on consecutive pages"
-            actual = f"a total of {page.count} and a page of {len(page.peers)} that does not continue the list"
-            raise self._build_incomplete_error(observed.kind, expected, actual, observed.id)
-        return new_peers
+    def _check_peers(self, observed: ObservedObject) -> None:
+        for name, peers in observed.many.items():
+            if len({peer.id for peer in peers}) < len(peers):
+                raise self._build_incomplete_error(observed.kind, f"distinct peers in {name}", "one twice", observed.id)
 
     async def _require_kind(self, kind: str) -> Kind:
         definition = (await self.schema()).node(kind)

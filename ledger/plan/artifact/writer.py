@@ -37,6 +37,7 @@ from ledger.plan.format.manifest import parse_manifest
 from ledger.plan.format.model import (
     EXTENDED_FORMAT_VERSION,
     FORMAT_VERSION,
+    Lineage,
     PlanManifest,
     PlannedOperation,
     SourceSnapshotRecord,
@@ -60,6 +61,7 @@ def write_plan_artifact(
     source_snapshot: Sequence[SourceSnapshotRecord],
     delete_operations_computed: bool,
     partial_updates: bool = False,
+    lineage: Lineage | None = None,
     extra: Mapping[str, Any] | None = None,
 ) -> PlanManifest:
     """Write the ``plan/`` directory of a run and return its manifest. The format is 3 unless an operation needs 4.
@@ -77,6 +79,7 @@ def write_plan_artifact(
         source_snapshot: One record per source snapshot, in any order.
         delete_operations_computed: False if the destination was not read completely (A63, C37).
         partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
+        lineage: The source and owner to record on written values.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 
     Raises:
@@ -96,6 +99,7 @@ def write_plan_artifact(
         "delete_operations_computed": delete_operations_computed,
         **_omit_if_none("source", source),
         **_omit_if_none("destination_binding", None if binding is None else dict(binding)),
+        **_omit_if_none("lineage", None if lineage is None else lineage.model_dump()),
         **_validate_extra_keys(extra or {}),
     }
     if partial_updates and any(operation.action == "update" for operation in ordered):

@@ -34,7 +34,7 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
-_OPTIONAL_FIELDS = ("operation_id", "destination_id", "differences", "entry", "filters", "reason")
+_OPTIONAL_FIELDS = ("operation_id", "destination_id", "differences", "entry", "filters", "reason", "protected")
 
 
 class _StrictModel(BaseModel):
@@ -77,6 +77,7 @@ class CoverageLine(_StrictModel):
         operation_id: The id of the operation, for ``create``, ``update`` and ``remove``.
         destination_id: The object's id, if it exists at the destination.
         differences: The changed fields of an update, or the observed values of a remove.
+        protected: The changed fields that another owner has protected, with the owners' names if known.
         entry: The mapping entry. A remove has one only if its kind has a single entry.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
@@ -90,6 +91,9 @@ class CoverageLine(_StrictModel):
     destination_id: str | None = None
     differences: Annotated[
         dict[str, Annotated[Difference, BeforeValidator(limit_keys)]], BeforeValidator(_limit_differences)
+    ] = Field(default_factory=dict)
+    protected: Annotated[
+        dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)
     ] = Field(default_factory=dict)
     entry: Annotated[MappingEntry, BeforeValidator(limit_keys)] | None = None
     filters: Annotated[list[dict[str, Any]], Field(fail_fast=True)] = Field(default_factory=list)
@@ -158,7 +162,7 @@ class CoverageLine(_StrictModel):
         record: dict[str, Any] = {
             name: value
             for name, value in vars(self).items()
-            if value is not None and (name not in ("differences", "filters") or value)
+            if value is not None and (name not in ("differences", "filters", "protected") or value)
         }
         record["providers"] = dict(self.providers)
         if self.entry is not None:

@@ -311,6 +311,24 @@ class CoverageRecord(BaseModel):
     counts: Annotated[dict[str, Annotated[int, Field(ge=0)]], BeforeValidator(limit_keys)]
 
 
+class Account(BaseModel):
+    """An account or account group at the destination. The id is written, and the name is displayed."""
+
+    model_config = _STRICT
+
+    id: NonEmptyText
+    name: NonEmptyText
+
+
+class Lineage(BaseModel):
+    """The source and the owner that a plan records on the values that it writes (ADR 0024)."""
+
+    model_config = _STRICT
+
+    source: Annotated[Account, BeforeValidator(limit_keys)] | None = None
+    owner: Annotated[Account, BeforeValidator(limit_keys)] | None = None
+
+
 def _require_utc(value: str) -> str:
     try:
         timestamp = datetime.fromisoformat(value)
@@ -357,6 +375,7 @@ class PlanManifest(BaseModel):
         Annotated[DestinationBinding, BeforeValidator(limit_keys), AfterValidator(_require_no_credentials)] | None
     ) = None
     source: str | None = None
+    lineage: Annotated[Lineage, BeforeValidator(limit_keys)] | None = None
     coverage: Annotated[CoverageRecord, BeforeValidator(limit_keys)] | None = None
     partial_updates: bool = False
     config_id: NonEmptyText | None = None

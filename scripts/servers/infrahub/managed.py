@@ -72,11 +72,11 @@ class ManagedProcesses:
         _signal(pid, signum)
         deadline = time.monotonic() + grace
         while self.pid(name) is not None:
-            with suppress(ChildProcessError):  # Another command started it, so init reaps it.
-                os.waitpid(pid, os.WNOHANG)
+            _reap_children()
             if time.monotonic() > deadline:
                 _signal(pid, signal.SIGKILL)
             time.sleep(_POLL_INTERVAL)
+        _reap_children()
 
     def peak_memory(self) -> dict[str, int]:
         """Return the peak resident memory of each process in MB."""
@@ -127,6 +127,10 @@ def _read_peak_memory(pid: int) -> int:
     except OSError:
         return 0
     return next((int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM:")), 0)
+
+
+def _reap_children() -> None:
+    _CHILDREN[:] = [child for child in _CHILDREN if child.poll() is None]
 
 
 def _signal(pid: int, signum: signal.Signals) -> None:

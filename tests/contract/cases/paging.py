@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from consumers.infrahub.adapter.pages import build_count_query, build_page_query, build_peers_query
+from consumers.infrahub.adapter.pages import build_count_query, build_page_query
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_site, create_tag
 from tests.contract.harness.session import Reply, Session, peer, peers, values
@@ -41,7 +41,7 @@ def objects_by_id(t: Session) -> None:
     """Pages are in id order and have the total count. A page past the end is empty."""
     branch = t.new_branch("pages")  # Isolated from other cases.
     _leaves(t, branch)
-    text = build_page_query("ProbeLeaf", ("name",), (), ("tags",))
+    text = build_page_query("ProbeLeaf", ("name",), (), ("tags",)).replace("tags {", "tags { count")
     for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (4, 2), (5, 2), (9, 2)):
         reply = t.post(text, {"offset": offset, "limit": limit}, branch=branch, call="a page")
         _note_order(t, f"{limit} behind {offset}", "ProbeLeaf", reply)
@@ -91,7 +91,10 @@ def peers_of_one_object(t: Session) -> None:
         "ProbeDeviceUpsert",
         {**values(name=t.name("device")), "site": peer(site), "tags": peers(*(ids[position] for position in _MADE))},
     ).id
-    text = build_peers_query("ProbeDevice", "tags")
+    text = (
+        "query Peers($ids: [ID!]!, $offset: Int!, $limit: Int!) { ProbeDevice(ids: $ids) { edges { node "
+        "{ id tags(offset: $offset, limit: $limit) { count edges { node { id __typename } } } } } } }"
+    )
     for offset, limit in ((0, 2), (1, 2), (2, 2), (3, 5), (0, 5), (5, 2)):
         reply = t.post(text, {"ids": [device], "offset": offset, "limit": limit}, call="peers")
         _note_order(t, f"{limit} peers behind {offset}", "tags", Reply(reply.status, {"data": reply.node}, ""))

@@ -34,6 +34,11 @@ async def create_site_and_tags(lab: Lab) -> str:
     return (await apply(lab, site, *tags))[0]
 
 
+async def check_peer_count(lab: Lab, operation: PlannedOperation) -> None:
+    async with lab.reader() as reader:
+        await reader.read_protections("LabSite", "tags", [str(operation.destination_id)], exclude_owner=None)
+
+
 @pytest.mark.rules("G4")
 @pytest.mark.slow
 async def test_g04_overlapping_retry_duplicates_edges(lab: Lab) -> None:
@@ -45,7 +50,7 @@ async def test_g04_overlapping_retry_duplicates_edges(lab: Lab) -> None:
     fault.release()
     await until(lambda: _is_idle(lab))
     with pytest.raises(IncompleteExtractionError, match="tags"):
-        await read_all(lab, "LabSite", SELECTION)
+        await check_peer_count(lab, operation)
 
 
 @pytest.mark.rules("G4")
@@ -58,6 +63,7 @@ async def test_g04_retry_after_settling_is_safe(lab: Lab) -> None:
     fault.release()
     await until(lambda: _is_idle(lab))
     await apply(lab, operation)
+    await check_peer_count(lab, operation)
     (site,) = await read_all(lab, "LabSite", SELECTION)
     assert len(site.many["tags"]) == 2
 

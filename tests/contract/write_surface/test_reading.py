@@ -8,7 +8,7 @@ import pytest
 from graphql import GraphQLSchema, parse, validate
 
 from consumers.infrahub.adapter.mutations import build_mutation_document
-from consumers.infrahub.adapter.pages import build_count_query, build_page_query, build_peers_query
+from consumers.infrahub.adapter.pages import build_count_query, build_page_query
 from consumers.infrahub.adapter.peer_query import Component, build_lookup_query
 from consumers.sandbox import RunningSandbox
 from consumers.sandbox.graphql.schema import build_schema
@@ -90,7 +90,11 @@ def _documents(name: str, schema: DestinationSchema) -> list[str]:
         build_mutation_document(name, "Create"),
         build_count_query((name,)),
         build_page_query(name, tuple(kind.attributes), (), ()),
-        *(build_peers_query(name, item.name) for item in kind.relationships.values() if item.cardinality == "many"),
+        *(
+            build_page_query(name, (), (), (item.name,))
+            for item in kind.relationships.values()
+            if item.cardinality == "many"
+        ),
         build_lookup_query(name, tuple(conditions)),
     ]
 

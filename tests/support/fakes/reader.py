@@ -12,9 +12,9 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
-from ledger.destination import FieldSelection, ObservedObject, PeerPointer
+from ledger.destination import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import Account, PlannedOperation
 from scripts.paths import ROOT
 
 DATA = ROOT / "examples/data"
@@ -51,6 +51,10 @@ class FakeDestination:
         self._schema = schema or real_schema()
         self._binding = binding or DestinationBinding(url="http://infrahub.example:8000", branch="main")
         self.objects: dict[str, dict[str, StoredObject]] = {}
+        self.accounts: set[str] = set()
+        self.groups: set[str] = set()
+        self.protections: dict[str, list[Protection]] = {}
+        self.protection_requests: list[tuple[str, list[str]]] = []
         self.requested: dict[str, FieldSelection] = {}
         self._by_identity: dict[bytes, StoredObject] = {}
         for name in namespaces:
@@ -75,6 +79,18 @@ class FakeDestination:
         known = self._schema.kinds[kind]
         for item in list(self.objects.get(kind, {}).values()):
             yield self._project(item, fields, known)
+
+    async def find_account(self, name: str, *, group: bool) -> Account | None:
+        """Return a member of ``accounts`` or ``groups``."""
+        return Account(id=f"id-{name}", name=name) if name in (self.groups if group else self.accounts) else None
+
+    async def read_protections(
+        self, kind: str, field: str, ids: Sequence[str], *, exclude_owner: str | None
+    ) -> list[Protection]:
+        """Return the matching items of ``protections``, which is keyed by field."""
+        self.protection_requests.append((field, list(ids)))
+        items = (item for item in self.protections.get(field, ()) if item.node_id in ids)
+        return [item for item in items if item.owner is None or item.owner.id != exclude_owner]
 
     def _project(self, item: StoredObject, fields: FieldSelection, kind: Kind) -> ObservedObject:
         def value(name: str) -> Any:

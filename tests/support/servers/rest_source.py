@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ import httpx
 from scripts.paths import ROOT
 
 RECORDINGS = ROOT / "tests/data/sources"
+CERTIFICATE = ROOT / "tests/data/localhost.pem"
 TOKEN = "canary-source-token"
 
 
@@ -64,7 +66,7 @@ class RestServer:
 
 
 @contextmanager
-def serve_recording(name: str) -> Iterator[RestServer]:
+def serve_recording(name: str, *, tls: bool = False) -> Iterator[RestServer]:
     """Serve the recording of ``netbox`` or ``nautobot`` in a thread."""
     state = RestServer(load_recording(name))
 
@@ -78,7 +80,11 @@ def serve_recording(name: str) -> Iterator[RestServer]:
             self.wfile.write(response.content)
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        state.url = f"http://127.0.0.1:{server.server_port}"
+        if tls:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(CERTIFICATE)
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        state.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield state

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import httpx
 import pytest
 
 from consumers.sandbox.faults import FaultRule
 from ledger.core.exit_codes import ExitCode
-from ledger.destination import FieldSelection, IncompleteExtractionError, ObservedObject
+from ledger.destination import IncompleteExtractionError
 from producers.runs.run_directory import read_run_record
 from producers.sources.jsonl import JsonLinesSource
 from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
@@ -131,44 +130,12 @@ async def test_ff01_row_count_mismatch_fails_extraction(
     assert lab.saved_plans() == []
 
 
-def device_page(*tags: str, count: int) -> httpx.Response:
-    """Build a response with one device and one page of its tags."""
-    peers = {"count": count, "edges": [{"node": {"id": tag, "__typename": "BuiltinTag"}} for tag in tags]}
-    node = {"id": "d-1", "__typename": "LabDevice", "tags": peers}
-    return graphql({"data": {"LabDevice": {"count": 1, "edges": [{"node": node}]}}})
-
-
 @pytest.mark.rules("C37", "G11")
-@pytest.mark.parametrize(
-    ("next_page", "changed"),
-    [
-        (device_page("t-3", "t-4", "t-5", count=5), False),
-        (
-            device_page("t-4", "t-5", "t-6", count=5),
-            True,
-        ),  # t-6 replaced t-1, which shifts the page but keeps the total.
-        (device_page("t-2", "t-3", "t-4", count=5), True),
-        (device_page("t-3", "t-1", "t-4", count=5), True),
-        (device_page("t-3", "t-4", count=4), True),
-        (device_page("t-3", "t-4", "t-5", "t-6", count=6), True),
-        (device_page("t-3", count=5), True),
-        (device_page(count=5), True),
-    ],
-    ids=["stable", "shifted forward", "shifted back", "duplicate", "shrunk", "grown", "short", "empty"],
-)
-async def test_ff01_peer_list_change_between_pages_fails_extraction(next_page: httpx.Response, changed: bool) -> None:
+@pytest.mark.parametrize("listed", ["", "ab", "aab", "abcd"], ids=["empty", "short", "duplicate", "long"])
+async def test_ff01_peer_list_to_change_must_match_its_count(listed: str) -> None:
+    tags = {"count": 3, "edges": [{"node": {"id": tag}, "properties": None} for tag in listed]}
     server = ScriptedInfrahub()
-    server.enqueue(device_page("t-1", "t-2", "t-3", count=5), next_page)
-    reading = read_devices(server)
-    if changed:
-        with pytest.raises(IncompleteExtractionError, match="LabDevice") as caught:
-            await reading
-        assert "d-1" in caught.value.checked
-    else:
-        (read,) = await reading
-        assert [peer.id for peer in read.many["tags"]] == ["t-1", "t-2", "t-3", "t-4", "t-5"]
-
-
-async def read_devices(server: ScriptedInfrahub) -> list[ObservedObject]:
-    async with lab_reader(server, page_size=3) as reader:
-        return [item async for item in reader.read("LabDevice", FieldSelection(many=("tags",)))]
+    server.enqueue(graphql({"data": {"LabDevice": {"edges": [{"node": {"id": "d-1", "tags": tags}}]}}}))
+    async with lab_reader(server) as reader:
+        with pytest.raises(IncompleteExtractionError, match="tags of LabDevice d-1"):
+            await reader.read_protections("LabDevice", "tags", ["d-1"], exclude_owner=None)

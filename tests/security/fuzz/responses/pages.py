@@ -74,23 +74,17 @@ class _Destination:
         number = len(self.served)
         if number == self._moves_at:
             self._move()
-        served = self._build_page(body["query"], body["variables"])
+        served = self._build_page(body["variables"])
         if number == self._corrupt_at:
             served = self._corrupt(served)
         self.served.append(served)
         self.size += served.size
         return served
 
-    def _build_page(self, query: str, variables: dict[str, Any]) -> FuzzResponse:
+    def _build_page(self, variables: dict[str, Any]) -> FuzzResponse:
         start, stop = variables["offset"], variables["offset"] + variables["limit"]
-        if query.startswith("query Peers"):
-            (node_id,) = variables["ids"]
-            tags = self._tags.get(node_id)
-            nodes = [] if tags is None else [{"node": {"id": node_id, "tags": _tags(tags, start, stop)}}]
-            document: Any = {"data": {_KIND: {"edges": nodes}}}
-        else:
-            edges = [{"node": self._node(node_id)} for node_id in self._ids[start:stop]]
-            document = {"data": {_KIND: {"count": len(self._ids), "edges": edges}}}
+        edges = [{"node": self._node(node_id)} for node_id in self._ids[start:stop]]
+        document = {"data": {_KIND: {"count": len(self._ids), "edges": edges}}}
         return build_intact("right", json.dumps(document).encode())
 
     def _node(self, node_id: str) -> dict[str, Any]:
@@ -100,7 +94,7 @@ class _Destination:
             "name": {"value": f"name of {node_id}"},
             "extra": {"value": {"a": [1, None, "x"]}},
             "site": {"node": None if node_id.endswith("2") else {"id": "site-1", "__typename": "LabSite"}},
-            "tags": _tags(self._tags[node_id], 0, 3),  # Truncates long peer lists.
+            "tags": {"edges": [{"node": {"id": tag, "__typename": "BuiltinTag"}} for tag in self._tags[node_id]]},
         }
 
     def _corrupt(self, valid: FuzzResponse) -> FuzzResponse:
@@ -126,11 +120,6 @@ class _Destination:
             self._tags.setdefault(new, [])
 
 
-def _tags(tags: list[str], start: int, stop: int) -> dict[str, Any]:
-    edges = [{"node": {"id": tag, "__typename": "BuiltinTag"}} for tag in tags[start:stop]]
-    return {"count": len(tags), "edges": edges}
-
-
 def _find_mismatch(read: list[ObservedObject], destination: _Destination) -> str:
     """Describe the first mismatch between the objects read and the pages served, if any."""
     pages = [page for served in destination.served if (page := _page(served)) is not None]
@@ -150,7 +139,7 @@ def _matches(observed: ObservedObject, node: Any) -> bool:
     return (
         (observed.id, observed.kind) == (node["id"], node["__typename"])
         and dict(observed.attributes) == {name: node[name]["value"] for name in observed.attributes}
-        and len({peer.id for peer in observed.many["tags"]}) == node["tags"]["count"]
+        and len({peer.id for peer in observed.many["tags"]}) == len(node["tags"]["edges"])
     )
 
 

@@ -22,13 +22,7 @@ def page(kind: str, ids: list[str], *, count: int, **fields: Any) -> httpx.Respo
 
 
 def peers(*ids: str) -> dict[str, Any]:
-    return {"count": len(ids), "edges": [{"node": {"id": node_id, "__typename": "BuiltinTag"}} for node_id in ids]}
-
-
-def more_peers(*ids: str, count: int) -> httpx.Response:
-    """Build a further page of the tags of device d-1."""
-    tags = {**peers(*ids), "count": count}
-    return graphql({"data": {"LabDevice": {"edges": [{"node": {"id": "d-1", "tags": tags}}]}}})
+    return {"edges": [{"node": {"id": node_id, "__typename": "BuiltinTag"}} for node_id in ids]}
 
 
 async def read_all(
@@ -132,37 +126,19 @@ async def test_duplicate_within_page_is_detected() -> None:
     await expect_incomplete(ScriptedInfrahub(), page("LabSite", ["a", "a"], count=2))
 
 
-async def test_truncated_peer_list_is_completed() -> None:
+async def test_peer_lists_are_requested_without_limit_or_count() -> None:
     server = ScriptedInfrahub()
-    first = {**peers("t-1", "t-2"), "count": 5}
-    rest = [["t-2", "t-3", "t-4"], ["t-4", "t-5"]]
-    server.enqueue(page("LabDevice", ["d-1"], count=1, tags=first), *(more_peers(*ids, count=5) for ids in rest))
+    server.enqueue(page("LabDevice", ["d-1"], count=1, tags=peers(*"abcde")))
     (observed,) = await read_all(server, "LabDevice", FieldSelection(many=("tags",)))
-    assert [peer.id for peer in observed.many["tags"]] == ["t-1", "t-2", "t-3", "t-4", "t-5"]
-    assert [body["variables"] for body in server.sent[1:]] == [
-        {"ids": ["d-1"], "offset": offset, "limit": 3} for offset in (1, 3)
-    ]
+    assert [peer.id for peer in observed.many["tags"]] == list("abcde")
+    assert " tags { edges " in server.sent[0]["query"]
 
 
 @pytest.mark.rules("C37")
-@pytest.mark.parametrize(
-    ("count", "more"),
-    [
-        (4, more_peers(count=4)),
-        (4, more_peers("t-2", count=4)),
-        (4, more_peers("t-2", "t-1", "t-3", count=4)),
-        (4, more_peers("t-3", "t-4", count=4)),
-        (4, more_peers("t-2", "t-3", count=5)),
-        (4, graphql({"data": {"LabDevice": {"edges": []}}})),
-        (1, None),
-    ],
-    ids=["double edges", "nothing new", "one twice", "slipped by one", "another total", "gone", "more than counted"],
-)
-async def test_incomplete_peer_list_is_reported(count: int, more: httpx.Response | None) -> None:
-    tags = {**peers("t-1", "t-2"), "count": count}
-    responses = [page("LabDevice", ["d-1"], count=1, tags=tags), *([more] if more is not None else [])]
+async def test_repeated_peer_is_reported() -> None:
+    response = page("LabDevice", ["d-1"], count=1, tags=peers("t-1", "t-1"))
     error = await expect_incomplete(
-        ScriptedInfrahub(), *responses, kind="LabDevice", fields=FieldSelection(many=("tags",))
+        ScriptedInfrahub(), response, kind="LabDevice", fields=FieldSelection(many=("tags",))
     )
     assert "d-1" in error.checked
 

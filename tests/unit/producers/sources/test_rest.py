@@ -18,7 +18,7 @@ from producers.errors import SourceUnreadableError
 from producers.sources import close_source, get_location, open_source
 from producers.sources.context import SourceContext
 from tests.support.plans.planning import entry, mapped
-from tests.support.servers.rest_source import TOKEN, RestServer, serve_recording
+from tests.support.servers.rest_source import CERTIFICATE, TOKEN, RestServer, serve_recording
 
 SOURCES = ["netbox", "nautobot", "peeringmanager", "genericrestapi"]
 ENDPOINT = "dcim/interfaces"
@@ -182,3 +182,39 @@ def test_ff01_first_of_several_pages_without_link_is_refused(server: RestServer,
     server.responses = [httpx.Response(200, json={"results": [{"id": 1}], **paging})]
     with pytest.raises(SourceUnreadableError, match="unsupported kind of paging"):
         list(read(server, "genericrestapi"))
+
+
+@pytest.mark.parametrize(
+    ("paging", "target"),
+    [
+        ({"next": "http://other.invalid/proxy/dcim/interfaces?cursor=a%3D"}, "dcim/interfaces?cursor=a%3D"),
+        ({"next": "?offset=opaque", "count": 3}, "dcim/interfaces?offset=opaque"),
+        ({"next": "http://other.invalid/api/dcim/interfaces/after/a"}, "dcim/interfaces/after/a"),
+        ({"_links": {"next": {"href": "/api/scroll?id=a"}}}, "scroll?id=a"),
+        ({"paging": {"next": "interfaces?after=a"}}, "dcim/interfaces?after=a"),
+        ({"next_page": "?cursor=a", "has_more": True}, "dcim/interfaces?cursor=a"),
+    ],
+)
+def test_cursor_link_is_followed_on_configured_server(server: RestServer, paging: dict[str, Any], target: str) -> None:
+    server.responses = [
+        httpx.Response(200, json={"results": [{"id": 1}, {"id": 2}], **paging}),
+        httpx.Response(200, json={"results": [{"id": 3}], "next": None}),
+    ]
+    assert [row["id"] for row in read(server, "genericrestapi")] == [1, 2, 3]
+    assert server.requests[1].url == f"{server.url}/api/{target}"
+
+
+@pytest.mark.parametrize("settings", [{"verify_ssl": True, "ca_file": str(CERTIFICATE)}, {"verify_ssl": False}])
+def test_private_certificate_is_accepted_on_request(settings: dict[str, Any]) -> None:
+    with serve_recording("netbox", tls=True) as server:
+        assert [row["id"] for row in read(server, "netbox", **settings)] == ALL_IDS
+
+
+@pytest.mark.parametrize(
+    ("host", "ca_file", "advice"),
+    [("127.0.0.1", None, "Set the source's ca_file"), ("127.1", str(CERTIFICATE), "host that the certificate names")],
+)
+def test_g12_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice: str) -> None:
+    with serve_recording("netbox", tls=True) as server, pytest.raises(SourceUnreadableError, match=advice):
+        list(read(server, "netbox", url=server.url.replace("127.0.0.1", host), verify_ssl=True, ca_file=ca_file))
+    assert server.requests == []

@@ -1,0 +1,81 @@
+"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0024)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+
+from ledger.core.errors import ConfigurationError
+from ledger.destination import DestinationReader
+from ledger.plan.format.coverage import CoverageLine
+from ledger.plan.format.model import Account, Lineage
+from producers.config.model import SyncConfiguration
+from producers.config.settings import expand_variables
+from producers.extract.destination import DestinationSide
+
+
+async def resolve_lineage(
+    config: SyncConfiguration, reader: DestinationReader, environ: Mapping[str, str], warn: Callable[[str], None]
+) -> Lineage | None:
+    """Return the source and owner of the values that a sync writes, or None if it has neither.
+
+    As in infrahub-sync, each is the account group that its setting names, or else the account named like the source.
+
+    Raises:
+        ConfigurationError: A setting is not a name.
+    """
+    default = await reader.find_account(config.source.name, group=False)
+    accounts: dict[str, Account | None] = {}
+    for role in ("source", "owner"):
+        name = _get_group_name(config, role, environ)
+        group = await reader.find_account(name, group=True) if name else None
+        if name and group is None:
+            effect = f"the account {default.name!r} is used instead" if default else f"no {role} is written"
+            warn(f"destination.settings.{role}: Infrahub has no account group {name!r}, so {effect}")
+        accounts[role] = group or default
+    return Lineage(**accounts) if any(accounts.values()) else None
+
+
+def _get_group_name(config: SyncConfiguration, role: str, environ: Mapping[str, str]) -> str | None:
+    name = expand_variables({role: config.destination.settings.get(role)}, environ)[role]
+    if name is None or isinstance(name, str):
+        return name
+    raise ConfigurationError(
+        f"The setting destination.settings.{role} is not a name.",
+        checked=f"destination.settings.{role}",
+        expected="text",
+        found=type(name).__name__,
+        next_action="set it to the name of an account group, in quotes",
+    )
+
+
+async def mark_protected(
+    coverage: Sequence[CoverageLine], reader: DestinationReader, observed: DestinationSide, lineage: Lineage | None
+) -> list[CoverageLine]:
+    """Return the coverage lines, with ``protected`` set where an update overwrites another owner's protected value."""
+    changes: dict[tuple[str, str], dict[str, CoverageLine]] = defaultdict(dict)
+    for line in coverage:
+        if line.action == "update" and line.destination_id is not None:
+            for field in line.differences:
+                changes[line.kind, field][line.destination_id] = line
+    owner_id = lineage.owner.id if lineage and lineage.owner else None
+    marks: dict[str | None, dict[str, list[str]]] = defaultdict(dict)
+    for (kind, field), lines in changes.items():
+        for item in await reader.read_protections(kind, field, list(lines), exclude_owner=owner_id):
+            line = lines[item.node_id]
+            # A sync that has only a source protects its own values without an owner.
+            is_own = lineage is not None and lineage.owner is None and item.owner is None
+            if not is_own and not _keeps_peer(line, field, item.peer_id, observed):
+                owners = marks[line.operation_id].setdefault(field, [])
+                if item.owner is not None:
+                    owners[:] = sorted({*owners, item.owner.name})
+    return [
+        line.model_copy(update={"protected": marks[line.operation_id]}) if line.operation_id in marks else line
+        for line in coverage
+    ]
+
+
+def _keeps_peer(line: CoverageLine, field: str, peer_id: str | None, observed: DestinationSide) -> bool:
+    pointers = observed.by_id[line.kind][line.destination_id or ""].many.get(field, ())
+    peer = next((observed.get_peer(pointer) for pointer in pointers if pointer.id == peer_id), None)
+    return peer is not None and peer.to_pair() in line.differences[field].desired

@@ -1,0 +1,60 @@
+"""Reading the protection of values with as little metadata as possible."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import httpx
+import pytest
+
+from consumers.infrahub.client.errors import DestinationReadError
+from ledger.destination import Protection
+from ledger.plan.format.model import Account
+from tests.support.fakes.scripted_infrahub import ScriptedInfrahub, graphql, lab_reader
+
+NOC = Account(id="id-noc", name="noc")
+FREE, PROTECTED = {"is_protected": False}, {"is_protected": True}
+THEIRS = {**PROTECTED, "owner": {"id": NOC.id, "display_label": NOC.name}}
+OURS = {**PROTECTED, "owner": {"id": "us", "display_label": "sync"}}
+
+
+def page(field: str, **values: Any) -> httpx.Response:
+    edges = [{"node": {"id": node_id, field: value}} for node_id, value in values.items()]
+    return graphql({"data": {"LabDevice": {"edges": edges}}})
+
+
+async def read(field: str, ids: str, *responses: httpx.Response) -> tuple[list[Protection], list[str]]:
+    """Return the protections of objects with one-letter ids, and the ids of each request."""
+    server = ScriptedInfrahub()
+    server.enqueue(*responses)
+    async with lab_reader(server, page_size=3, attempts=1) as reader:
+        protections = await reader.read_protections("LabDevice", field, list(ids), exclude_owner="us")
+    assert "owner" not in server.sent[0]["query"]
+    return protections, ["".join(body["variables"]["ids"]) for body in server.sent]
+
+
+async def test_unprotected_values_cost_one_request_per_batch() -> None:
+    assert await read("mtu", "abcd", page("mtu", a=FREE, b=FREE, c=FREE), page("mtu", d=FREE)) == ([], ["abc", "d"])
+
+
+async def test_owner_is_read_only_for_protected_values_of_others() -> None:
+    responses = page("mtu", a=FREE, b=PROTECTED, c=PROTECTED), page("mtu", b=None), page("mtu", c=THEIRS)
+    assert await read("mtu", "abc", *responses) == ([Protection("c", None, NOC)], ["abc", "abc", "c"])
+
+
+async def test_own_link_is_not_reported() -> None:
+    links = {"a": {"properties": OURS}, "b": {"properties": THEIRS}, "c": {"properties": None}}
+    protections, _ = await read("site", "abc", page("site", **links), page("site", **links))
+    assert protections == [Protection("b", None, NOC)]
+
+
+async def test_hidden_owner_does_not_hide_protection() -> None:
+    tags = {"count": 1, "edges": [{"node": {"id": "t"}, "properties": PROTECTED}]}
+    denied = graphql({"data": None, "errors": [{"message": "You do not have one of the following permissions"}]})
+    protections, _ = await read("tags", "a", page("tags", a=tags), denied)
+    assert protections == [Protection("a", "t", None)]
+
+
+async def test_malformed_response_is_not_read_as_unprotected() -> None:
+    with pytest.raises(DestinationReadError, match="malformed"):
+        await read("mtu", "a", page("other", a=FREE))
