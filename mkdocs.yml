@@ -52,6 +52,7 @@ nav:
   - Concepts:
       - concepts/plans.md
       - concepts/mapping.md
+      - concepts/lineage.md
       - concepts/writer.md
       - concepts/several-sources.md
       - concepts/ledger.md

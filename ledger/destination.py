@@ -7,7 +7,7 @@ subclassing it. Admission rejects an object that only has methods with the same 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
@@ -16,7 +16,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema
-from ledger.plan.format.model import Account, PlannedOperation
+from ledger.plan.format.model import Account, Lineage, PlannedOperation
 
 
 class PeerResolver(Protocol):
@@ -205,12 +205,14 @@ class OpenDestination:
         request_timeout: The total time limit of one request, in seconds.
         waits_for_guard: True if every request of ``writes`` awaits :meth:`DispatchGuard.ready`, which lets the writer
             start an operation while its in-flight marker is still being recorded.
+        with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.
     """
 
     writes: PlannedWriteDestination | object
     schema: DestinationSchema
     request_timeout: float
     waits_for_guard: bool = False
+    with_lineage: Callable[[Lineage], PlannedWriteDestination] | None = None
 
 
 class DestinationOpener(Protocol):

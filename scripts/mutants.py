@@ -54,6 +54,13 @@ MUTANTS = (
         "tests/unit/consumers/writer/admission/test_admit.py::test_g01_reformatted_manifest_fails_digest_check",
     ),
     Mutant(
+        "G1 kept links keep their owner",
+        "consumers/infrahub/adapter/lineage.py",
+        "kept = _find_kept_peers(operation, name, ids)",
+        "kept = set()",
+        "tests/unit/infrahub/adapter/test_lineage.py::test_update_attributes_only_new_values_and_links",
+    ),
+    Mutant(
         "G1 plan is read once",
         "ledger/plan/artifact/reader.py",
         "operations=PrivateCopy() if operations is None else operations,",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 
 from consumers.infrahub.adapter.reader import InfrahubReader
 from consumers.infrahub.adapter.schema import SchemaCache, fetch_schema
@@ -70,8 +71,14 @@ class InfrahubOpener:
         timeout = settings.request_timeout
         async with _connect(settings, guard, timeout, self._factory, retry_timeout=timeout) as gateway:
             schema = await fetch_schema(gateway, self._schema_cache)
-            surface = InfrahubWriteSurface(gateway, schema, binding=settings.binding, run_id=run_id)
-            yield OpenDestination(writes=surface, schema=schema, request_timeout=timeout, waits_for_guard=True)
+            build_surface = partial(InfrahubWriteSurface, gateway, schema, binding=settings.binding, run_id=run_id)
+            yield OpenDestination(
+                writes=build_surface(),
+                schema=schema,
+                request_timeout=timeout,
+                waits_for_guard=True,
+                with_lineage=lambda lineage: build_surface(lineage=lineage),
+            )
 
 
 @asynccontextmanager

@@ -16,6 +16,7 @@ import json
 
 import structlog
 
+from consumers.infrahub.adapter.lineage import add_lineage
 from consumers.infrahub.adapter.mutations import (
     Mutation,
     Peers,
@@ -37,7 +38,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.destination import PeerResolver, PlannedWriteDestination
 from ledger.plan.format.errors import UnserializablePayloadValueError
-from ledger.plan.format.model import PartialUpdate, PlannedOperation
+from ledger.plan.format.model import Lineage, PartialUpdate, PlannedOperation
 
 _log = structlog.get_logger(__name__)
 
@@ -50,15 +51,23 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         schema: The schema of the branch, fetched once per apply.
         binding: The destination, used to derive client ids.
         run_id: The run, used to derive client ids.
+        lineage: The source and owner to record, from the plan's manifest.
     """
 
     def __init__(
-        self, gateway: InfrahubGateway, schema: DestinationSchema, *, binding: DestinationBinding, run_id: str
+        self,
+        gateway: InfrahubGateway,
+        schema: DestinationSchema,
+        *,
+        binding: DestinationBinding,
+        run_id: str,
+        lineage: Lineage | None = None,
     ) -> None:
         self._gateway = gateway
         self._schema = schema
         self._binding = binding
         self._run_id = run_id
+        self._lineage = lineage
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
         """Create an empty resolver for one apply (P69)."""
@@ -76,7 +85,10 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         operation = _omit_unchanged(operation)
         resolved = await self._resolve_peers(operation, peers)
         self._warn_about_null_peers(operation, kind)
-        node_id = await self._dispatch(operation, kind, self._build_mutation(operation, kind, resolved))
+        mutation = self._build_mutation(operation, kind, resolved)
+        if self._lineage is not None:
+            mutation = add_lineage(mutation, self._lineage, operation, resolved)
+        node_id = await self._dispatch(operation, kind, mutation)
         peers.remember(operation.kind, operation.identity, node_id)
         return node_id
 

@@ -134,9 +134,10 @@ class Admission:
             findings += self._check_overlaps(overlaps, opened.schema)
         if findings or artifact is None or surface is None:
             raise RunRefusedError(run_id=self.commit.run_id, findings=findings)
+        lineage = artifact.manifest.lineage
         return AdmittedPlan(
             artifact=artifact,
-            destination=surface,
+            destination=opened.with_lineage(lineage) if lineage and opened.with_lineage else surface,
             waits_for_guard=opened.waits_for_guard,
             overlaps=tuple(match.overlap for match in overlaps),
             notes=build_create_notes(overlaps),

@@ -18,7 +18,7 @@ class KnownDifference:
         return case == self.case and f"{where}/".startswith(f"{self.where}/")
 
 
-_NO_METADATA = "The sandbox does not store owners, sources or protection flags, which plans never contain."
+_NO_METADATA = "The sandbox does not store owners, sources or protection flags. Lineage is tested on a real server."
 _NO_COMPUTATION = "Computed attributes stay null in the sandbox. Plans never write them."
 _LIST_NULL = "Infrahub's null filter misses a list that was set to null. apply-ledger does not filter on lists."
 _LABEL_KEPT = "Infrahub keeps the old display label when its value is cleared. apply-ledger does not read that label."
