@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast
@@ -16,9 +17,9 @@ from consumers.infrahub.adapter.connection import InfrahubOpener, open_reader
 from consumers.infrahub.client.settings import InfrahubSettings
 from consumers.simulation.destination import NullGuard
 from consumers.simulation.observed import select_fields
-from ledger.audit.history.outcomes import drop_null_relationships, iter_outcomes
+from ledger.audit.history.outcomes import get_written_fields, iter_outcomes
 from ledger.audit.history.spill import ObjectSpill
-from ledger.audit.history.state import ObjectState, iter_states
+from ledger.audit.history.state import iter_states
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema, Kind
@@ -85,6 +86,12 @@ class RestoreResult:
     not_rebuilt: list[RestoreFailure] = field(default_factory=list)
     differences: list[dict[str, Any]] = field(default_factory=list)
 
+    def add_failure(self, failure: RestoreFailure) -> None:
+        """Count an operation that could not be replayed, and list it if there is room."""
+        self.not_rebuilt_total += 1
+        if len(self.not_rebuilt) < MAX_LISTED:
+            self.not_rebuilt.append(failure)
+
     @property
     def passed(self) -> bool:
         """Whether every operation was replayed and every object matches."""
@@ -102,7 +109,7 @@ async def run_restore_test(
         OutcomeUnknownError: A response was lost, so the target's content is unknown.
     """
     await _require_unrecorded(ledger, target)
-    kinds = {state.kind async for state in iter_states(ledger, row, until=until)}
+    kinds = Counter([state.kind async for state in iter_states(ledger, row, until=until)])
     if not kinds:
         raise NothingToRebuildError(
             f"Nothing was applied to {row.binding} up to position {until:,}.",
@@ -119,24 +126,25 @@ async def run_restore_test(
     ):
         await _require_empty(reader, sorted(kind for kind in kinds if kind and opened.schema.node(kind)))
         restorer = _Restorer(cast(PlannedWriteDestination, opened.writes))
-        async for outcome, line in iter_outcomes(ledger, row, until=until):
-            if outcome.kind != "operation.applied":
-                continue
-            operation = PlannedOperation.model_validate_json(line, context=DECODED)
-            if problem := await restorer.replay(operation, outcome.node_id):
-                result.not_rebuilt_total += 1
-                if len(result.not_rebuilt) < MAX_LISTED:
-                    run_id = outcome.run_id or ""
-                    failure = RestoreFailure(outcome.position, run_id, operation.kind, operation.identity, problem)
-                    result.not_rebuilt.append(failure)
-            else:
-                result.asserted += 1
-            progress(result.asserted + result.not_rebuilt_total)
         with ObjectSpill() as spill:
             comparison = _Comparison(restorer, opened.schema, spill, result)
-            async for state in iter_states(ledger, row, until=until):
-                await comparison.expect(state)
+            async for outcome, line in iter_outcomes(ledger, row, until=until):
+                if outcome.kind != "operation.applied":
+                    continue
+                operation = PlannedOperation.model_validate_json(line, context=DECODED)
+                # Resolve the peers now, because this operation or a later one may change their keys.
+                values = await comparison.resolve_values(operation)
+                if problem := await restorer.replay(operation, outcome.node_id):
+                    run_id = outcome.run_id or ""
+                    result.add_failure(
+                        RestoreFailure(outcome.position, run_id, operation.kind, operation.identity, problem)
+                    )
+                else:
+                    result.asserted += 1
+                    comparison.expect(operation, restorer.ids_by_original_id[outcome.node_id], values)
+                progress(result.asserted + result.not_rebuilt_total)
             await comparison.compare(reader)
+    result.passed_over = kinds.total() - len(restorer.ids_by_key.keys() - restorer.failed_keys)
     return result
 
 
@@ -170,14 +178,14 @@ class _Restorer:
         self.peers = destination.new_peer_resolver()
         self.ids_by_key: dict[bytes, str] = {}
         self.failed_keys: set[bytes] = set()
-        self._ids_by_original_id: dict[str, str] = {}
+        self.ids_by_original_id: dict[str, str] = {}
         self._destination = destination
 
     async def replay(self, operation: PlannedOperation, original_id: str) -> str | None:
         """Write one operation. Return the reason if that is not possible."""
         key = object_key(operation.kind, operation.identity)
         if operation.action == "update":
-            node_id = self.ids_by_key.get(key) or self._ids_by_original_id.get(operation.destination_id or "")
+            node_id = self.ids_by_original_id.get(original_id) or self.ids_by_key.get(key)
             if node_id is None:
                 self.failed_keys.add(key)
                 return "the object was created outside this ledger"
@@ -187,7 +195,7 @@ class _Restorer:
         except ProvenUnwrittenError as exc:
             self.failed_keys.add(key)
             return f"{exc.code}: {exc.found}"
-        self.ids_by_key[key] = self._ids_by_original_id[original_id] = node_id
+        self.ids_by_key[key] = self.ids_by_original_id[original_id] = node_id
         return None
 
 
@@ -201,17 +209,18 @@ class _Comparison:
     result: RestoreResult
     _fields: dict[str, set[str]] = field(default_factory=dict)
 
-    async def expect(self, state: ObjectState) -> None:
-        """Add the recorded state of one object."""
-        node_id = self.restorer.ids_by_key.get(state.object_key)
-        kind = None if state.kind is None else self.schema.node(state.kind)
-        if node_id is None or kind is None or state.object_key in self.restorer.failed_keys:
-            self.result.passed_over += 1
-            return
-        fields = drop_null_relationships(state.fields, kind.relationships)
-        self._fields.setdefault(kind.kind, set()).update(fields)
-        values = {name: await self._normalise_expected(kind, name, value) for name, value in fields.items()}
-        self._store(_EXPECTED, node_id, {"kind": kind.kind, "identity": state.identity, "values": values})
+    async def resolve_values(self, operation: PlannedOperation) -> dict[str, Any]:
+        """Return the values that the target should have after an operation."""
+        kind = self.schema.node(operation.kind)
+        if kind is None:
+            return {}
+        fields = get_written_fields(operation.record(), kind.relationships)
+        return {name: await self._normalise_expected(kind, name, value) for name, value in fields.items()}
+
+    def expect(self, operation: PlannedOperation, node_id: str, values: dict[str, Any]) -> None:
+        """Add the values of a replayed operation. They replace earlier values of the same node and fields."""
+        self._fields.setdefault(operation.kind, set()).update(values)
+        self._store(_EXPECTED, node_id, {"kind": operation.kind, "identity": operation.identity, "values": values})
 
     async def compare(self, reader: DestinationReader) -> None:
         """Read the target and compare. A missing or unexpected object counts as a difference."""
@@ -220,8 +229,13 @@ class _Comparison:
                 record = {"kind": item.kind, "identity": {"id": item.id}, "values": self._normalise_actual(item)}
                 self._store(_ACTUAL, item.id, record)
         for _, records in self.spill.iter_objects():
-            sides = {side: json.loads(data) for side, data in records}
-            self._compare_object(sides.get(_EXPECTED, {}), sides.get(_ACTUAL, {}))
+            sides: dict[int, dict[str, Any]] = {_EXPECTED: {}, _ACTUAL: {}}
+            for side, data in records:
+                newer = json.loads(data)
+                sides[side] = newer | {"values": sides[side].get("values", {}) | newer["values"]}
+            expected = sides[_EXPECTED]
+            if not expected or object_key(expected["kind"], expected["identity"]) not in self.restorer.failed_keys:
+                self._compare_object(expected, sides[_ACTUAL])
 
     def _store(self, side: int, node_id: str, record: dict[str, Any]) -> None:
         key = hashlib.sha256(canonical_json_bytes([record["kind"], node_id])).digest()
@@ -255,10 +269,7 @@ class _Comparison:
         return value if attribute is None else normal_form(attribute, value, kind=kind.kind)
 
     async def _resolve_peer(self, peer_kind: str, identity: Mapping[str, Any]) -> str:
-        """Return a peer's id on the target. A peer that no run wrote is looked up by its identity."""
-        for kind in self.schema.concrete_kinds(peer_kind) or (peer_kind,):
-            if node_id := self.restorer.ids_by_key.get(object_key(kind, identity)):
-                return node_id
+        """Return a peer's id on the target."""
         try:
             return await self.restorer.peers.resolve(
                 peer_kind=peer_kind, identity=identity, referring_operation_id="the restore test"

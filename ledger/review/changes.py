@@ -9,6 +9,7 @@ from typing import Any
 
 from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import Resource
+from ledger.plan.artifact.steps import get_step_values
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
 from ledger.plan.format.model import PlannedOperation
@@ -65,8 +66,26 @@ def get_field_changes(resource: Resource) -> list[FieldChange]:
         ]
     if resource.action not in ("create", "update") or resource.operation is None:
         return []
-    sent = _get_sent_fields(resource.operation)
-    return [FieldChange(name, NOT_RECORDED, value) for name, value in sent.items() if name not in resource.identity]
+    sent = {name: value for item in _list_operations(resource) for name, value in item.field_values.items()}
+    return [FieldChange(name, NOT_RECORDED, sent[name]) for name in sorted(sent) if name not in resource.identity]
+
+
+def get_steps(resource: Resource) -> list[tuple[PlannedOperation, dict[str, Any]]]:
+    """Return each write of a resource that takes several, in order, with the values that it sets."""
+    main = resource.operation
+    if main is None or not resource.steps:
+        return []
+    rekeyed = get_previous_key(resource)
+    return [
+        (item, get_step_values(item, main) | {name: item.identity[name] for name in rekeyed if name in item.identity})
+        for item in _list_operations(resource)
+    ]
+
+
+def get_previous_key(resource: Resource) -> dict[str, Any]:
+    """Return the observed values of the identity fields that an update changes."""
+    differences = resource.line.differences if resource.action == "update" and resource.line is not None else {}
+    return {name: difference.observed for name, difference in differences.items() if name in resource.identity}
 
 
 def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
@@ -77,13 +96,17 @@ def get_other_sent_fields(resource: Resource) -> dict[str, Any]:
     if resource.action != "update" or resource.operation is None or resource.line is None:
         return {}
     displayed = {*resource.line.differences, *resource.identity}
-    return {name: value for name, value in _get_sent_fields(resource.operation).items() if name not in displayed}
+    return {name: value for name, value in sorted(resource.operation.field_values.items()) if name not in displayed}
 
 
-def _get_sent_fields(operation: PlannedOperation) -> dict[str, Any]:
-    sent: dict[str, Any] = dict(operation.payload or {})
-    sent |= {reference.field: reference.value for reference in operation.relationships or ()}
-    return dict(sorted(sent.items()))
+def _list_operations(resource: Resource) -> list[PlannedOperation]:
+    operations = [] if resource.operation is None else [resource.operation, *resource.steps]
+    return sorted(operations, key=lambda item: (item.tier, item.operation_id))
+
+
+def _is_cleared(resource: Resource, name: str) -> bool:
+    references = (reference for item in _list_operations(resource) for reference in item.relationships or ())
+    return any(reference.field == name and reference.is_clear for reference in references)
 
 
 def format_change(resource: Resource, change: FieldChange, secrets: SecretFields) -> ChangeText:
@@ -104,6 +127,8 @@ def format_change(resource: Resource, change: FieldChange, secrets: SecretFields
         if observed is NOT_RECORDED
         else format_field(resource.kind, name, observed, secrets=secrets)
     )
+    if desired is None and _is_cleared(resource, name):
+        return ChangeText(f"{before} → null (cleared)")
     return ChangeText(f"{before} → {format_field(resource.kind, name, desired, secrets=secrets)}")
 
 

@@ -11,7 +11,14 @@ from ledger.plan.artifact.saved_plan import Resource, SavedPlan
 from ledger.plan.format.coverage import COVERAGE_ACTIONS
 from ledger.plan.format.describe import SecretFields
 from ledger.plan.format.model import APPLICABLE_FORMATS
-from ledger.review.changes import NOT_RECORDED, get_field_changes, get_other_sent_fields, mask_identity, mask_value
+from ledger.review.changes import (
+    NOT_RECORDED,
+    get_field_changes,
+    get_other_sent_fields,
+    get_steps,
+    mask_identity,
+    mask_value,
+)
 from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.lineage import get_protected_fields
 from ledger.review.origin import PlanOrigin
@@ -103,6 +110,16 @@ def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewCon
         "filters": [] if line is None else line.filters,
         "providers": None if line is None else line.providers.model_dump(),
     }
+    if resource.steps:
+        record["writes"] = [
+            {
+                "operation_id": item.operation_id,
+                "step": item.step,
+                "tier": item.tier,
+                "values": mask_identity(resource.kind, values, secrets),
+            }
+            for item, values in get_steps(resource)
+        ]
     if resource.action in ("create", "update", "remove") and ledger.last_writers is not None:
         writer = get_last_writer(resource, ledger)
         record["last_writer"] = None if writer is None else writer.source

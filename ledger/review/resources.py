@@ -22,7 +22,7 @@ from ledger.plan.format.describe import (
     format_object,
     format_value,
 )
-from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields
+from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields, get_previous_key, get_steps
 from ledger.review.context import ReviewContext
 from ledger.review.lineage import describe_protection, get_protected_fields
 from ledger.review.page import Page
@@ -123,6 +123,10 @@ class ResourceLists:
             line.append("  id not recorded", style="dim")
         if not self._detail and resource.line is not None and resource.line.differences:
             line.append(f"  {shorten_text(', '.join(sorted(resource.line.differences)))}")
+        if previous := get_previous_key(resource):
+            line.append(f"  was {format_identity(resource.kind, previous, secrets=self._secrets)}", style="italic")
+        if resource.steps:
+            line.append(f"  in {len(resource.steps) + 1} writes", style="italic")
         reason = resource.line.reason if resource.line is not None else None
         if reason:
             line.append(f"  {shorten_text(reason)}", style="italic")
@@ -143,6 +147,10 @@ class ResourceLists:
             self._page.add_line(text, 6)
             for excerpt in formatted.excerpt:
                 self._page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
+        for index, (operation, values) in enumerate(get_steps(resource)):
+            fields = format_identity(resource.kind, values, secrets=self._secrets)
+            text = f"{'then' if index else 'first'}, in tier {operation.tier}: {operation.action} {fields}"
+            self._page.add_line(Text(text.rstrip(), style="dim"), 6)
         unchanged = get_other_sent_fields(resource)
         if unchanged:
             kind, secrets = resource.kind, self._secrets

@@ -59,6 +59,13 @@ select data from ledger.detail where sha256 = $1;
 -- The line of a plan's coverage at ordinal $2.
 select line from ledger.plan_coverage where plan_checksum = $1 and ordinal = $2;
 
+-- name: coverage_of_update
+-- The line of a plan's coverage for the update of node $2. Only steps need this scan; other lines are found by order.
+select line from ledger.plan_coverage
+where plan_checksum = $1
+    and starts_with(line, '{"action":"update","destination_id":' || to_json($2::text)::text || ',')
+order by ordinal limit 1;
+
 -- name: plan_lines_between
 -- The lines of a plan from ordinal $2 to $3, with their objects.
 select ordinal, object_key, line from ledger.plan_operation

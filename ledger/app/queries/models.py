@@ -93,6 +93,7 @@ class OperationView(View):
     ordinal: int
     operation_id: str
     tier: int | None
+    step: int | None = Field(default=None, description="The number of an additional update of the same object.")
     action: str | None
     kind: str | None
     identity: dict[str, Any]

@@ -98,6 +98,7 @@ def _get_operation_fields(row: OperationRow, record: Mapping[str, Any]) -> dict[
         "ordinal": row.ordinal,
         "operation_id": row.operation_id,
         "tier": record.get("tier"),
+        "step": record.get("step"),
         "action": record.get("action"),
         "kind": record.get("kind"),
         "identity": record.get("identity") or {},

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.model.records import get_text, try_parse_object
 from ledger.plan.format.asserted import get_sort_key
 from ledger.store.ledger import Ledger
 
@@ -18,6 +18,8 @@ async def find_coverage(
 ) -> dict[str, Any] | None:
     """Return the coverage record of an operation, or None if the plan has no valid one.
 
+    A step shares the record of its main update. A step of a new object has no observed values, and so no record.
+
     Args:
         ledger: The ledger to read.
         checksum: The plan's checksum.
@@ -25,6 +27,10 @@ async def find_coverage(
         ordinal: The operation's index, if known. It narrows the search, because only coverage lines without an
             operation can move the record past that index.
     """
+    if "step" in operation:
+        node_id = get_text(dict(operation), "destination_id")
+        line = await ledger.find_update_coverage(checksum, node_id) if node_id else None
+        return None if line is None else try_parse_object(line)
     plan = await ledger.get_plan(checksum)
     target = get_sort_key(operation)
     if plan is None or not plan.coverage_count or target is None:

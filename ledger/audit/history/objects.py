@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC
 from functools import cached_property, partial
 from typing import Any, Literal, TypeVar
 
 from ledger.audit.history.before_images import find_coverage
 from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
-from ledger.audit.history.outcomes import drop_null_relationships, find_relationships
+from ledger.audit.history.outcomes import find_relationships, get_written_fields
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
-from ledger.plan.format.asserted import asserted_fields, observed_values
+from ledger.plan.format.asserted import observed_values
 from ledger.plan.format.canonical import canonical_identity, object_key
 from ledger.plan.format.describe import format_object
 from ledger.store.ledger import Ledger
@@ -51,9 +51,10 @@ class Assertion:
     Attributes:
         outcome: The stored event, plan line and commit.
         operation: The parsed plan line.
-        fields: The values that the operation sends.
+        fields: The values that the operation asserts. These include the identity, even if the request omits it.
         coverage: The operation's coverage record, which has the previous values of changed fields.
         resumed: The resumption that preceded this attempt, if any.
+        preceding: The values that earlier operations of the same run wrote to the object.
     """
 
     outcome: ObjectOutcome
@@ -61,6 +62,7 @@ class Assertion:
     fields: Mapping[str, Any]
     coverage: Mapping[str, Any] | None = None
     resumed: Resumption | None = None
+    preceding: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def action(self) -> str:
@@ -106,7 +108,7 @@ class Assertion:
         The coverage of an update lists every changed field, so any other field already had the value that was sent.
         """
         changes: dict[str, dict[str, Any]] = {}
-        observed = observed_values(self.coverage)
+        observed = {**observed_values(self.coverage), **self.preceding}
         for name, value in self.fields.items():
             changes[name] = {"value": value}
             if name in observed:
@@ -244,11 +246,15 @@ def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
     relationships: set[str] = set()
     for outcome in outcomes:
         relationships |= find_relationships(operations[outcome.line], get_text(try_parse_json(outcome.body), "note"))
-    fields = {
-        line: drop_null_relationships(asserted_fields(operation), relationships)
-        for line, operation in operations.items()
-    }
-    return [Assertion(outcome, operations[outcome.line], fields[outcome.line]) for outcome in outcomes]
+    fields = {line: get_written_fields(operation, relationships) for line, operation in operations.items()}
+    assertions = []
+    written: dict[str, dict[str, Any]] = {}
+    for outcome in outcomes:
+        preceding = written.get(outcome.run_id, {})
+        assertions.append(Assertion(outcome, operations[outcome.line], fields[outcome.line], preceding=preceding))
+        if outcome.kind == "operation.applied":
+            written[outcome.run_id] = preceding | fields[outcome.line]
+    return assertions
 
 
 async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:

@@ -11,6 +11,7 @@ from ledger.audit.model.records import get_text, try_parse_json
 from ledger.audit.model.source import Progress
 from ledger.events.commit import format_utc
 from ledger.events.notes import parse_omitted_fields
+from ledger.plan.format.asserted import asserted_fields
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, OutcomeRow
 
@@ -66,9 +67,14 @@ def find_relationships(operation: Mapping[str, Any], note: str | None) -> set[st
     return names
 
 
-def drop_null_relationships(fields: Mapping[str, Any], relationships: Collection[str]) -> dict[str, Any]:
-    """Return the fields that are sent. Unlike a null attribute, a null relationship is omitted (P88)."""
-    return {name: value for name, value in fields.items() if value is not None or name not in relationships}
+def get_written_fields(operation: Mapping[str, Any], relationships: Collection[str]) -> dict[str, Any]:
+    """Return the values that an operation asserts. A clear is None, and a null in the payload is omitted (P88)."""
+    references = find_relationships(operation, None)
+    return {
+        name: value
+        for name, value in asserted_fields(operation).items()
+        if value is not None or name in references or name not in relationships
+    }
 
 
 def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:

@@ -13,14 +13,13 @@ from typing import Any
 
 from ledger.audit.history.outcomes import (
     OperationOutcome,
-    drop_null_relationships,
     find_relationships,
+    get_written_fields,
     iter_outcomes,
 )
 from ledger.audit.history.spill import ObjectSpill
 from ledger.audit.model.records import try_parse_json
 from ledger.audit.model.source import Progress
-from ledger.plan.format.asserted import asserted_fields
 from ledger.plan.format.canonical import same_bytes
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -88,8 +87,12 @@ class ObjectState:
         if outcome.kind == "operation.skipped":
             self.delete_recorded = outcome.position
             return
-        self._relationships |= find_relationships(operation, outcome.note)
-        fields = drop_null_relationships(asserted_fields(operation), self._relationships)
+        discovered = find_relationships(operation, outcome.note) - self._relationships
+        self._relationships |= discovered
+        for position, uncertain in self.in_doubt.items():
+            # Earlier nulls in these fields looked like attributes, but were never sent.
+            self.in_doubt[position] = {name: value for name, value in uncertain.items() if name not in discovered}
+        fields = get_written_fields(operation, self._relationships)
         if outcome.kind == "operation.unknown":
             self.in_doubt[outcome.position] = fields
             return
@@ -98,8 +101,7 @@ class ObjectState:
         self.node_id = outcome.node_id or self.node_id
         self.delete_recorded = None
         for position, uncertain in list(self.in_doubt.items()):
-            sent = drop_null_relationships(uncertain, self._relationships)
-            self.in_doubt[position] = {name: value for name, value in sent.items() if name not in fields}
+            self.in_doubt[position] = {name: value for name, value in uncertain.items() if name not in fields}
             if not self.in_doubt[position]:
                 del self.in_doubt[position]
 

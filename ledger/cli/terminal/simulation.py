@@ -125,6 +125,8 @@ def _print_effect(page: Page, effect: Effect, secrets: SecretFields) -> None:
     line = Text.assemble((f"{SIGNS[effect.outcome]} {effect.outcome:<9} ", STYLES[effect.outcome]), label)
     if effect.outcome in ("updated", "unchanged") and operation.action == "create":
         line.append("  (already exists)", style="yellow")
+    if operation.step is not None:
+        line.append("  (additional step)", style="dim")
     if effect.after_stop:
         line.append("  (would not be reached)", style="dim")
     page.add_line(line)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.errors import Finding
-from ledger.plan.artifact.steps import get_step_values, group_steps
+from ledger.plan.artifact.steps import get_step_values, group_steps, merge_steps
 from ledger.plan.format.asserted import observed_values
 from ledger.plan.format.canonical import canonical_json_bytes, same_bytes
 from ledger.plan.format.coverage import (
@@ -189,10 +189,9 @@ class _OperationMatcher:
             for step in steps:
                 for name in sorted(get_step_values(step, operation).keys() - line.differences.keys()):
                     self._report(step.operation_id, "an observed value", f"no observed value of {format_name(name)}")
-        writes = sorted([operation, *steps], key=lambda item: (item.tier, item.operation_id)) if steps else []
-        last_write = {name: item for item in writes for name in item.field_values}
+        final = merge_steps(operation, steps)
         for name, difference in line.differences.items():
-            if not _writes_value(last_write.get(name, operation), name, difference.desired):
+            if not _writes_value(final, name, difference.desired):
                 self._report(operation.operation_id, "the operation's value", f"the wrong value of {format_name(name)}")
 
 

@@ -18,6 +18,7 @@ from ledger.plan.artifact.reader import (
     parse_artifact,
     read_raw_artifact,
 )
+from ledger.plan.artifact.steps import group_steps
 from ledger.plan.artifact.verify import verify_plan
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
@@ -62,11 +63,12 @@ class PlanSummary:
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource of a plan: its operation, its coverage line, or both."""
+    """One resource of a plan: its main operation, its coverage line, or both, and any further steps."""
 
     action: CoverageAction
     operation: PlannedOperation | None
     line: CoverageLine | None
+    steps: Sequence[PlannedOperation] = ()
 
     @property
     def _source(self) -> PlannedOperation | CoverageLine:
@@ -148,9 +150,16 @@ class SavedPlan:
     def resources(self, kind: str | None = None) -> tuple[Resource, ...]:
         """Return all resources, or those of ``kind``. Resources with an operation come first, in stored order."""
         lines_by_id = {line.operation_id: line for line in self.coverage or () if line.operation_id is not None}
+        steps = group_steps(self.operations)
         items = [
-            Resource(_COVERAGE_ACTION[operation.action], operation, lines_by_id.get(operation.operation_id))
+            Resource(
+                _COVERAGE_ACTION[operation.action],
+                operation,
+                lines_by_id.get(operation.operation_id),
+                steps.get(operation.target, ()),
+            )
             for operation in self.operations
+            if operation.step is None
         ]
         items += [Resource(line.action, None, line) for line in self.coverage or () if line.operation_id is None]
         return tuple(resource for resource in items if kind is None or resource.kind == kind)
@@ -183,5 +192,5 @@ def format_counts(counts: dict[str, int]) -> str:
 
 
 def _count_operations(operations: Iterable[PlannedOperation]) -> dict[str, int]:
-    counts = Counter(_COVERAGE_ACTION[operation.action] for operation in operations)
+    counts = Counter(_COVERAGE_ACTION[operation.action] for operation in operations if operation.step is None)
     return {action: counts[action] for action in COVERAGE_ACTIONS}

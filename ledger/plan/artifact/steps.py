@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from ledger.plan.artifact.stored_operations import StoredOperations
@@ -12,13 +12,23 @@ from ledger.plan.format.layout import REPLAN
 from ledger.plan.format.model import PlannedOperation
 
 
-def group_steps(operations: Sequence[PlannedOperation]) -> dict[str, list[PlannedOperation]]:
+def group_steps(operations: Iterable[PlannedOperation]) -> dict[str, list[PlannedOperation]]:
     """Return the steps of a plan in the given order, grouped by :attr:`PlannedOperation.target`."""
     steps: dict[str, list[PlannedOperation]] = {}
     for operation in operations.iter_containing("step") if isinstance(operations, StoredOperations) else operations:
         if operation.step is not None:
             steps.setdefault(operation.target, []).append(operation)
     return steps
+
+
+def merge_steps(operation: PlannedOperation, steps: Sequence[PlannedOperation]) -> PlannedOperation:
+    """Return a copy of a main operation with the last value that it or its steps write to each field."""
+    if not steps:
+        return operation
+    writes = sorted([operation, *steps], key=lambda item: (item.tier, item.operation_id))
+    payload = {name: value for item in writes for name, value in (item.payload or {}).items()}
+    references = {reference.field: reference for item in writes for reference in item.relationships or ()}
+    return operation.model_copy(update={"payload": payload, "relationships": list(references.values()) or None})
 
 
 def get_step_values(step: PlannedOperation, main: PlannedOperation) -> dict[str, Any]:

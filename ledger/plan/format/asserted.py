@@ -16,8 +16,8 @@ from ledger.plan.format.canonical import canonical_json_text, operation_id
 def asserted_fields(record: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values that an operation record writes, sorted by field name.
 
-    A relationship is ``{"identity": ..., "peer_kind": ...}`` or None, or a list of peers for cardinality many, as in the
-    coverage report.
+    A relationship is ``{"identity": ..., "peer_kind": ...}`` or None, or a list of peers for cardinality many, as
+    in the coverage report.
     """
     payload = record.get("payload")
     fields: dict[str, Any] = dict(payload) if isinstance(payload, Mapping) else {}

@@ -11,6 +11,7 @@ from typing import Final
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema, Kind
+from ledger.plan.artifact.steps import group_steps, merge_steps
 from ledger.plan.format.errors import TooManyFindingsError
 from ledger.plan.format.model import PlannedOperation
 from ledger.plan.validation.collision import CollisionSearch
@@ -29,6 +30,11 @@ def validate_operations(
     If there are too many, the last finding counts those that were omitted. See :func:`validate_operation` for
     ``planning``.
     """
+    steps = group_steps(operations)
+
+    def get_final(operation: PlannedOperation) -> PlannedOperation:
+        return merge_steps(operation, steps.get(operation.target, ()))
+
     search = CollisionSearch(schema)
     findings: list[Finding] = []
     omitted = 0
@@ -38,8 +44,8 @@ def validate_operations(
                 findings += error.findings
             else:
                 omitted += 1
-        search.add(operation)
-    collisions, colliding = search.find_collisions(operations)
+        search.add(get_final(operation))
+    collisions, colliding = search.find_collisions(map(get_final, operations))
     findings += [finding for collision in collisions for finding in collision.findings]
     return findings + _report_omitted(omitted, colliding)
 

@@ -134,6 +134,11 @@ class PlanQueries:
         line: str | None = await self._session.fetch_value("coverage_line", bytes.fromhex(checksum), ordinal)
         return None if line is None else line.encode()
 
+    async def find_update_coverage(self, checksum: str, node_id: str) -> bytes | None:
+        """Return the coverage line for the update of a node, or None."""
+        line: str | None = await self._session.fetch_value("coverage_of_update", bytes.fromhex(checksum), node_id)
+        return None if line is None else line.encode()
+
     async def store_artifact(
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
     ) -> None:
