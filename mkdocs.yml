@@ -62,6 +62,7 @@ nav:
       - reference/guarantees.md
       - reference/cli.md
       - reference/output.md
+      - reference/plan-format.md
       - reference/exit-codes.md
       - reference/errors.md
       - reference/settings.md

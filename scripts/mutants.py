@@ -75,6 +75,13 @@ MUTANTS = (
         "tests/unit/consumers/writer/test_apply.py::test_g04_marker_is_durable_before_request",
     ),
     Mutant(
+        "G3 a step finds its node after a takeover",
+        "consumers/writer/state/recorder.py",
+        "return self.history.node_ids.get(operation_id)",
+        "return None",
+        "tests/unit/consumers/writer/test_takeover.py::test_step_targets_the_created_node_after_takeover",
+    ),
+    Mutant(
         "C15 duplicate ids are refused",
         "ledger/plan/artifact/operations.py",
         "if numeric_id in seen and number not in self._reported_lines:",

@@ -149,8 +149,8 @@ class ResourceLists:
                 self._page.add_line(Text(excerpt, style=_EXCERPT_STYLES.get(excerpt[:1], "")), 8)
         for index, (operation, values) in enumerate(get_steps(resource)):
             fields = format_identity(resource.kind, values, secrets=self._secrets)
-            text = f"{'then' if index else 'first'}, in tier {operation.tier}: {operation.action} {fields}"
-            self._page.add_line(Text(text.rstrip(), style="dim"), 6)
+            step = f"{'then' if index else 'first'}, in tier {operation.tier}: {operation.action} {fields}"
+            self._page.add_line(Text(step.rstrip(), style="dim"), 6)
         unchanged = get_other_sent_fields(resource)
         if unchanged:
             kind, secrets = resource.kind, self._secrets

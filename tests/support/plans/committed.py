@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -11,6 +11,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.artifact.reader import read_raw_artifact
 from ledger.plan.artifact.writer import write_plan_artifact
+from ledger.plan.format.coverage import CoverageLine, count_by_action, encode_coverage
 from ledger.plan.format.model import PlannedOperation
 from tests.support.plans.operations import create, delete, update
 
@@ -45,6 +46,27 @@ def in_order(operations: Sequence[PlannedOperation]) -> list[PlannedOperation]:
     return [operation.model_copy(update={"tier": tier}) for tier, operation in enumerate(operations)]
 
 
+def cover(
+    operations: Sequence[PlannedOperation], changes: Mapping[str, Mapping[str, tuple[Any, Any]]]
+) -> tuple[list[bytes], dict[str, int]]:
+    """Return the coverage of creates and updates. ``changes`` has the old and new values by node id and field."""
+    lines = [
+        CoverageLine.model_validate(
+            {
+                **item.model_dump(include={"action", "kind", "identity", "tier", "operation_id", "destination_id"}),
+                "differences": {
+                    name: {"observed": old, "desired": new} for name, (old, new) in changes.get(item.target, {}).items()
+                },
+                "entry": {"index": 0, "name": "rows"},
+                "providers": {"source": "jsonl", "destination": "infrahub"},
+            }
+        )
+        for item in operations
+        if item.step is None
+    ]
+    return list(encode_coverage(lines)), count_by_action(lines)
+
+
 def save(
     root: Path,
     run_id: str,
@@ -54,6 +76,7 @@ def save(
     binding: DestinationBinding | None = BINDING,
     created_at: datetime = CREATED_AT,
     coverage: tuple[list[bytes], dict[str, int]] | None = None,
+    partial_updates: bool = False,
 ) -> Path:
     """Write the artifact of a run below ``root`` and return its run directory."""
     run_dir = root / "sync" / run_id
@@ -70,6 +93,7 @@ def save(
         binding=binding,
         source_snapshot=[],
         delete_operations_computed=True,
+        partial_updates=partial_updates,
     )
     return run_dir
 

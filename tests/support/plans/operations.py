@@ -13,6 +13,11 @@ def one(field: str, peer_kind: str, **identity: Any) -> RelationshipReference:
     return RelationshipReference(field=field, peer_kind=peer_kind, cardinality="one", peers=[identity])
 
 
+def clear(field: str, peer_kind: str) -> RelationshipReference:
+    """Return a reference that removes the only peer."""
+    return RelationshipReference(field=field, peer_kind=peer_kind, cardinality="one", peers=[])
+
+
 def many(field: str, peer_kind: str, *identities: dict[str, Any]) -> RelationshipReference:
     """Return a reference to a set of peers."""
     return RelationshipReference(field=field, peer_kind=peer_kind, cardinality="many", peers=list(identities))
@@ -50,6 +55,22 @@ def update(
         payload=payload,
         relationships=list(references) or None,
         destination_id=destination_id,
+    )
+
+
+def step(main: PlannedOperation, payload: dict[str, Any], *references: RelationshipReference) -> PlannedOperation:
+    """Return an additional update of the object of ``main``, whose identity must consist of attributes."""
+    return PlannedOperation(
+        operation_id=operation_id("update", main.kind, main.identity, 1),
+        action="update",
+        kind=main.kind,
+        identity=main.identity,
+        tier=main.tier + 1,
+        payload=main.identity | payload,
+        relationships=list(references) or None,
+        step=1,
+        destination_id=main.destination_id,
+        created_by=main.operation_id if main.action == "create" else None,
     )
 
 

@@ -253,7 +253,7 @@ class TestFormats:
     @pytest.mark.rules("A11", "C21")
     def test_unknown_format_is_refused_and_not_partly_read(self, tmp_path: Path) -> None:
         with pytest.raises(UnrecognisedPlanFormatError):
-            read_saved_plan(save_plan(tmp_path / "a", [], format_version=4))
+            read_saved_plan(save_plan(tmp_path / "a", [], format_version=5))
 
     @pytest.mark.rules("A80", "A81", "A85")
     @pytest.mark.parametrize("name", ["golden-one-create", "every-shape"])

@@ -18,7 +18,7 @@ from ledger.core.schema import parse_schema
 from ledger.destination import ObservedObject, PeerPointer
 from ledger.plan.format.model import PlannedOperation
 from tests.support.plans.lab_schema import attribute, lab_document, node
-from tests.support.plans.operations import create, delete, many, one, update
+from tests.support.plans.operations import create, delete, many, one, step, update
 
 BINDING = DestinationBinding(url="http://real.example:8000", branch="main")
 SITE, OTHER, TAG, RACK = (f"00000000-0000-4000-8000-00000000000{n}" for n in range(1, 5))
@@ -225,3 +225,11 @@ def test_summary_counts_all_effects_and_first_refusal() -> None:
 
 def test_sandbox_url_never_resolves() -> None:
     assert destination._SANDBOX_URL.endswith(".invalid")
+
+
+async def test_step_follows_the_outcome_of_its_create() -> None:
+    good = create("LabSite", {"name": "good"}, {"name": "good"})
+    bad = create("LabSite", {"name": "bad"}, {"name": "bad", "no_such_field": 1})
+    effects, _ = await _dry_run([good, bad, step(good, {"description": "x"}), step(bad, {"description": "x"})])
+    assert [effect.outcome for effect in effects] == ["created", "refused", "updated", "refused"]
+    assert effects[3].follows == bad.operation_id

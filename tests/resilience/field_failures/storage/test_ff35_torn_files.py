@@ -66,7 +66,7 @@ def _drop_last_line(run_dir: Path) -> None:
 
 def _set_unknown_version(run_dir: Path) -> None:
     document = json.loads((run_dir / MANIFEST_FILE).read_bytes())
-    (run_dir / MANIFEST_FILE).write_text(json.dumps({**document, "format_version": 4}))
+    (run_dir / MANIFEST_FILE).write_text(json.dumps({**document, "format_version": 5}))
 
 
 def _replace_with_file(run_dir: Path) -> None:

@@ -16,6 +16,7 @@ from ledger.store.db.errors import FencedWriterError, LeaseHeldError, LedgerUnav
 from ledger.store.queries.records import InFlight
 from tests.support.harness.memory_writer import WriterHarness
 from tests.support.plans.committed import tag
+from tests.support.plans.operations import step
 
 
 class Died(BaseException):
@@ -380,3 +381,14 @@ async def test_each_claim_has_unique_owner(harness: WriterHarness) -> None:
     opened = [json.loads(event.body) for event in harness.ledger.log if event.kind == "writer.opened"]
     assert [body["epoch"] for body in opened] == [1, 2]
     assert len({body["process_id"] for body in opened}) == 2
+
+
+@pytest.mark.rules("G3", "G6")
+@pytest.mark.parametrize("dies_at", [0, 1])
+async def test_step_targets_the_created_node_after_takeover(harness: WriterHarness, dies_at: int) -> None:
+    operations = harness.commit([tag("a"), step(tag("a"), {"description": "later"})])
+    await _die_while_writing(harness, operations[dies_at])
+    assert (await harness.drain()).ending == "run.applied"
+    (stored,) = harness.destination.store.values()
+    assert stored["description"] == "later"
+    assert [harness.ledger.body("operation.applied", index)["node_id"] for index in (0, 1)] == [stored["id"]] * 2

@@ -71,9 +71,9 @@ def test_torn_plan_names_the_damage(tmp_path: Path, damage: Callable[[Path], Any
 
 @pytest.mark.rules("A11", "C21", "P104")
 def test_unknown_format_is_not_partially_read(tmp_path: Path) -> None:
-    run_dir = raw_run(tmp_path, b"no operations at all", manifest_document(b"", format_version=4))
+    run_dir = raw_run(tmp_path, b"no operations at all", manifest_document(b"", format_version=5))
 
-    with pytest.raises(UnrecognisedPlanFormatError, match="found 4"):
+    with pytest.raises(UnrecognisedPlanFormatError, match="found 5"):
         load_plan_artifact(run_dir)
 
 

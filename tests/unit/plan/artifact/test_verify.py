@@ -102,7 +102,7 @@ def test_destination_without_planned_writes_is_refused(run_dir: Path) -> None:
 
 
 UNKNOWN_FORMATS = [
-    None, b"", b"{}", b"[]", b"\xff", b'{"format_version":4}', b'{"format_version":"3"}', b'{"format_version":[3]}',
+    None, b"", b"{}", b"[]", b"\xff", b'{"format_version":5}', b'{"format_version":"3"}', b'{"format_version":[3]}',
     b'{"format_version":true}',
 ]  # fmt: skip
 

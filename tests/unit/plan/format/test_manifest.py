@@ -166,20 +166,20 @@ def test_absent_or_malformed_manifest_is_torn(data: bytes | None) -> None:
 
 
 @pytest.mark.rules("A3", "A11", "C21")
-@pytest.mark.parametrize("version", ["1", "4", "0", "-3", "3.0", "true", "null", '"3"', "[3]", "{}", "9" * 640])
+@pytest.mark.parametrize("version", ["1", "5", "0", "-3", "3.0", "true", "null", '"3"', "[3]", "{}", "9" * 640])
 def test_unknown_format_version_is_rejected(version: str) -> None:
     with pytest.raises(UnrecognisedPlanFormatError) as caught:
         decode_manifest(f'{{"format_version":{version}}}'.encode())
 
-    assert "2 or 3" in str(caught.value)
+    assert "2, 3 or 4" in str(caught.value)
     assert "plan.parquet" not in str(caught.value)
     assert len(str(caught.value)) < 500
 
 
 @pytest.mark.rules("A3", "A57")
-def test_formats_2_and_3_are_read() -> None:
-    assert {2, 3} == READABLE_FORMATS
-    for version in (2, 3):
+def test_formats_2_to_4_are_read() -> None:
+    assert {2, 3, 4} == READABLE_FORMATS
+    for version in (2, 3, 4):
         assert decode_manifest(f'{{"format_version":{version}}}'.encode()) == {"format_version": version}
 
 

@@ -154,8 +154,12 @@ def test_empty_identity_is_refused() -> None:
 @pytest.mark.rules("A34", "C19")
 @pytest.mark.parametrize("peers", [[], [{"name": "a"}, {"name": "b"}]])
 def test_cardinality_one_has_exactly_one_peer(peers: list[Any]) -> None:
-    with pytest.raises(ValidationError, match="has cardinality one and"):
-        RelationshipReference(field="site", peer_kind="LocationSite", cardinality="one", peers=peers)
+    with pytest.raises(ValidationError, match="cardinality one and"):
+        operation(
+            relationships=[
+                RelationshipReference(field="site", peer_kind="LocationSite", cardinality="one", peers=peers)
+            ]
+        )
 
 
 BAD_PEERS: dict[str, Any] = {

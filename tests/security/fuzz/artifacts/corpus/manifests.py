@@ -50,7 +50,7 @@ MANIFESTS = (
     DamageCase("a manifest that is a list", on_bytes(MANIFEST, lambda data: b"[]"), "format_version"),
     DamageCase("a manifest key twice", on_bytes(MANIFEST, lambda data: b'{"run_id":"x",' + data[1:]), "format_version"),
     DamageCase("a manifest that is deep", on_bytes(MANIFEST, lambda data: b'{"a":' * 100_000 + data), "format_version"),
-    DamageCase("a future format", with_manifest(format_version=4), "format_version"),
+    DamageCase("a future format", with_manifest(format_version=5), "format_version"),
     DamageCase("a format of text", with_manifest(format_version="3"), "format_version"),
     DamageCase("a format of 3.0", with_manifest(format_version=3.0), "format_version"),
     DamageCase("a format of true", with_manifest(format_version=True), "format_version"),
