@@ -113,7 +113,8 @@ class PeerPointer:
 class ObservedObject:
     """An object read from the destination, with the requested fields only and without normalization.
 
-    ``one`` and ``many`` hold the relationships of each cardinality.
+    ``one`` and ``many`` hold the relationships of each cardinality. ``inherited`` names those of the requested
+    ``origins`` whose value is not null and is a default or comes from a profile.
     """
 
     kind: str
@@ -121,15 +122,20 @@ class ObservedObject:
     attributes: Mapping[str, Any]
     one: Mapping[str, PeerPointer | None]
     many: Mapping[str, tuple[PeerPointer, ...]]
+    inherited: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class FieldSelection:
-    """The attributes and the relationships (of cardinality ``one`` and ``many``) to read."""
+    """The attributes and the relationships (of cardinality ``one`` and ``many``) to read.
+
+    For the attributes in ``origins``, the reader also finds out whether the value is the object's own.
+    """
 
     attributes: Sequence[str] = ()
     one: Sequence[str] = ()
     many: Sequence[str] = ()
+    origins: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

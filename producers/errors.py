@@ -37,6 +37,10 @@ class ReferenceCycleError(PlanningError):
     """Objects depend on each other through identifiers or mandatory references."""
 
 
+class UnwritableChangeError(PlanningError):
+    """A row needs a unique value or a link that no order of writes can give it."""
+
+
 class AmbiguousDestinationObjectError(PlanningError):
     """Several objects at the destination have the same identity, so an update is ambiguous."""
 

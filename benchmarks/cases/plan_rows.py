@@ -175,6 +175,9 @@ class _FileDestination:
                 attributes={name: stored.get(name, attributes[name].default) for name in fields.attributes},
                 one={name: PeerPointer(*one[name]) if name in one else None for name in fields.one},
                 many=dict.fromkeys(fields.many, ()),
+                inherited=tuple(
+                    n for n in fields.origins if stored.get(n) is None and attributes[n].default is not None
+                ),
             )
 
     async def read(self, kind: str, fields: FieldSelection) -> AsyncIterator[ObservedObject]:

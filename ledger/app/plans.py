@@ -59,7 +59,6 @@ class Plan(BaseModel):
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
-        deferred_references: The number of references that were left out to break a cycle. The next run sets them.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -73,7 +72,6 @@ class Plan(BaseModel):
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
-    deferred_references: int
 
     @property
     def has_changes(self) -> bool:
@@ -289,7 +287,6 @@ def _build_plan(planned: PlannedRun) -> Plan:
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         findings=planned.findings,
-        deferred_references=planned.deferred_references,
     )
 
 

@@ -1,8 +1,8 @@
 """Comparison of source and destination with diffsync.
 
-Each kind gets a DiffSync model. An object's unique id is the canonical JSON of its identity, so different identities
-never collide (FF09). Fields are compared as canonical JSON too, so 1, 1.0 and true differ (FF16). Only fields that both
-sides have are compared.
+Each kind gets a DiffSync model. An object's unique id is its handle: its node id or, for a new object, the canonical
+JSON of its identity, so different identities never collide (FF09). Attributes are compared as canonical JSON too, so 1,
+1.0 and true differ (FF16). Only fields that both sides have are compared.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class ComparedObject(DiffSyncModel):
     fields: dict[str, str]
 
     def get_unique_id(self) -> str:
-        """Return the canonical JSON of the identity."""
+        """Return the object's handle."""
         return self.identity
 
     def get_shortname(self) -> str:

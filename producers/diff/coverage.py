@@ -8,7 +8,8 @@ from typing import Any
 from ledger.plan.format.canonical import canonical_value
 from ledger.plan.format.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.format.model import DECODED, PlannedOperation
-from producers.diff.drafts import Draft, get_desired_value, get_observed_values
+from producers.diff.desired import DesiredObject
+from producers.diff.drafts import Draft, get_observed_values
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping, EntryMapping
 from producers.extract.records import LocalId, ObservedRecord, SourceRecord
@@ -34,15 +35,13 @@ class CoverageBuilder:
         self._kind_tiers = kind_tiers
         self._selected: dict[int, dict[str, Any]] = {}
 
-    def cover_change(self, draft: Draft, operation: PlannedOperation) -> CoverageLine:
+    def cover_change(self, draft: Draft) -> CoverageLine:
         """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
-        differences = {}
+        operation, differences = draft.operation, {}
         if draft.observed is not None:
-            observed = get_observed_values(draft.observed, draft.differing, self._destination)
-            differences = {
-                name: Difference(observed=observed.get(name), desired=get_desired_value(draft.record, name))
-                for name in draft.differing
-            }
+            observed = get_observed_values(draft.observed, draft.changed, self._destination)
+            desired = operation.field_values | (draft.step.field_values if draft.step else {})
+            differences = {name: Difference(observed=observed[name], desired=desired[name]) for name in draft.changed}
         return _build_line(
             kind=operation.kind,
             identity=operation.identity,
@@ -51,33 +50,32 @@ class CoverageBuilder:
             operation_id=operation.operation_id,
             destination_id=operation.destination_id,
             differences=differences,
-            reason=_describe_deferred(draft),
+            reason="; ".join(draft.desired.unwritable) or None,
             **self._describe_entry(draft.record.entry),
         )
 
-    def cover_unchanged(self, record: SourceRecord, observed: ObservedRecord) -> CoverageLine:
-        """Return the line of an unchanged object (H6, H11)."""
+    def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
+        """Return the line of an object without a write: unchanged (H6, H11), or skipped if a difference remains."""
+        record = item.record
         return _build_line(
             kind=record.kind,
             identity=record.identity,
-            action="none",
+            action="skip" if item.unwritable else "none",
             tier=self._kind_tiers[record.kind],
-            destination_id=observed.id,
+            destination_id=item.handle,
+            reason="; ".join(item.unwritable) or None,
             **self._describe_entry(record.entry),
         )
 
-    def cover_skip(self, record: SourceRecord, *, unique: bool) -> CoverageLine:
+    def cover_skip(self, record: SourceRecord, node: ObservedRecord | None, *, unique: bool) -> CoverageLine:
         """Return the line of a skipped row, with the reason (H10, H19)."""
-        matches = (
-            self._destination.find_by_identity(record.kind, record.identity_text) if record.identity is not None else []
-        )
         identity = record.identity if unique and record.identity is not None else self._build_partial_identity(record)
         return CoverageLine(
             kind=record.kind,
             identity=identity,
             action="skip",
             tier=self._kind_tiers[record.kind],
-            destination_id=matches[0].id if len(matches) == 1 else None,
+            destination_id=None if node is None else node.id,
             reason=record.reason,
             **self._describe_entry(record.entry),
         )
@@ -157,10 +155,3 @@ class CoverageBuilder:
 def _build_line(**values: Any) -> CoverageLine:
     """Build a line from values that are already canonical."""
     return CoverageLine.model_validate(values, context=DECODED)
-
-
-def _describe_deferred(draft: Draft) -> str | None:
-    if not draft.deferred:
-        return None
-    fields = ", ".join(sorted(draft.deferred))
-    return f"{fields} is deferred to break a cycle of creates; the next plan sets it with an update"

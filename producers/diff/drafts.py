@@ -1,69 +1,118 @@
-"""Draft operations: the result of comparing a source record with its match at the destination."""
+"""Draft operations: the writes that take an object from its observed state to its desired state."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, canonical_operation_id
+from ledger.core.schema import DestinationSchema
+from ledger.plan.format.canonical import canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
+from producers.diff.desired import DesiredObject
 from producers.extract.destination import DestinationSide
-from producers.extract.mapping import CompiledMapping, FieldMapping
 from producers.extract.records import ObservedRecord, Peer, SourceRecord
 
 
 @dataclass(slots=True)
 class Draft:
-    """A create or an update of one source record."""
+    """The create or update of one object.
 
-    record: SourceRecord
-    operation: PlannedOperation
-    observed: ObservedRecord | None
-    differing: tuple[str, ...] = ()
-    deferred: set[str] = field(default_factory=set)
-
-
-def draft_operation(
-    record: SourceRecord,
-    mapping: CompiledMapping,
-    *,
-    observed: ObservedRecord | None,
-    deferred: frozenset[str] = frozenset(),
-) -> PlannedOperation:
-    """Return the create of a record, or the update of ``observed``, with a provisional tier of 0.
-
-    The payload has all of the record's attributes, including nulls and identifiers (A37 to A39, A45).
-
-    Args:
-        record: A record with an identity.
-        mapping: The compiled mapping.
-        observed: The matching destination object, or None for a create.
-        deferred: References to omit in order to break a cycle.
+    Attributes:
+        changed: The fields that differ. For a create, all fields.
+        step: A later update, for the fields that ``operation`` cannot write yet.
     """
-    identity = record.identity or {}
-    action = "create" if observed is None else "update"
-    fields = {item.name: item for item in record.entry.fields}
-    references = [
-        _build_reference(fields[name], peers, mapping)
-        for name, peers in sorted(record.peers.items())
-        if name not in deferred
-    ]
+
+    desired: DesiredObject
+    changed: tuple[str, ...]
+    operation: PlannedOperation
+    step: PlannedOperation | None = None
+
+    @property
+    def id(self) -> str:
+        """The id of the main operation."""
+        return self.operation.operation_id
+
+    @property
+    def record(self) -> SourceRecord:
+        """The source row."""
+        return self.desired.record
+
+    @property
+    def observed(self) -> ObservedRecord | None:
+        """The node to update, or None for a create."""
+        return self.desired.observed
+
+    def postpone(self, names: Collection[str], interim: Mapping[str, Any], schema: DestinationSchema) -> str:
+        """Move fields to a later step and return its id. Those in ``interim`` have that value in the meantime."""
+        desired = self.desired
+        intermediate = replace(
+            desired,
+            values={name: interim.get(name, value) for name, value in desired.values.items()},
+            peers={name: interim.get(name, peers) for name, peers in desired.peers.items()},
+        )
+        first = [name for name in self.changed if name not in names or name in interim]
+        self.operation = _build_operation(intermediate, first, schema)
+        self.step = _build_operation(desired, names, schema, step=1)
+        return self.step.operation_id
+
+
+def draft_change(desired: DesiredObject, differing: tuple[str, ...], schema: DestinationSchema) -> Draft:
+    """Return the create of an object or, if it has a node, the update of the ``differing`` fields."""
+    changed = differing
+    if desired.observed is None:
+        ends = desired.kind.relationships
+        links = [name for name, peers in desired.peers.items() if peers or ends[name].cardinality == "many"]
+        changed = (*desired.values, *links)
+    return Draft(desired, changed, _build_operation(desired, changed, schema))
+
+
+def _build_operation(
+    desired: DesiredObject, fields: Collection[str], schema: DestinationSchema, *, step: int | None = None
+) -> PlannedOperation:
+    """Return an operation with the identity (A46) and the given fields, in a provisional tier of 0."""
+    kind, identity = desired.record.kind, desired.record.identity or {}
+    action = "create" if desired.observed is None and step is None else "update"
+    names = sorted({*identity, *fields})
     values: dict[str, Any] = {
-        "operation_id": canonical_operation_id(action, record.kind, identity),
+        "operation_id": canonical_operation_id(action, kind, identity, step),
         "action": action,
-        "kind": record.kind,
+        "kind": kind,
         "identity": identity,
         "tier": 0,
-        "payload": dict(sorted(record.values.items())),
+        "payload": {name: desired.values[name] for name in names if name in desired.values},
     }
-    if references:
+    if references := [_build_reference(desired, name, schema) for name in names if name in desired.peers]:
         values["relationships"] = references
-    if observed is not None:
-        values["destination_id"] = observed.id
-    # The values are already canonical. Validation checks that each identity part appears exactly once (A46).
+    if step is not None:
+        values["step"] = step
+    if desired.observed is not None:
+        values["destination_id"] = desired.observed.id
+    elif step is not None:
+        values["created_by"] = canonical_operation_id("create", kind, identity)
     return PlannedOperation.model_validate(values, context=DECODED)
+
+
+def _build_reference(desired: DesiredObject, name: str, schema: DestinationSchema) -> RelationshipReference:
+    peers, cardinality = desired.peers[name], desired.kind.relationships[name].cardinality
+    values: dict[str, Any] = {
+        "field": name,
+        "peer_kind": peers[0].kind if peers else _get_declared_kind(desired, name, schema),
+        "cardinality": cardinality,
+        "peers": [peer.identity for peer in peers],
+    }
+    if len({peer.kind for peer in peers}) > 1:
+        values |= {"peer_kind": desired.kind.relationships[name].peer, "peer_kinds": [peer.kind for peer in peers]}
+    # Full validation sorts a list of peers. A single peer is already canonical.
+    return RelationshipReference.model_validate(values, context=DECODED if cardinality == "one" else None)
+
+
+def _get_declared_kind(desired: DesiredObject, name: str, schema: DestinationSchema) -> str:
+    """Return a kind that both the mapping and the schema allow, for a reference that has no peer to take it from."""
+    reference = next(item.reference or "" for item in desired.record.entry.fields if item.name == name)
+    declared = schema.concrete_kinds(reference) or (reference,)
+    peer = desired.kind.relationships[name].peer
+    return next((kind for kind in declared if kind == peer or kind in schema.concrete_kinds(peer)), declared[0])
 
 
 def draft_delete(record: ObservedRecord) -> PlannedOperation:
@@ -76,45 +125,6 @@ def draft_delete(record: ObservedRecord) -> PlannedOperation:
         identity=identity,
         tier=0,
     )
-
-
-def _build_reference(plan: FieldMapping, peers: tuple[Peer, ...], mapping: CompiledMapping) -> RelationshipReference:
-    reference = plan.reference or ""
-    # An empty set has no peer to take the kind from, so use the kind that the mapping declares.
-    declared = next(iter(mapping.schema.concrete_kinds(reference)), reference)
-    cardinality = plan.relationship.cardinality if plan.relationship is not None else "one"
-    values = {
-        "field": plan.name,
-        "peer_kind": peers[0].kind if peers else declared,
-        "cardinality": cardinality,
-        "peers": [peer.identity for peer in peers],
-    }
-    # Full validation sorts a list of peers. A single peer is already canonical.
-    return RelationshipReference.model_validate(values, context=DECODED if cardinality == "one" else None)
-
-
-def encode_desired_fields(record: SourceRecord) -> dict[str, str]:
-    """Return the canonical JSON of each of a record's fields, except its identifiers."""
-    identity = record.identity or {}
-    texts = {name: canonical_json_text(value) for name, value in record.values.items() if name not in identity}
-    for plan in record.entry.fields:
-        if plan.name in record.peers and plan.name not in identity:
-            texts[plan.name] = canonical_json_text(_encode_peers(plan, record.peers[plan.name]))
-    return texts
-
-
-def get_desired_value(record: SourceRecord, name: str) -> Any:
-    """Return the desired value of a field in the form that coverage records (H16)."""
-    if name in record.values:
-        return record.values[name]
-    plan = next(item for item in record.entry.fields if item.name == name)
-    return _encode_peers(plan, record.peers[name])
-
-
-def _encode_peers(plan: FieldMapping, peers: tuple[Peer, ...]) -> Any:
-    pairs = [peer.to_pair() for peer in peers]
-    many = plan.relationship is not None and plan.relationship.cardinality == "many"
-    return pairs if many else pairs[0]
 
 
 def get_observed_values(record: ObservedRecord, names: tuple[str, ...], side: DestinationSide) -> dict[str, Any]:
@@ -142,35 +152,3 @@ def _encode_pointer(kind: str, node_id: str, side: DestinationSide) -> dict[str,
 
 def _peer_sort_key(pair: Mapping[str, Any]) -> tuple[str, bytes]:
     return pair["peer_kind"], canonical_json_bytes(pair.get("identity", pair.get("destination_id")))
-
-
-def warn_about_ineffective_updates(drafts: Iterable[Draft]) -> list[str]:
-    """Return a warning for each field whose updates the destination will accept but ignore."""
-    ignored: Counter[tuple[str, str]] = Counter()
-    self_references: Counter[tuple[str, str]] = Counter()
-    for draft in drafts:
-        if draft.observed is not None:
-            ignored.update((draft.record.kind, name) for name in draft.differing if _differs_only_in_type(draft, name))
-            self_references.update(
-                (draft.record.kind, name) for name in draft.differing if _refers_to_itself(draft, name)
-            )
-    return [
-        f"{kind}.{name}: {count:,} updates will change nothing and be planned again, because the destination treats "
-        "1, 1.0 and true as equal in lists and mappings. Clear the field there, or use the same type in the source"
-        for (kind, name), count in sorted(ignored.items())
-    ] + [
-        f"{kind}.{name}: {count:,} objects refer to themselves. Infrahub accepts this but stores no peer, "
-        "so the update will be planned again"
-        for (kind, name), count in sorted(self_references.items())
-    ]
-
-
-def _differs_only_in_type(draft: Draft, name: str) -> bool:
-    """Return whether two lists or mappings differ only as 1, 1.0 and true do."""
-    observed = draft.observed.values.get(name) if draft.observed is not None else None
-    return isinstance(observed, (list, dict)) and bool(draft.record.values.get(name) == observed)
-
-
-def _refers_to_itself(draft: Draft, name: str) -> bool:
-    peers = draft.record.peers.get(name) or ()
-    return any((peer.kind, peer.text) == (draft.record.kind, draft.record.identity_text) for peer in peers)

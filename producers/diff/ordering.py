@@ -1,43 +1,88 @@
-"""The dependency graph of a plan's operations (A31)."""
+"""The order of a plan's operations, and the steps that break its cycles (A31, ADR 0007)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from ledger.plan.format.model import PlannedOperation
-from producers.diff.drafts import Draft
-from producers.diff.tiers import Edge, Tiers, assign_tiers
-from producers.errors import ReferenceCycleError
-from producers.extract.destination import DestinationSide
+from producers.diff.dependencies import Dependencies
+from producers.diff.drafts import Draft, draft_change
+from producers.diff.tiers import Edge, Tiers, assign_tiers, follow_positions
+from producers.diff.unique_values import UniqueValue
+from producers.errors import ReferenceCycleError, UnwritableChangeError
 from producers.extract.mapping import CompiledMapping
 from producers.extract.records import ObservedRecord
 
-_Object = tuple[str, str]
+Delete = tuple[ObservedRecord, PlannedOperation]
+_Graph = dict[str, list[Edge]]
 
 
-def compute_operation_tiers(
-    drafts: Sequence[Draft],
-    deletes: Sequence[tuple[ObservedRecord, PlannedOperation]],
-    mapping: CompiledMapping,
-    destination: DestinationSide,
-) -> Tiers:
-    """Return the tier of each operation, by operation id.
+def order_operations(
+    drafts: Sequence[Draft], deletes: Sequence[Delete], dependencies: Dependencies, mapping: CompiledMapping
+) -> dict[str, int] | None:
+    """Return the tier of each operation by id, and give drafts the steps that they need.
 
-    With an explicit ``order:``, the tier is the kind's position in that list and cycles are not broken (A31).
+    If a cycle cannot be broken, add an error to its rows and return None. The other drafts can then be ordered again.
     """
+    for draft in drafts:
+        if draft.step is not None:  # Left by an earlier attempt.
+            draft.operation, draft.step = draft_change(draft.desired, draft.changed, mapping.schema).operation, None
+    by_id = {draft.id: draft for draft in drafts}
+    graph = {draft.id: dependencies.build_edges(draft) for draft in drafts} | _build_delete_edges(drafts, deletes)
+    positions: dict[str, int] = {}
     if mapping.order:
-        positions = {kind: index for index, kind in enumerate(mapping.order)}
         operations = [*(draft.operation for draft in drafts), *(operation for _, operation in deletes)]
-        return Tiers(tiers={operation.operation_id: positions[operation.kind] for operation in operations})
-    written = {
-        (draft.record.kind, draft.record.identity_text): (draft.operation.operation_id, draft.observed is None)
-        for draft in drafts
-    }
-    nodes: dict[str, list[Edge]] = {
-        draft.operation.operation_id: list(_build_draft_edges(draft, written, mapping)) for draft in drafts
-    }
-    nodes |= _build_delete_edges(drafts, deletes, destination)
-    return assign_tiers(nodes)
+        positions = {operation.operation_id: mapping.order.index(operation.kind) for operation in operations}
+    tiers = _assign_within_order(graph, by_id, positions) if positions else assign_tiers(graph)
+    if tiers.deferred and not tiers.cycles:
+        by_id |= _add_steps(graph, tiers, by_id, dependencies, mapping)
+        tiers = assign_tiers({node: [edge.as_mandatory() for edge in edges] for node, edges in graph.items()})
+    for cycle in tiers.cycles:
+        _report_cycle(list({by_id[node].id: by_id[node] for node in cycle}.values()))
+    if tiers.cycles:
+        return None
+    return follow_positions(graph, tiers.tiers, positions, len(mapping.order)) if positions else tiers.tiers
+
+
+def _assign_within_order(graph: _Graph, drafts: Mapping[str, Draft], positions: Mapping[str, int]) -> Tiers:
+    """Assign tiers under an explicit ``order:``, which decides between the creates of different kinds (A31).
+
+    A create's optional reference to a later kind is deferred. A mandatory one is left to fail when applied (P87).
+    """
+    creates = {node for node, draft in drafts.items() if draft.observed is None}
+    deferred: dict[str, set[str]] = {}
+    for node in creates:
+        ahead = {edge for edge in graph[node] if edge.target in creates and positions[edge.target] > positions[node]}
+        graph[node] = [edge for edge in graph[node] if edge.optional or edge not in ahead]
+        if names := {edge.field for edge in ahead if edge.optional}:
+            deferred[node] = names
+    tiers = assign_tiers(
+        {node: [edge for edge in edges if edge.field not in deferred.get(node, ())] for node, edges in graph.items()}
+    )
+    for node, names in deferred.items():
+        tiers.deferred.setdefault(node, set()).update(names)
+    return tiers
+
+
+def _add_steps(
+    graph: _Graph, tiers: Tiers, drafts: Mapping[str, Draft], dependencies: Dependencies, mapping: CompiledMapping
+) -> dict[str, Draft]:
+    """Move deferred fields and their edges to steps, and return the draft of each step by the step's id."""
+    steps: dict[str, Draft] = {}
+    last_holders: dict[UniqueValue, str] = {}
+    ready = {node: max(tiers.tiers.get(edge.target, 0) for edge in graph[node]) for node in tiers.deferred}
+    for node in sorted(ready, key=lambda node: (ready[node], node)):
+        draft, names = drafts[node], tiers.deferred[node]
+        step = draft.postpone(names, dependencies.get_interim_values(draft, names), mapping.schema)
+        steps[step] = draft
+        graph[step] = [Edge(node, ""), *(edge for edge in graph[node] if edge.field in names)]
+        graph[node] = [edge for edge in graph[node] if edge.field not in names]
+        # Null is itself a unique value, so swaps that pass through it take turns.
+        for value in dependencies.get_interim_keys(draft, names):
+            if value in last_holders:
+                graph[node].append(Edge(last_holders[value], ""))
+            last_holders[value] = step
+    return steps
 
 
 def compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
@@ -56,61 +101,35 @@ def compute_kind_tiers(mapping: CompiledMapping) -> dict[str, int]:
     return assign_tiers(nodes).tiers
 
 
-def report_cycles(tiers: Tiers, drafts: Iterable[Draft]) -> bool:
-    """Add an error to every record in a cycle of mandatory references, and return whether there was a cycle."""
-    by_id = {draft.operation.operation_id: draft for draft in drafts}
-    for cycle in tiers.cycles:
-        path = " -> ".join(by_id[operation_id].record.label for operation_id in [*cycle, cycle[0]])
-        for operation_id in cycle:
-            by_id[operation_id].record.errors.append(
-                ReferenceCycleError(
-                    f"{by_id[operation_id].record.label} is part of a cycle of mandatory references.",
-                    checked=f"the references of {by_id[operation_id].record.label}",
-                    expected="an order in which each create finds its mandatory peers",
-                    found=f"a cycle: {path}",
-                    next_action="make a reference optional in the schema, or break the cycle in the source",
-                )
+def _report_cycle(drafts: Sequence[Draft]) -> None:
+    path = " -> ".join(draft.record.label for draft in [*drafts, drafts[0]])
+    only_creates = all(draft.observed is None for draft in drafts)
+    for record in (draft.record for draft in drafts):
+        record.errors.append(
+            ReferenceCycleError(
+                f"{record.label} is part of a cycle of mandatory references.",
+                checked=f"the references of {record.label}",
+                expected="an order in which each create finds its mandatory peers",
+                found=f"a cycle: {path}",
+                next_action="make a reference optional in the schema, or break the cycle in the source",
             )
-    return bool(tiers.cycles)
+            if only_creates
+            else UnwritableChangeError(
+                f"{record.label} swaps a unique value or a peer with another object, and neither can be left empty.",
+                checked=f"the changes of {record.label}",
+                expected="an order in which each value is released before it is taken",
+                found=f"a cycle: {path}",
+                next_action="give one of the objects a temporary value in Infrahub, and plan again",
+            )
+        )
 
 
-def _build_draft_edges(
-    draft: Draft, written: Mapping[_Object, tuple[str, bool]], mapping: CompiledMapping
-) -> Iterator[Edge]:
-    identity = draft.operation.identity
-    for name, peers in draft.record.peers.items():
-        relationship = mapping.kinds[draft.record.kind].kind.relationships[name]
-        for peer in peers:
-            target = written.get((peer.kind, peer.text))
-            if target is not None:
-                operation, is_create = target
-                yield Edge(
-                    target=operation,
-                    field=name,
-                    hard=is_create,
-                    # Only a create can defer a reference.
-                    optional=draft.observed is None and relationship.optional and name not in identity,
-                )
-
-
-def _build_delete_edges(
-    drafts: Sequence[Draft],
-    deletes: Sequence[tuple[ObservedRecord, PlannedOperation]],
-    destination: DestinationSide,
-) -> dict[str, list[Edge]]:
+def _build_delete_edges(drafts: Sequence[Draft], deletes: Sequence[Delete]) -> _Graph:
     """Return edges that place each delete after the operations on objects that refer to its target."""
-    by_object = {(record.kind, record.id): operation.operation_id for record, operation in deletes}
-    nodes: dict[str, list[Edge]] = {operation_id: [] for operation_id in by_object.values()}
-    referrers = {
-        **{(item.observed.kind, item.observed.id): item.operation.operation_id for item in drafts if item.observed},
-        **by_object,
-    }
-    for (kind, node_id), referrer in referrers.items():
-        record = destination.by_id[kind][node_id]
-        pointers = [(name, item) for name, item in record.one.items() if item is not None]
-        pointers += [(name, item) for name, items in record.many.items() for item in items]
-        for name, pointer in pointers:
-            deleted = by_object.get((pointer.kind, pointer.id))
-            if deleted is not None and deleted != referrer:
-                nodes[deleted].append(Edge(target=referrer, field=name, hard=False))
-    return nodes
+    by_node = {node.id: operation.operation_id for node, operation in deletes}
+    graph: _Graph = {operation_id: [] for operation_id in by_node.values()}
+    for node, referrer in [*((draft.observed, draft.operation) for draft in drafts if draft.observed), *deletes]:
+        for name, pointer in node.iter_links():
+            if pointer.id in by_node and pointer.id != node.id:
+                graph[by_node[pointer.id]].append(Edge(referrer.operation_id, name, hard=False))
+    return graph

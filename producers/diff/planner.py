@@ -1,28 +1,27 @@
-"""Computation of operations and coverage from the objects of both sides, without I/O."""
+"""Computation of operations and coverage from the objects of both sides, without I/O.
+
+The stages are: resolve references, match rows to nodes, build the desired state, compare it with the observed state,
+check the drafts, and order them.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
-from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
-from producers.diff.compare import ObjectDiff, Side, compare
+from producers.diff.compare import Side, compare
 from producers.diff.coverage import CoverageBuilder
-from producers.diff.drafts import (
-    Draft,
-    draft_delete,
-    draft_operation,
-    encode_desired_fields,
-    get_observed_values,
-    warn_about_ineffective_updates,
-)
-from producers.diff.ordering import compute_kind_tiers, compute_operation_tiers, report_cycles
+from producers.diff.dependencies import Dependencies
+from producers.diff.desired import DesiredObject, build_desired_objects
+from producers.diff.drafts import Draft, draft_change, draft_delete
+from producers.diff.matching import Handle, Matches, match_records
+from producers.diff.ordering import Delete, compute_kind_tiers, order_operations
 from producers.diff.peer_index import PeerIndex
 from producers.diff.resolution import resolve_records
 from producers.diff.row_checks import (
@@ -32,11 +31,13 @@ from producers.diff.row_checks import (
     check_duplicates,
     check_values_without_identity,
 )
-from producers.diff.tiers import Tiers
 from producers.errors import PlanRefusedError, SkippedPeerError
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping
 from producers.extract.records import ObservedRecord, SourceRecord
+
+_MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
+_MISSING_RELEASE = "{field} must first be released by {other}, which is left out"
 
 
 @dataclass(slots=True)
@@ -48,7 +49,6 @@ class ComputedPlan:
     findings: list[Finding] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     delete_operations_computed: bool = True
-    deferred_references: int = 0
 
 
 class Planner:
@@ -88,8 +88,8 @@ class Planner:
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
         self._index = PeerIndex(records, mapping, destination)
         self._drafts: list[Draft] = []
-        self._unchanged: list[tuple[SourceRecord, ObservedRecord]] = []
-        self._deletes: list[tuple[ObservedRecord, PlannedOperation]] = []
+        self._unchanged: list[DesiredObject] = []
+        self._deletes: list[Delete] = []
         self._result = ComputedPlan(delete_operations_computed=not flags & DiffSyncFlags.SKIP_UNMATCHED_DST)
 
     def compute(self) -> ComputedPlan:
@@ -103,125 +103,104 @@ class Planner:
         check_duplicates(self._records, self._mapping)
         check_ambiguous(self._records, self._destination)
         check_values_without_identity(self._records, self._mapping.schema)
-        self._compare()
+        matches = match_records(self._records, self._mapping, self._destination, self._index)
+        objects = build_desired_objects(self._records, matches, self._mapping.schema)
+        self._compare(objects, matches)
         self._report_phase("checking operations", 0)
         check_drafts(self._drafts, self._mapping.schema)
-        self._check_collisions()
-        self._warn_about_null_references()
-        self._result.warnings += warn_about_ineffective_updates(self._drafts)
-        tiers = self._order()
+        self._check_collisions(matches)
+        tiers = self._order(Dependencies(self._drafts, objects, matches, self._mapping, self._destination), matches)
         self._raise_for_errors()
         self._report_phase("ordering operations", len(self._drafts))
-        self._emit(tiers)
-        self._report_deferred_references()
+        self._emit(tiers, matches)
+        self._result.warnings += _warn_about_unwritable(objects.values())
         return self._result
 
     def _report_phase(self, name: str, done: int) -> None:
         self._progress(name, done, len(self._records))
 
-    def _compare(self) -> None:
-        desired: dict[str, dict[str, dict[str, str]]] = {kind: {} for kind in self._mapping.kinds}
-        by_object: dict[tuple[str, str], SourceRecord] = {}
-        for record in self._records:
-            if record.is_comparable and (record.kind, record.identity_text) not in by_object:
-                by_object[record.kind, record.identity_text] = record
-                desired[record.kind][record.identity_text] = encode_desired_fields(record)
+    def _compare(self, objects: Mapping[Handle, DesiredObject], matches: Matches) -> None:
+        """Sort the objects into drafts, unchanged objects and deletes."""
+        desired: dict[str, dict[Handle, dict[str, str]]] = defaultdict(dict)
+        observed: dict[str, dict[Handle, dict[str, str]]] = defaultdict(dict)
+        for handle, item in objects.items():
+            record = item.record
+            if item.observed is not None:
+                desired[record.kind][handle] = item.encode_fields(matches)
+                observed[record.kind][handle] = item.encode_observed_fields(item.observed)
+            elif self._destination.find_by_identity(record.kind, record.identity_text):
+                record.skip_reason = "it or a peer in its identity matches several objects at the destination"
+            elif self._flags & DiffSyncFlags.SKIP_UNMATCHED_SRC:
+                record.skip_reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+            else:
+                desired[record.kind][handle] = {}
+        for node in self._iter_unmatched_nodes(matches):
+            if self._is_removable(node):
+                observed[node.kind][node.id] = {}
         diffs = compare(
             Side("source", desired),
-            Side("destination", {kind: self._encode_observed(kind) for kind in self._mapping.kinds}),
+            Side("destination", observed),
             kinds=self._mapping.kinds,
             flags=self._flags,
             progress=lambda done, total: self._progress("comparing", done, total),
         )
-        for item in sorted(diffs, key=lambda item: (item.kind, item.identity)):
-            self._add_diff(item, by_object.pop((item.kind, item.identity), None))
-        for record in by_object.values():
-            if self._flags & DiffSyncFlags.SKIP_UNMATCHED_SRC and not self._find_matches(record):
-                record.skip_reason = "not at the destination, and diffsync_flags has SKIP_UNMATCHED_SRC"
+        for diff in sorted(diffs, key=lambda diff: (diff.kind, diff.identity)):
+            if diff.change == "delete":
+                node = self._destination.by_id[diff.kind][diff.identity]
+                self._deletes.append((node, draft_delete(node)))
+            elif diff.change == "none":
+                self._unchanged.append(objects[diff.identity])
+            else:
+                self._drafts.append(draft_change(objects[diff.identity], diff.fields, self._mapping.schema))
 
-    def _encode_observed(self, kind: str) -> dict[str, dict[str, str]]:
-        """Return the comparable fields of a kind's objects, omitting objects that share an identity."""
-        plan = self._mapping.kinds[kind]
-        names = tuple(name for name in plan.fields if name not in plan.identifiers)
-        return {
-            text: {
-                name: canonical_json_text(value)
-                for name, value in get_observed_values(group[0], names, self._destination).items()
-            }
-            for text, group in self._destination.by_identity.get(kind, {}).items()
-            if len(group) == 1 and self._index.is_in_scope(group[0])
-        }
+    def _iter_unmatched_nodes(self, matches: Matches) -> Iterable[ObservedRecord]:
+        for kind in self._mapping.kinds:
+            for node in self._destination.get_records(kind):
+                # An invalid row with this identity still means that the object should exist.
+                if matches.get_row(node.id) is None and not self._index.find_by_identity(kind, node.identity_text):
+                    yield node
 
-    def _find_matches(self, record: SourceRecord) -> list[ObservedRecord]:
-        return [] if record.identity is None else self._destination.find_by_identity(record.kind, record.identity_text)
+    def _is_removable(self, node: ObservedRecord) -> bool:
+        return (
+            len(self._destination.find_by_identity(node.kind, node.identity_text)) == 1
+            and self._index.is_in_scope(node)
+            and (node.kind, node.identity_text) not in self._index.destination_peers
+        )
 
-    def _add_diff(self, item: ObjectDiff, record: SourceRecord | None) -> None:
-        matches = self._destination.find_by_identity(item.kind, item.identity)
-        if record is None:
-            # An invalid row with this identity still means that the object should exist.
-            desired = self._index.find_by_identity(item.kind, item.identity)
-            if not desired and (item.kind, item.identity) not in self._index.destination_peers:
-                self._deletes.append((matches[0], draft_delete(matches[0])))
-        elif item.change == "none":
-            self._unchanged.append((record, matches[0]))
-        elif len(matches) <= 1:
-            observed = matches[0] if matches else None
-            operation = draft_operation(record, self._mapping, observed=observed)
-            self._drafts.append(Draft(record, operation, observed, item.fields))
-
-    def _check_collisions(self) -> None:
+    def _check_collisions(self, matches: Matches) -> None:
         """Check for key collisions, ignoring rows that are already skipped."""
         drafts = [item for item in self._drafts if not (self._continue_on_error and item.record.is_skipped)]
-        self._result.warnings += check_collisions(drafts, self._unchanged, self._destination, self._mapping)
+        self._result.warnings += check_collisions(drafts, matches, self._destination, self._mapping)
 
-    def _warn_about_null_references(self) -> None:
-        """Warn that a null reference keeps its peer, because the plan format cannot clear it (P91)."""
-        matched = [(draft.record, draft.observed) for draft in self._drafts if draft.observed is not None]
-        kept = Counter(
-            (record.entry.label, record.kind, name)
-            for record, observed in [*matched, *self._unchanged]
-            for name in record.null_references
-            if observed.one.get(name) is not None or observed.many.get(name)
-        )
-        self._result.warnings += [
-            f"{kind}.{name} is null in {count:,} rows of {entry} whose objects have peers there; they keep them, "
-            "because a plan cannot say that a peer goes (an empty list empties a set)"
-            for (entry, kind, name), count in sorted(kept.items())
-        ]
-
-    def _report_deferred_references(self) -> None:
-        deferred = Counter(f"{draft.record.kind}.{name}" for draft in self._drafts for name in draft.deferred)
-        self._result.deferred_references = deferred.total()
-        self._result.warnings += [
-            f"Another run is needed to set {name}: it is left out of {count:,} of the creates to break a cycle."
-            for name, count in sorted(deferred.items())
-        ]
-
-    def _order(self) -> Tiers:
-        """Return the tiers of the operations, skipping rows in mandatory cycles until none remain."""
+    def _order(self, dependencies: Dependencies, matches: Matches) -> dict[str, int]:
+        """Return the tiers of the operations, skipping rows in unbreakable cycles until none remain."""
         while True:
-            self._skip_dependants()
+            self._skip_dependants(dependencies, matches)
             planned = [item for item in self._drafts if not item.record.is_skipped]
-            tiers = compute_operation_tiers(planned, self._deletes, self._mapping, self._destination)
-            if not report_cycles(tiers, planned):
+            tiers = order_operations(planned, self._deletes, dependencies, self._mapping)
+            if tiers is not None:
                 return tiers
 
-    def _skip_dependants(self) -> None:
-        """Skip every record that depends, directly or not, on a skipped peer that the destination lacks."""
-        dependants: dict[int, list[tuple[str, SourceRecord]]] = {}
+    def _skip_dependants(self, dependencies: Dependencies, matches: Matches) -> None:
+        """Skip every record that needs, directly or not, the write of a skipped record."""
+        pending = [record for record in self._records if record.is_skipped]
+        if not pending:
+            return
+        dependants: dict[int, list[tuple[SourceRecord, str, str]]] = defaultdict(list)
         for record in self._records:
             for name, peer in record.dependencies:
-                dependants.setdefault(id(peer), []).append((name, record))
-        pending = [record for record in self._records if record.is_skipped and not self._find_matches(record)]
+                node = matches.get_node(peer)
+                if node is None or node.identity_text != peer.identity_text:
+                    dependants[id(peer)].append((record, name, _MISSING_PEER))
+        for draft in self._drafts:
+            for name, releaser in dependencies.get_releasers(draft):
+                dependants[id(releaser.record)].append((draft.record, name, _MISSING_RELEASE))
         while pending:
             missing = pending.pop()
-            for name, record in dependants.get(id(missing), ()):
+            for record, name, reason in dependants.get(id(missing), ()):
                 if not record.is_skipped:
-                    record.skip_reason = (
-                        f"{name} refers to {missing.label}, which is left out and not at the destination"
-                    )
-                    if not self._find_matches(record):
-                        pending.append(record)
+                    record.skip_reason = reason.format(field=name, other=missing.label)
+                    pending.append(record)
 
     def _raise_for_errors(self) -> None:
         findings: dict[str, Finding] = {}
@@ -241,51 +220,54 @@ class Planner:
                 next_action="correct the source or the mapping, or skip these rows with --continue-on-error",
             )
 
-    def _emit(self, tiers: Tiers) -> None:
+    def _emit(self, tiers: Mapping[str, int], matches: Matches) -> None:
+        coverage = self._result.coverage
         for draft in self._drafts:
             if not draft.record.is_skipped:
-                operation = self._finalize(draft, tiers)
-                self._result.operations.append(operation)
-                self._result.coverage.append(self._lines.cover_change(draft, operation))
-        for record, observed in self._unchanged:
-            if not record.is_skipped:
-                self._result.coverage.append(self._lines.cover_unchanged(record, observed))
+                draft.operation = self._add_operation(draft.operation, tiers)
+                if draft.step is not None:
+                    self._add_operation(draft.step, tiers)
+                coverage.append(self._lines.cover_change(draft))
+        coverage += [self._lines.cover_unchanged(item) for item in self._unchanged if not item.record.is_skipped]
         for observed, operation in self._deletes:
-            final = operation.model_copy(update={"tier": tiers.tiers[operation.operation_id]})
-            self._result.operations.append(final)
-            self._result.coverage.append(self._lines.cover_delete(observed, final))
-        self._result.coverage += self._cover_skipped_rows()
+            coverage.append(self._lines.cover_delete(observed, self._add_operation(operation, tiers)))
+        coverage += self._cover_skipped_rows(matches)
         if self._result.delete_operations_computed:
-            self._result.coverage += self._cover_unmatched_objects()
+            coverage += self._cover_unmatched_nodes(matches)
 
-    def _finalize(self, draft: Draft, tiers: Tiers) -> PlannedOperation:
-        operation = draft.operation
-        draft.deferred = tiers.deferred.get(operation.operation_id, set())
-        if draft.deferred:
-            deferred = frozenset(draft.deferred)
-            operation = draft_operation(draft.record, self._mapping, observed=draft.observed, deferred=deferred)
-        return operation.model_copy(update={"tier": tiers.tiers[operation.operation_id]})
+    def _add_operation(self, operation: PlannedOperation, tiers: Mapping[str, int]) -> PlannedOperation:
+        final = operation.model_copy(update={"tier": tiers[operation.operation_id]})
+        self._result.operations.append(final)
+        return final
 
-    def _cover_skipped_rows(self) -> Iterable[CoverageLine]:
+    def _cover_skipped_rows(self, matches: Matches) -> Iterable[CoverageLine]:
         shared = Counter((record.entry.index, record.identity_text) for record in self._records if record.identity)
         for record in self._records:
             if record.is_skipped:
                 unique = record.identity is not None and shared[record.entry.index, record.identity_text] == 1
-                yield self._lines.cover_skip(record, unique=unique)
+                yield self._lines.cover_skip(record, matches.get_node(record), unique=unique)
 
-    def _cover_unmatched_objects(self) -> Iterable[CoverageLine]:
+    def _cover_unmatched_nodes(self, matches: Matches) -> Iterable[CoverageLine]:
         """Yield coverage for destination objects that are neither matched nor deleted."""
-        for kind in self._mapping.kinds:
-            for record in self._destination.get_records(kind):
-                text = record.identity_text
-                if record.identity is None:
-                    yield self._lines.cover_unmatched(record, f"cannot be matched: {record.unidentified}")
-                elif self._index.find_by_identity(kind, text):
-                    continue
-                elif len(self._destination.find_by_identity(kind, text)) > 1:
-                    yield self._lines.cover_unmatched(record, "cannot be matched: others there have the same identity")
-                elif (kind, text) in self._index.destination_peers:
-                    yield self._lines.cover_peer(record, self._index.destination_peers[kind, text])
+        for node in self._iter_unmatched_nodes(matches):
+            if node.identity is None:
+                yield self._lines.cover_unmatched(node, f"cannot be matched: {node.unidentified}")
+            elif len(self._destination.find_by_identity(node.kind, node.identity_text)) > 1:
+                yield self._lines.cover_unmatched(node, "cannot be matched: others there have the same identity")
+            elif referrer := self._index.destination_peers.get((node.kind, node.identity_text)):
+                yield self._lines.cover_peer(node, referrer)
+
+
+def _warn_about_unwritable(objects: Iterable[DesiredObject]) -> list[str]:
+    """Return one warning for each kind and reason, which names the first object."""
+    groups: dict[tuple[str, str], list[SourceRecord]] = defaultdict(list)
+    for item in objects:
+        for reason in item.unwritable:
+            groups[item.record.kind, reason].append(item.record)
+    return [
+        f"{first.label}{f' and {len(others):,} more' if others else ''} will still differ from the source: {reason}."
+        for (_, reason), (first, *others) in sorted(groups.items())
+    ]
 
 
 def _has_own_error(record: SourceRecord) -> bool:

@@ -13,6 +13,7 @@ from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.collision import CollisionIndex, Origin
 from ledger.plan.validation.validate import validate_operation
 from producers.diff.drafts import Draft
+from producers.diff.matching import Matches
 from producers.diff.peer_index import build_skipped_peer_error
 from producers.errors import AmbiguousDestinationObjectError, SkippedPeerError
 from producers.extract.destination import DestinationSide
@@ -121,7 +122,7 @@ def _is_already_reported(problem: ApplyLedgerError, record: SourceRecord) -> boo
 
 def check_collisions(
     drafts: Sequence[Draft],
-    unchanged: Iterable[tuple[SourceRecord, ObservedRecord]],
+    matches: Matches,
     destination: DestinationSide,
     mapping: CompiledMapping,
 ) -> list[str]:
@@ -136,20 +137,10 @@ def check_collisions(
         if draft.observed is None:
             index.add_operation(draft.operation)
             creates.setdefault(identity_bytes(draft.record.kind, draft.operation.identity), []).append(draft.record)
-    reached = [kind for kind in destination.by_id if index.can_collide(kind)]
-    seen: set[tuple[str, str]] = set()
-    for draft in drafts:
-        if draft.observed is not None and draft.observed.kind in reached:
-            seen.add((draft.observed.kind, draft.observed.id))
-            _add_observed(index, draft.observed, destination, draft)
-    for _, observed in unchanged:
-        if observed.kind in reached:
-            seen.add((observed.kind, observed.id))
-            _add_observed(index, observed, destination, None, unchanged=True)
-    for kind in reached:
+    updates = {draft.observed.id: draft for draft in drafts if draft.observed is not None}
+    for kind in filter(index.can_collide, destination.by_id):
         for observed in destination.get_records(kind):
-            if (observed.kind, observed.id) not in seen:
-                _add_observed(index, observed, destination, None)
+            _add_observed(index, observed, matches, updates.get(observed.id))
     for collision in index.find_collisions():
         for kind, identity in collision.objects:
             for record in creates.get(identity_bytes(kind, identity), ()):
@@ -159,27 +150,18 @@ def check_collisions(
     return index.find_near_misses()
 
 
-def _add_observed(
-    index: CollisionIndex,
-    observed: ObservedRecord,
-    destination: DestinationSide,
-    draft: Draft | None,
-    *,
-    unchanged: bool = False,
-) -> None:
-    if observed.identity is None:
-        identity: Mapping[str, object] = {"destination_id": observed.id}
-    else:
-        identity = observed.identity
+def _add_observed(index: CollisionIndex, observed: ObservedRecord, matches: Matches, draft: Draft | None) -> None:
+    row = matches.get_row(observed.id)
+    identity = (row or observed).identity or {"destination_id": observed.id}
     attributes = observed.values
     peers: dict[str, Mapping[str, object] | None] = {}
     for name, pointer in observed.one.items():
-        peer = None if pointer is None else destination.get_peer(pointer)
+        peer = None if pointer is None else matches.get_final_peer(pointer)
         peers[name] = None if peer is None else peer.to_pair()
     if draft is not None:
         attributes = {**attributes, **(draft.operation.payload or {})}
         for reference in draft.operation.relationships or ():
             if reference.cardinality == "one":
-                peers[reference.field] = {"identity": reference.peers[0], "peer_kind": reference.peer_kind}
-    origin: Origin = "update" if draft is not None else "unchanged" if unchanged else "destination"
+                peers[reference.field] = reference.value
+    origin: Origin = "update" if draft is not None else "unchanged" if row is not None else "destination"
     index.add(observed.kind, identity, attributes, peers, origin)

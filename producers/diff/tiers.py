@@ -1,6 +1,6 @@
 """Tiers, which place every operation after those that it depends on (H23 to H25).
 
-A tier is the length of the longest dependency path. A *hard* edge points to a create that must happen first. A *soft*
+A tier is the length of the longest dependency path. A *hard* edge points to a write that must happen first. A *soft*
 edge is only a preference and is dropped inside a cycle. Cycles of hard edges are broken deterministically by deferring
 optional references, or reported if there are none.
 """
@@ -21,6 +21,10 @@ class Edge:
     field: str
     hard: bool = True
     optional: bool = False
+
+    def as_mandatory(self) -> Edge:
+        """Return the same dependency, without the option to defer it."""
+        return Edge(self.target, self.field, self.hard) if self.optional else self
 
 
 @dataclass(slots=True)
@@ -48,6 +52,26 @@ def assign_tiers(nodes: Mapping[str, Sequence[Edge]]) -> Tiers:
         pending = _find_cyclic_components(graph, [node for component in pending for node in sorted(component)])
     result.tiers = _compute_depths(graph)
     return result
+
+
+def follow_positions(
+    graph: Mapping[str, Sequence[Edge]], tiers: Mapping[str, int], positions: Mapping[str, int], count: int
+) -> dict[str, int]:
+    """Return tiers that equal the given positions, except that tiers are inserted where hard edges need them.
+
+    Args:
+        graph: A graph whose hard edges have no cycle.
+        tiers: The result of :func:`assign_tiers` for it.
+        positions: The earliest position of each node. Nodes without one come last.
+        count: The number of positions.
+    """
+    levels: dict[str, tuple[int, int]] = {}
+    for node in sorted(graph, key=tiers.__getitem__):
+        before = [levels[edge.target] for edge in graph[node] if edge.hard and edge.target in graph]
+        levels[node] = max([(positions.get(node, count), 0), *((position, depth + 1) for position, depth in before)])
+    ordered = sorted({*levels.values(), *((position, 0) for position in range(count))})
+    ranks = {level: rank for rank, level in enumerate(ordered)}
+    return {node: ranks[level] for node, level in levels.items()}
 
 
 def _build_digraph(graph: Mapping[str, Sequence[Edge]], nodes: Collection[str]) -> nx.DiGraph:

@@ -8,9 +8,9 @@ planned as a create (FF01).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from ledger.destination import DestinationReader, IncompleteExtractionError, ObservedObject, PeerPointer
+from ledger.destination import DestinationReader, FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.normal_form import normal_form
@@ -107,7 +107,7 @@ class _Extraction:
         self._progress(self._done, self._total)
         if expected == 0:
             return
-        async for item in self._reader.read(kind, self._mapping.select_fields(kind)):
+        async for item in self._reader.read(kind, self._select_fields(kind)):
             if item.id in records:
                 raise _incomplete_error(kind, "each id once", f"id {item.id} twice")
             records[item.id] = self._build_record(item)
@@ -118,6 +118,14 @@ class _Extraction:
             raise _incomplete_error(
                 kind, f"{expected} objects, as reported by the destination", f"{len(records)} distinct ids"
             )
+
+    def _select_fields(self, kind: str) -> FieldSelection:
+        """Return the fields to read, with the origin of each attribute that a row can set to null."""
+        selection, mapped = self._mapping.select_fields(kind), self._mapping.kinds.get(kind)
+        if mapped is None:
+            return selection
+        names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
+        return replace(selection, origins=tuple(sorted(n for n in names if mapped.kind.attributes[n].optional)))
 
     def _build_record(self, item: ObservedObject) -> ObservedRecord:
         attributes = self._mapping.schema.kinds[item.kind].attributes
@@ -134,15 +142,13 @@ class _Extraction:
                 found=exc.found,
                 next_action="correct that object at the destination, or remove the field from the mapping",
             ) from exc
-        return ObservedRecord(kind=item.kind, id=item.id, values=values, one=item.one, many=item.many)
+        return ObservedRecord(item.kind, item.id, values, item.one, item.many, inherited=item.inherited)
 
     def iter_pointers(self) -> Iterable[PeerPointer]:
         """Yield the peer pointers of every object read so far."""
         for records in self._side.by_id.values():
             for record in records.values():
-                yield from (pointer for pointer in record.one.values() if pointer is not None)
-                for peers in record.many.values():
-                    yield from peers
+                yield from (pointer for _, pointer in record.iter_links())
 
     def require_no_dangling(self) -> None:
         """Raise ``IncompleteExtractionError`` if a pointer leads to an object that was not read."""

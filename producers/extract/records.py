@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -138,6 +138,7 @@ class SourceRecord:
     Attributes:
         url_type: The object type in the row's own URL.
         values: Attributes in normal form. Fields that the row lacks are omitted.
+        defaulted: Optional attributes that are null in the row, and have their default in ``values``.
         tokens: Unresolved references. Null references are in ``null_references`` instead.
         original_values: Descriptions of the values that normalisation changed.
         peers: Resolved references.
@@ -151,6 +152,7 @@ class SourceRecord:
     local_id: str | None
     url_type: str | None = None
     values: dict[str, Any] = field(default_factory=dict)
+    defaulted: tuple[str, ...] = ()
     tokens: dict[str, tuple[PeerToken, ...]] = field(default_factory=dict)
     null_references: set[str] = field(default_factory=set)
     original_values: dict[str, str] = field(default_factory=dict)
@@ -196,7 +198,8 @@ class SourceRecord:
 class ObservedRecord:
     """A destination object, with values in normal form and peers as pointers.
 
-    If a part of its identity is missing, ``identity`` is None and ``unidentified`` gives the reason.
+    If a part of its identity is missing, ``identity`` is None and ``unidentified`` gives the reason. ``inherited``
+    names the attributes whose value is a default or comes from a profile.
     """
 
     kind: str
@@ -207,6 +210,18 @@ class ObservedRecord:
     identity: Identity | None = None
     identity_text: str = ""
     unidentified: str = ""
+    inherited: tuple[str, ...] = ()
+
+    def get_pointers(self, name: str) -> tuple[PeerPointer, ...]:
+        """Return the peers of a relationship of either cardinality. One that was not read has none."""
+        pointer = self.one.get(name)
+        return self.many.get(name, ()) if pointer is None else (pointer,)
+
+    def iter_links(self) -> Iterator[tuple[str, PeerPointer]]:
+        """Yield every peer with the name of its relationship."""
+        for name in (*self.one, *self.many):
+            for pointer in self.get_pointers(name):
+                yield name, pointer
 
     @property
     def label(self) -> str:

@@ -203,6 +203,8 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord,
         value = convert_for_field(value, mapped)
     if mapped.attribute is not None:
         normal = record.values[mapped.name] = normal_form(mapped.attribute, value, kind=record.kind)
+        if value is None and normal is not None and mapped.attribute.optional:
+            record.defaulted += (mapped.name,)
         if value is not normal and not isinstance(value, list | tuple | Mapping) and not same_bytes(value, normal):
             record.original_values[mapped.name] = describe_typed_value(value)
     elif mapped.relationship is not None:

@@ -105,7 +105,6 @@ class PlannedRun:
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
-        deferred_references: The number of references that were left out to break a cycle.
     """
 
     run_dir: Path
@@ -116,7 +115,6 @@ class PlannedRun:
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
     source_rows: Mapping[str, EndpointRows]
-    deferred_references: int
 
 
 async def make_plan(
@@ -237,6 +235,7 @@ class _Run:
             binding=self._reader.binding,
             source_snapshot=source_snapshot,
             delete_operations_computed=computed.delete_operations_computed,
+            partial_updates=True,
         )
         # This table is only for queries (C40) and is derived from the plan files.
         files = (self._run_dir / OPERATIONS_FILE, self._run_dir / COVERAGE_FILE)
@@ -255,7 +254,6 @@ class _Run:
             warnings=tuple(self.warnings),
             filtered_rows=self._filtered,
             source_rows=self._rows,
-            deferred_references=computed.deferred_references,
         )
 
     def record_failure(self, error: ApplyLedgerError) -> None:

@@ -27,12 +27,14 @@ class Page:
 
 
 @lru_cache(maxsize=1024)
-def build_page_query(kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many: tuple[str, ...]) -> str:
+def build_page_query(
+    kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many: tuple[str, ...], origins: tuple[str, ...] = ()
+) -> str:
     """Return the query for a page of objects with the given fields."""
     fields = [
         "id",
         "__typename",
-        *(f"{name} {{ value }}" for name in attributes),
+        *(f"{name} {{ value{' is_default is_from_profile' if name in origins else ''} }}" for name in attributes),
         *(f"{name} {{ {_POINTER} }}" for name in one),
         *(f"{name} {{ edges {{ {_POINTER} }} }}" for name in many),
     ]
@@ -80,7 +82,12 @@ def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) ->
             name: tuple(_parse_peer(edge["node"]) for edge in _require_list(node[name]["edges"]))
             for name in fields.many
         },
+        inherited=tuple(name for name in fields.origins if _is_inherited(node[name])),
     )
+
+
+def _is_inherited(attribute: Mapping[str, Any]) -> bool:
+    return attribute["value"] is not None and bool(attribute["is_default"] or attribute["is_from_profile"])
 
 
 def _parse_optional_peer(related: Mapping[str, Any]) -> PeerPointer | None:

@@ -103,7 +103,9 @@ class InfrahubReader:
             DestinationReadError: A page could not be fetched.
         """
         _require_fields(await self._require_kind(kind), fields)
-        query = build_page_query(kind, tuple(fields.attributes), tuple(fields.one), tuple(fields.many))
+        query = build_page_query(
+            kind, tuple(fields.attributes), tuple(fields.one), tuple(fields.many), tuple(fields.origins)
+        )
         seen: set[str] = set()
         last: str | None = None
         total: int | None = None

@@ -21,7 +21,6 @@ from ledger.cli.terminal.output import (
     get_stdout_console,
     print_line,
     print_next,
-    print_warning,
     stderr,
     write_result,
 )
@@ -143,8 +142,6 @@ def _print_result(app: Application, result: SyncResult, output: OutputFormat) ->
     write_result(result.model_dump(mode="json"), output, stream="sync")
     if result.run is not None:
         show_result(result.run, plan.run, table=table, fresh=get_replan_command(app.settings.cache_dir, plan.run))
-        if plan.deferred_references and result.run.state == "applied":
-            print_warning("Another run is needed to set the references that were left out. Run this command again.")
         return result.run.exit_code
     if result.outcome == "declined":
         stderr.print("Nothing was applied. The plan is saved.")

@@ -103,6 +103,7 @@ class FakeDestination:
             attributes={name: value(name) for name in fields.attributes},
             one={name: item.one.get(name) for name in fields.one},
             many={name: tuple(item.many.get(name, ())) for name in fields.many},
+            inherited=tuple(n for n in fields.origins if item.attributes.get(n) is None and value(n) is not None),
         )
 
     def add(self, kind: str, /, **fields: Any) -> StoredObject:
@@ -153,9 +154,12 @@ class FakeDestination:
         fields: dict[str, Any] = dict(operation.payload or {})
         for reference in operation.relationships or ():
             peers = [self._find_peer(reference.peer_kind, identity) for identity in reference.peers]
-            fields[reference.field] = peers if reference.cardinality == "many" else peers[0]
+            fields[reference.field] = peers if reference.cardinality == "many" else next(iter(peers), None)
         if operation.action == "create":
             item = self.add(operation.kind, **fields)
+        elif operation.created_by is not None:
+            item = self._find_peer(operation.kind, operation.identity)
+            self._set(item, fields)
         else:
             item = self.objects[operation.kind][operation.destination_id or ""]
             self._set(item, fields)

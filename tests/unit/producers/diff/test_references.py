@@ -333,12 +333,3 @@ async def test_generic_peer_is_ambiguous_at_destination_unless_source_has_it(tmp
         await plan(write_config(tmp_path, rows, [vlans]), destination, tmp_path)
     (create,) = operations(await plan(write_config(tmp_path, rows, [vlans, SITES]), destination, tmp_path))
     assert create.identity["vlan_group"]["peer_kind"] == "LocationSite"
-
-
-async def test_deferred_reference_asks_for_another_run(tmp_path: Path) -> None:
-    sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("racks", reference="LocationRack"))
-    racks = entry("LocationRack", "racks", ["site", "name"], mapped("name"), mapped("site", reference="LocationSite"))
-    rows: Rows = {"sites": [{"name": "s1", "racks": ["s1__r1"]}], "racks": [{"name": "r1", "site": "s1"}]}
-    run = await plan(write_config(tmp_path, rows, [sites, racks]), FakeDestination(), tmp_path)
-    assert run.deferred_references == 1
-    assert "Another run is needed to set LocationSite.racks" in run.warnings[-1]
