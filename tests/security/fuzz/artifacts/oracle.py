@@ -65,12 +65,13 @@ def _parse_lines(data: bytes) -> list[Any]:
 
 def _check_manifest(document: Any, artifact: Artifact, run_id: str, config_version: str) -> list[str]:
     expected = {
-        "format_version": 3,
         "run_id": run_id,
         "config_version": config_version,
         "plan_checksum": checksum(document, artifact.operations or b""),
     }
     problems = [f"{name} differs" for name, value in expected.items() if document.get(name) != value]
+    if document.get("format_version") not in (3, 4):
+        problems.append("a format that cannot be applied")
     paths = [record["path"] for record in document["source_snapshot"]]
     if any(".." in path.split("/") or not path.startswith("A/") for path in paths) or paths != sorted(set(paths)):
         problems.append("snapshots elsewhere or out of order")
