@@ -13,8 +13,9 @@ Simulated:
 * Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
 * Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
 
-Not simulated: diffs, reads of past states, accounts and roles, resource pools, profiles, groups, computed attributes
-other than those of prefixes, custom ordering, events, webhooks, tasks, schema loading and persistence.
+Not simulated: diffs, reads of past states, accounts and roles, resource pools, what profiles and templates supply,
+computed attributes other than those of prefixes, custom ordering, events, webhooks, tasks, schema loading and
+persistence.
 
 :class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
 are also available over HTTP under ``/sandbox``.

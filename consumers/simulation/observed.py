@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from consumers.infrahub.adapter.reader import InfrahubReader
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import NODE_SECTIONS, DestinationSchema, Kind
 from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 from ledger.plan.format.describe import is_reference
 from ledger.plan.format.layout import DESTINATION_SIDE
@@ -115,7 +115,8 @@ def restrict_schema(document: Mapping[str, Any], kinds: Collection[str]) -> Mapp
 
     Infrahub has over a hundred built-in kinds, and building a sandbox for all of them takes seconds.
     """
-    return {**document, "nodes": [node for node in document["nodes"] if node["kind"] in kinds]}
+    sections = {name: [node for node in document.get(name, ()) if node["kind"] in kinds] for name in NODE_SECTIONS}
+    return {**document, **sections}
 
 
 def _add_fields(schema: DestinationSchema, required: FieldsByKind, name: str, fields: set[str]) -> None:

@@ -7,7 +7,7 @@ against a stored copy.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
@@ -18,8 +18,17 @@ BOOLEAN_KINDS = frozenset({"Boolean", "Checkbox"})
 SECRET_KINDS = frozenset({"Password", "HashedPassword"})
 """Attribute kinds whose values are never stored or shown (G12)."""
 
+NODE_SECTIONS = ("nodes", "profiles", "templates")
+"""The sections of a schema document whose kinds have objects."""
+
+TEMPLATE_FIELD = "object_template"
+PROFILES_FIELD = "profiles"
+
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 """A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe (FF14)."""
+
+_TEMPLATE_VARIABLE = re.compile(r"\b([a-z][a-z0-9_]*?)__\w+")
+"""A path in the template of a computed attribute, such as ``site__name__value``."""
 
 _OPPOSITE_DIRECTIONS = {"inbound": "outbound", "outbound": "inbound"}
 
@@ -48,7 +57,11 @@ class KeyPath:
 
 @dataclass(frozen=True, slots=True)
 class Attribute:
-    """An attribute of a kind. ``default`` is None where the schema declares none."""
+    """An attribute of a kind.
+
+    ``default`` is None where the schema declares none. ``computed_from`` names the fields in the Jinja template of a
+    computed attribute.
+    """
 
     name: str
     kind: str
@@ -65,6 +78,7 @@ class Attribute:
     max_value: int | None = None
     excluded_ranges: tuple[tuple[int, int], ...] = ()
     inherited: bool = False
+    computed_from: tuple[str, ...] = ()
 
     @property
     def is_secret(self) -> bool:
@@ -96,10 +110,11 @@ class Relationship:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A node kind or a generic.
+    """A node kind or a generic. Profiles and object templates count as node kinds.
 
     ``human_friendly_id`` is empty if the kind has none. ``key_is_matched`` is true if an upsert finds an existing
-    object by that id. ``uniqueness_constraints`` includes inherited constraints.
+    object by that id. ``uniqueness_constraints`` includes inherited constraints. ``used_by`` lists the kinds of a
+    generic, which for ``CoreNode`` do not declare that they inherit from it.
     """
 
     kind: str
@@ -110,11 +125,22 @@ class Kind:
     relationships: Mapping[str, Relationship] = field(default_factory=dict)
     inherit_from: tuple[str, ...] = ()
     key_is_matched: bool = True
+    used_by: tuple[str, ...] = ()
+
+    @property
+    def has_generated_key(self) -> bool:
+        """Whether the server computes or allocates a part of the human-friendly id."""
+        parts = (self.attributes.get(path.field) for path in self.human_friendly_id)
+        return any(part is not None and part.read_only for part in parts)
 
     @property
     def keyed_by_constraint_alone(self) -> bool:
-        """Whether the server rejects a repeated upsert as a duplicate instead of updating the object (P59)."""
-        return not (self.human_friendly_id and self.key_is_matched) and bool(self.uniqueness_constraints)
+        """Whether an upsert cannot be trusted to find the object, but the server rejects a duplicate (P59).
+
+        A computed key can be equal for different objects, and an upsert would overwrite one with the other.
+        """
+        is_found = self.human_friendly_id and self.key_is_matched and not self.has_generated_key
+        return not is_found and bool(self.uniqueness_constraints)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +151,7 @@ class DestinationSchema:
     hash: str | None = None
 
     def node(self, kind: str) -> Kind | None:
-        """Return the writable kind with this name, or None for an unknown kind, generic, profile or template."""
+        """Return the writable kind with this name, or None for an unknown kind or a generic."""
         definition = self.kinds.get(kind)
         return definition if definition is not None and definition.is_node else None
 
@@ -136,7 +162,18 @@ class DestinationSchema:
             return ()
         if definition.is_node:
             return (peer,)
-        return tuple(sorted(k.kind for k in self.kinds.values() if k.is_node and peer in k.inherit_from))
+        heirs = {kind.kind for kind in self.kinds.values() if peer in kind.inherit_from}.union(definition.used_by)
+        return tuple(sorted(name for name in heirs if self.node(name) is not None))
+
+    def find_suppliable_fields(self, kind: str, links: Container[str]) -> set[str]:
+        """Return the fields that a new object can get from its template or profiles, if ``links`` names those."""
+        suppliers = {TEMPLATE_FIELD: self.node(f"Template{kind}"), PROFILES_FIELD: self.node(f"Profile{kind}")}
+        return {
+            name
+            for link, supplier in suppliers.items()
+            if supplier is not None and link in links
+            for name in (*supplier.attributes, *supplier.relationships)
+        }
 
     def find_reverse(self, relationship: Relationship, peer_kind: str | None = None) -> Relationship | None:
         """Return the peer's end of a relationship, or None if the peer declares none.
@@ -158,7 +195,7 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
         ConfigurationError: The document is not an Infrahub schema.
     """
     try:
-        nodes = {_parse_kind_name(raw): _parse_kind(raw, is_node=True) for raw in document["nodes"]}
+        nodes = {_parse_kind_name(raw): _parse_kind(raw, is_node=True) for raw in list_nodes(document)}
         generics = {_parse_kind_name(raw): _parse_kind(raw, is_node=False) for raw in document["generics"]}
     except (KeyError, TypeError, AttributeError, ValueError) as exc:
         raise ConfigurationError(
@@ -171,6 +208,11 @@ def parse_schema(document: Mapping[str, Any]) -> DestinationSchema:
     main = document.get("main")
     nodes = {name: _resolve_key_matching(kind, generics) for name, kind in nodes.items()}
     return DestinationSchema(kinds={**generics, **nodes}, hash=main if isinstance(main, str) else None)
+
+
+def list_nodes(document: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return the node kinds, profiles and templates of a schema document. A saved one may lack the last two."""
+    return [*document["nodes"], *document.get("profiles", ()), *document.get("templates", ())]
 
 
 def _resolve_key_matching(kind: Kind, generics: Mapping[str, Kind]) -> Kind:
@@ -227,6 +269,7 @@ def _parse_kind(raw: Mapping[str, Any], *, is_node: bool) -> Kind:
         attributes=attributes,
         relationships=relationships,
         inherit_from=tuple(raw.get("inherit_from") or ()),
+        used_by=tuple(raw.get("used_by") or ()),
     )
 
 
@@ -243,6 +286,7 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
     parameters: Mapping[str, Any] = raw.get("parameters") or {}
     choices: Sequence[Any] | None = raw.get("choices")
     enum: Sequence[Any] | None = raw.get("enum")
+    computed: Mapping[str, Any] = raw.get("computed_attribute") or {}
     return Attribute(
         name=raw["name"],
         kind=raw["kind"],
@@ -259,6 +303,7 @@ def _parse_attribute(raw: Mapping[str, Any]) -> Attribute:
         max_value=parameters.get("max_value"),
         excluded_ranges=_parse_ranges(parameters.get("excluded_values")),
         inherited=bool(raw.get("inherited")),
+        computed_from=tuple(dict.fromkeys(_TEMPLATE_VARIABLE.findall(computed.get("jinja2_template") or ""))),
     )
 
 

@@ -169,7 +169,7 @@ def _covers_key(plan: KindMapping, *, without: Sequence[str] = ()) -> bool:
     given = set(plan.identifiers) - set(without)
     return any(
         all(path.field in given and explain_unwritable_key(plan.kind, path) is None for path in key)
-        for key in get_candidate_keys(plan.kind)
+        for key in (*get_candidate_keys(plan.kind, plan.fields), *plan.kind.uniqueness_constraints)
     )
 
 
@@ -187,22 +187,12 @@ def _resolve_peers(record: SourceRecord, field: FieldMapping, plan: KindMapping,
     Raises:
         UnresolvedReferenceError: A reference has no match, or several (A50).
         SkippedPeerError: A peer has no identity.
-        InvalidRowError: The peers are of different kinds.
     """
     peers = []
     for token in record.tokens[field.name]:
         peer, peer_records = index.resolve(record, field, plan.candidates[field.name], token)
         peers.append(peer)
         record.dependencies += [(field.name, other) for other in peer_records]
-    kinds = sorted({peer.kind for peer in peers})
-    if len(kinds) > 1:
-        raise InvalidRowError(
-            f"The relationship {field.name} of {record.label} has peers of different kinds.",
-            checked=f"the reference {field.name} of {record.label}",
-            expected="peers of one kind, because an operation records one kind for a relationship",
-            found=", ".join(kinds),
-            next_action="map each kind to a separate relationship",
-        )
     return tuple(_sort_peers(peers))
 
 

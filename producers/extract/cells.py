@@ -9,7 +9,7 @@ import json
 import re
 from typing import Any
 
-from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS
+from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
 from producers.config.filters import CompiledFilter
 from producers.extract.mapping import FieldMapping
 
@@ -33,6 +33,11 @@ def convert_for_field(cell: str, field: FieldMapping) -> Any:
     if kind == "List":
         return _parse_list(text)
     return _parse_json(text) if kind == "JSON" else cell
+
+
+def coerce_value(attribute: Attribute, value: Any) -> Any:
+    """Return text such as ``"5"`` as a number if the attribute holds one, as Infrahub would for any source."""
+    return _parse_number(value.strip()) if attribute.kind in NUMBER_KINDS and isinstance(value, str) else value
 
 
 def convert_for_filter(cell: str, condition: CompiledFilter) -> Any:

@@ -193,7 +193,7 @@ def _collect_fields(table: EntryTable, kind: Kind) -> dict[str, FieldTable]:
 def _find_optional_identifiers(kind: Kind, identifiers: tuple[str, ...]) -> frozenset[str]:
     """Return the optional references among the identifiers without which they still cover a key."""
     optional = {name for name, item in kind.relationships.items() if item.optional and item.cardinality == "one"}
-    for key in get_candidate_keys(kind):
+    for key in get_candidate_keys(kind, identifiers):
         required = {path.field for path in key}
         if required.issubset(identifiers):
             return frozenset(optional.intersection(identifiers) - required - {NAMESPACE_FIELD})

@@ -13,10 +13,11 @@ from ledger.core.text import escape_text
 from ledger.destination import IncompleteExtractionError
 from ledger.plan.format.canonical import canonical_value, same_bytes
 from ledger.plan.format.errors import UnserializablePayloadValueError
+from ledger.plan.validation.attribute_values import matches_only_at_start
 from ledger.plan.validation.normal_form import normal_form
 from producers.config.transforms import apply_transforms
 from producers.errors import InvalidRowError
-from producers.extract.cells import convert_for_field, convert_for_filter
+from producers.extract.cells import coerce_value, convert_for_field, convert_for_filter
 from producers.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.extract.object_types import parse_type_name, parse_url_type
 from producers.extract.records import (
@@ -56,9 +57,9 @@ class SourceSide:
     seen_filter_paths: set[tuple[str, tuple[str, ...]]] = field(default_factory=set)
 
     def collect_warnings(self, mapping: CompiledMapping) -> list[str]:
-        """Return a warning for each mapped or filtered column that no row has, which suggests a misspelling.
+        """Return warnings about values that block a merge, and about columns that no row has and may be misspelt.
 
-        Results of transforms are exempt, because a transform may validly return nothing.
+        Results of transforms need not exist, because a transform may validly return nothing.
         """
         selected = {record.entry.index for record in self.records}
         field_warnings = [
@@ -75,7 +76,20 @@ class SourceSide:
             for path in sorted({condition.path for condition in entry.filters})
             if self.rows[entry.endpoint].read and (entry.endpoint, path) not in self.seen_filter_paths
         ]
-        return field_warnings + filter_warnings
+        return field_warnings + filter_warnings + self._warn_about_patterns()
+
+    def _warn_about_patterns(self) -> list[str]:
+        counts = Counter(
+            f"{record.kind}.{mapped.name}"
+            for record in self.records
+            for mapped in record.entry.fields
+            if mapped.attribute and matches_only_at_start(mapped.attribute, record.values.get(mapped.name))
+        )
+        return [
+            f"{name}: the schema's pattern matches only the start of {count:,} values. Infrahub stores them, "
+            "but refuses to merge a branch that has them"
+            for name, count in sorted(counts.items())
+        ]
 
     def count_rows(self, kinds: Mapping[str, Any]) -> dict[str, int]:
         """Return the number of selected rows for each kind, including zeros."""
@@ -201,6 +215,8 @@ def _extract(mapped: FieldMapping, row: Mapping[str, Any], record: SourceRecord,
         return False
     if is_text and isinstance(value, str) and not mapped.is_static:
         value = convert_for_field(value, mapped)
+    elif mapped.attribute is not None:
+        value = coerce_value(mapped.attribute, value)
     if mapped.attribute is not None:
         normal = record.values[mapped.name] = normal_form(mapped.attribute, value, kind=record.kind)
         if value is None and normal is not None and mapped.attribute.optional:

@@ -140,7 +140,7 @@ def validate_operation(operation: PlannedOperation, kind: Kind, schema: Destinat
         problems += _collect_errors(canonical_value, value, kind=operation.kind, field=name)
     if not problems:
         problems += _collect_errors(check_key_coverage, operation, kind)
-        problems += _collect_errors(check_key_values, operation, kind)
+        problems += _collect_errors(check_key_values, operation, kind, schema=schema)
         problems += check_operation_values(operation, kind, schema=schema)
     if problems:
         raise combine_errors(problems, operation_id=operation.operation_id)

@@ -25,7 +25,7 @@ from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import Identity, canonical_json_bytes
 from ledger.plan.format.describe import SecretFields, format_object, is_reference, quote_name
 from ledger.plan.validation.attribute_values import check_type
-from ledger.plan.validation.keying import is_usable
+from ledger.plan.validation.keying import is_unique_by, is_usable
 from ledger.plan.validation.normal_form import normalise_peer_identity
 
 Condition = tuple[Component, Any]
@@ -118,7 +118,7 @@ class InfrahubPeerResolver:
         """
         conditions: dict[Component, Any] = {}
         covered: set[str] = set()
-        for path in kind.human_friendly_id:
+        for path in _select_key_paths(kind, peer.identity):
             component, value = await self._build_key_condition(kind, path, peer)
             conditions[component] = value
             covered.add(path.field)
@@ -272,6 +272,11 @@ class _Peer:
         )
 
 
+def _select_key_paths(kind: Kind, identity: Mapping[str, Any]) -> list[KeyPath]:
+    """Return the parts of the human-friendly id that a lookup needs: all, unless the identity covers another key."""
+    return [path for path in kind.human_friendly_id if path.field in identity or not is_unique_by(kind, identity)]
+
+
 def _covers_key(kind: Kind, identity: Mapping[str, Any]) -> bool:
     fields = kind.attributes.keys() | kind.relationships.keys()
-    return identity.keys() <= fields and {path.field for path in kind.human_friendly_id} <= identity.keys()
+    return identity.keys() <= fields and {path.field for path in _select_key_paths(kind, identity)} <= identity.keys()

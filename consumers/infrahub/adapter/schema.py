@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from infrahub_sdk.exceptions import Error
-from infrahub_sdk.schema import GenericSchemaAPI, NodeSchemaAPI
+from infrahub_sdk.schema import GenericSchemaAPI, NodeSchemaAPI, ProfileSchemaAPI, TemplateSchemaAPI
 from infrahub_sdk.schema.main import BranchSchema
 
 from consumers.infrahub.client.errors import DestinationReadError
@@ -26,7 +26,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.schema import DestinationSchema, parse_schema
 from ledger.plan.storage.files import open_regular, write_durably
 
-FORMAT = 1
+FORMAT = 2
 """Version of the cache format. Increase it whenever the cached document changes, so that old files are ignored."""
 
 _MAX_MEMORY_ENTRIES = 4
@@ -129,7 +129,7 @@ def _hash(content: bytes) -> str:
 
 
 async def fetch_schema(gateway: InfrahubGateway, cache: SchemaCache | None = None) -> DestinationSchema:
-    """Return the schema of the branch, without profiles and templates, which are never written.
+    """Return the schema of the branch.
 
     With a ``cache``, only the hash is fetched unless the schema has changed.
 
@@ -197,6 +197,8 @@ def _serialize(fetched: BranchSchema) -> dict[str, Any]:
         "main": fetched.hash or None,
         "nodes": [kind.model_dump(mode="json") for kind in kinds if isinstance(kind, NodeSchemaAPI)],
         "generics": [kind.model_dump(mode="json") for kind in kinds if isinstance(kind, GenericSchemaAPI)],
+        "profiles": [kind.model_dump(mode="json") for kind in kinds if isinstance(kind, ProfileSchemaAPI)],
+        "templates": [kind.model_dump(mode="json") for kind in kinds if isinstance(kind, TemplateSchemaAPI)],
     }
     json.dumps(document, ensure_ascii=False).encode()  # Rejects lone surrogates, which cannot be sent or stored.
     return document

@@ -13,7 +13,7 @@ from consumers.infrahub.doctor.account import AccountChecks
 from consumers.infrahub.doctor.server import ServerChecks
 from ledger.core.diagnostics import Diagnosis, failure, good, skipped, warning
 from ledger.core.schema import DestinationSchema, KeyPath, Kind
-from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys
+from ledger.plan.validation.keying import explain_unwritable_key, get_candidate_keys, is_unique_by
 from ledger.plan.validation.values import find_reserved_names
 
 Identities = Callable[[DestinationSchema], Mapping[str, Sequence[str]]]
@@ -134,7 +134,7 @@ def _describe_reserved_names(kind: Kind) -> list[str]:
 
 def analyze_key(kind: Kind, identity: tuple[str, ...]) -> KindKey:
     """Return the key on which creates of ``kind`` converge, given its identity fields (P43 to P45)."""
-    keys = get_candidate_keys(kind)
+    keys = get_candidate_keys(kind, identity)
     convergence: Convergence = "human-friendly id" if kind.human_friendly_id else "constraint" if keys else "nothing"
     if not keys:
         return KindKey(kind.kind, convergence, (), identity, _KEYLESS)
@@ -147,7 +147,8 @@ def analyze_key(kind: Kind, identity: tuple[str, ...]) -> KindKey:
 
 
 def _explain_gap(kind: Kind, path: KeyPath, identity: tuple[str, ...]) -> str | None:
-    return explain_unwritable_key(kind, path) or (None if path.field in identity else "is not in the identity")
+    is_covered = path.field in identity or (path in kind.human_friendly_id and is_unique_by(kind, identity))
+    return explain_unwritable_key(kind, path) or (None if is_covered else "is not in the identity")
 
 
 def _build_permissions_query(kinds: Sequence[str]) -> str:

@@ -22,6 +22,7 @@ from consumers.sandbox.model.overlap import ReadSnapshot, capture_snapshot
 from consumers.sandbox.model.records import Node
 from consumers.sandbox.store.store import MERGED, SandboxStore
 from consumers.sandbox.store.writes import BranchWriter
+from ledger.core.schema import list_nodes
 
 _ACTIONS = ("Create", "Update", "Upsert", "Delete")
 _MAX_VARIABLE_ERRORS = 50
@@ -93,7 +94,7 @@ class Engine:
     def format_permission(self, kind: str, action: str, *, on: str = "other") -> str:
         """Return the server's name for a permission ``on`` the "default" branch or any "other" branch."""
         document = self.store.model.document
-        raw = next(raw for part in ("nodes", "generics") for raw in document[part] if raw["kind"] == kind)
+        raw = next(raw for raw in (*list_nodes(document), *document["generics"]) if raw["kind"] == kind)
         return f"object:{raw['namespace']}:{raw['name']}:{action}:allow_{on}"
 
     def run_query(self, request: PreparedRequest) -> GraphQLResult:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledger.core.schema import Attribute, DestinationSchema, Kind, parse_schema
+from ledger.core.schema import Attribute, DestinationSchema, Kind, list_nodes, parse_schema
 
 CORE_NODE = "CoreNode"
 """The interface that every object of Infrahub implements."""
@@ -96,6 +96,7 @@ class SchemaModel:
     kinds: Mapping[str, KindModel]
     external: tuple[str, ...]
     document: Mapping[str, Any]
+    schema: DestinationSchema
 
     def nodes(self) -> list[KindModel]:
         """Return the node kinds, without generics."""
@@ -117,11 +118,11 @@ def read_model(document: Mapping[str, Any]) -> SchemaModel:
     """
     schema = parse_schema(document)
     definitions = {
-        raw["kind"]: raw for raw in (*document["generics"], *document["nodes"]) if raw["kind"] not in _BUILTIN_TYPES
+        raw["kind"]: raw for raw in (*document["generics"], *list_nodes(document)) if raw["kind"] not in _BUILTIN_TYPES
     }
     kinds = {name: _parse_kind(raw, schema) for name, raw in definitions.items()}
     external = {end.peer for kind in kinds.values() for end in kind.ends.values()} - set(kinds) - {CORE_NODE}
-    return SchemaModel(kinds=kinds, external=tuple(sorted(external)), document=document)
+    return SchemaModel(kinds=kinds, external=tuple(sorted(external)), document=document, schema=schema)
 
 
 def _parse_kind(raw: Mapping[str, Any], schema: DestinationSchema) -> KindModel:

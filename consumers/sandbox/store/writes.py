@@ -50,6 +50,7 @@ from consumers.sandbox.store.peers import (
     resolve_peers,
 )
 from consumers.sandbox.store.removal import delete_node
+from ledger.core.schema import NUMBER_KINDS
 
 if TYPE_CHECKING:
     from consumers.sandbox.store.store import SandboxStore
@@ -139,11 +140,13 @@ class BranchWriter:
 
     def _create(self, kind: KindModel, data: Mapping[str, Any], *, upserting: bool) -> Node:
         node_id = self._choose_id(kind, data.get("id"))
-        missing = [(name, f"{name} is mandatory for {kind.name}") for name in kind.mandatory if name not in data]
+        # A dry run does not know what templates and profiles hold, so assume that they supply what they can.
+        given = {*data, *self._store.model.schema.find_suppliable_fields(kind.name, set(filter(data.get, data)))}
+        missing = [(name, f"{name} is mandatory for {kind.name}") for name in kind.mandatory if name not in given]
         if missing:
             raise InvalidFieldsError(kind.name, missing)
         draft = self._build_draft(kind, data, current=None)
-        self._fill_defaults(kind, draft)
+        self._fill_defaults(kind, draft, node_id)
         timestamp = self._store.now()
         node = Node(node_id, kind, self._store.next_sequence(), timestamp)
         node.values = draft.values
@@ -223,9 +226,12 @@ class BranchWriter:
             peer_ids = [peer_id for peer_id in peer_ids if peer_id != current.id]
         draft.peers[end.name] = peer_ids
 
-    def _fill_defaults(self, kind: KindModel, draft: Draft) -> None:
+    def _fill_defaults(self, kind: KindModel, draft: Draft, node_id: str) -> None:
         for attribute in kind.attributes.values():
-            if attribute.name not in draft.values:
+            if attribute.read_only and any(attribute.name in group.fields for group in kind.groups):
+                number = uuid.UUID(node_id).int % 2**53  # A placeholder, because nulls would conflict with each other.
+                draft.values[attribute.name] = number if attribute.kind in NUMBER_KINDS else str(number)
+            elif attribute.name not in draft.values:
                 draft.values[attribute.name] = attribute.default
                 draft.defaults[attribute.name] = True
 

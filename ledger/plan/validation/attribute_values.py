@@ -1,11 +1,12 @@
 """Validation of attribute values: type, range, length, pattern and choices.
 
-These checks are stricter than Infrahub, which accepts some values that cause trouble later. It stores ``"5.7"`` as 5,
-matches patterns only at the start until a merge, and reads the text ``NULL`` back as null.
+These checks are stricter than Infrahub only where it would silently change a value: it stores 5.7 as 5, and reads the
+text ``NULL`` back as null.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime
@@ -16,7 +17,7 @@ from ledger.core.schema import BOOLEAN_KINDS, NUMBER_KINDS, Attribute
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.describe import format_value
 from ledger.plan.validation.keying import is_pool_request
-from ledger.plan.validation.normal_form import normalise_text
+from ledger.plan.validation.normal_form import normalise_float, normalise_text
 
 MAX_TEXT_BYTES = 4092
 """The maximum UTF-8 size of indexed text. Longer text needs a TextArea attribute."""
@@ -49,6 +50,8 @@ def check_value(attribute: Attribute, value: Any) -> list[ValueProblem]:
         return [] if attribute.optional else [ValueProblem("a value, because the attribute is mandatory", "null")]
     if is_pool_request(value) and attribute.kind not in ("JSON", "Any"):
         return [ValueProblem("a literal value", "a request for a value from a pool")]
+    if attribute.kind in NUMBER_KINDS and isinstance(value, float):
+        value = normalise_float(value)  # Plans of other tools are not normalised.
     type_problem = check_type(attribute, value)
     if type_problem is not None:
         return [type_problem]
@@ -65,14 +68,22 @@ def check_type(attribute: Attribute, value: Any) -> ValueProblem | None:
     elif kind in _TEXT_KINDS:
         valid, description = isinstance(value, str), "text"
     elif kind == "List":
-        valid, description = isinstance(value, list), "a list"
+        valid, description = isinstance(_decode_text(value), list), "a list"
     elif kind == "JSON":
-        valid, description = isinstance(value, (list, dict)), "a list or a mapping"
+        valid, description = isinstance(_decode_text(value), (list, dict)), "a list or a mapping"
     elif kind == "Any":
         valid, description = _is_storable(value), "text, a whole number, true, false, or a list of one of these"
     else:
         return None
     return None if valid else ValueProblem(f"{description} ({kind})", f"{_describe_type(value)} {format_value(value)}")
+
+
+def _decode_text(value: Any) -> Any:
+    """Decode a value if it is JSON text or empty, which Infrahub accepts for a list or a mapping and stores as text."""
+    try:
+        return json.loads(value or "[]") if isinstance(value, str) else value
+    except (ValueError, RecursionError):
+        return value
 
 
 def _is_storable(value: Any) -> bool:
@@ -143,7 +154,7 @@ def _check_constraints(attribute: Attribute, value: Any) -> list[ValueProblem]:
             problems.append(
                 ValueProblem(f"at least {attribute.min_length} {unit}", f"{len(value)} in {format_value(value)}")
             )
-        if attribute.max_length is not None and len(value) > attribute.max_length:
+        if attribute.max_length and len(value) > attribute.max_length:
             problems.append(
                 ValueProblem(f"at most {attribute.max_length} {unit}", f"{len(value)} in {format_value(value)}")
             )
@@ -163,13 +174,18 @@ def _check_pattern(attribute: Attribute, value: Any) -> list[ValueProblem]:
     except (re.error, OverflowError, RecursionError) as exc:
         return [ValueProblem("a valid pattern in the schema", f"{attribute.regex!r}: {exc}")]
     entries = value if isinstance(value, list) else [value]
-    # Use fullmatch because "$" also matches before a trailing newline. Infrahub accepts such a value on write but
-    # rejects it on merge.
     return [
-        ValueProblem(f"a value that matches {attribute.regex} as a whole", format_value(entry))
+        ValueProblem(f"a value that matches {attribute.regex}", format_value(entry))
         for entry in entries
-        if not pattern.fullmatch(str(entry))
+        if not pattern.match(str(entry))
     ]
+
+
+def matches_only_at_start(attribute: Attribute, value: Any) -> bool:
+    """Return whether Infrahub accepts the text on write, but not in a merge, which matches patterns as a whole."""
+    if not attribute.regex or not isinstance(value, str) or _check_pattern(attribute, value):
+        return False
+    return re.fullmatch(attribute.regex, value) is None
 
 
 def _in_enum(enum: tuple[Any, ...], value: Any) -> bool:

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
-from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
+from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
 from ledger.plan.format.describe import SecretFields, format_object, is_reference
 from ledger.plan.format.duplicates import find_duplicates, new_uint64_array
@@ -212,6 +212,8 @@ class CollisionIndex:
         for path in rule.parts:
             if path.relationship is not None:
                 part = self._encode_peer(peers.get(path.relationship))
+            elif path.field not in attributes and peers.get(TEMPLATE_FIELD):
+                part = None  # The template may supply any value.
             else:
                 part = _encode_attribute(kind, kind.attributes.get(path.field), attributes, origin)
             if part is None:

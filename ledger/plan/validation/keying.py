@@ -3,15 +3,16 @@
 The key is the kind's human-friendly id or, without one, any uniqueness constraint (P45). Updates are keyed by id and
 are not checked (P31). Planning, admission and the destination adapter all use these functions (P63).
 
-The optional ``schema`` argument is used only to mask secret fields of peers in error messages (G12).
+ADR 0025 lists the key parts that an identity may lack. The optional ``schema`` argument is used to find the keys of
+peers, and to mask their secret fields in error messages (G12).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any
 
-from ledger.core.schema import DestinationSchema, KeyPath, Kind
+from ledger.core.schema import DestinationSchema, KeyPath, Kind, parse_key_path
 from ledger.plan.format.describe import SecretFields, format_object
 from ledger.plan.format.errors import UnaccountedIdentityComponentError, UnkeyedCreateRefusedError
 from ledger.plan.format.model import PlannedOperation, RelationshipReference
@@ -33,7 +34,7 @@ def check_key_coverage(operation: PlannedOperation, kind: Kind, *, schema: Desti
         return
     name = _describe_object(operation, kind, schema)
     checked = f"the key of create {name} ({operation.operation_id})"
-    keys = get_candidate_keys(kind)
+    keys = get_candidate_keys(kind, operation.payload or {})
     if not keys:
         raise UnkeyedCreateRefusedError(
             f"Cannot create {name} because its kind has no key.",
@@ -62,8 +63,8 @@ def check_key_values(operation: PlannedOperation, kind: Kind, *, schema: Destina
     """
     if operation.action != "create":
         return
-    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind)
-    problems = [_check_key(operation, key) for key in keys]
+    keys = get_covered_keys(operation, kind) or get_candidate_keys(kind, operation.payload or {})
+    problems = [_check_key(operation, key, schema) for key in keys]
     if not problems or not all(problems):
         return
     name = _describe_object(operation, kind, schema)
@@ -92,14 +93,42 @@ def check_create_key(operation: PlannedOperation, kind: Kind, *, schema: Destina
         ) from exc
 
 
-def get_candidate_keys(kind: Kind) -> tuple[Key, ...]:
-    """Return the human-friendly id of a kind or, without one, its uniqueness constraints."""
-    return (kind.human_friendly_id,) if kind.human_friendly_id else kind.uniqueness_constraints
+def get_candidate_keys(kind: Kind, given: Container[str] | None = None) -> tuple[Key, ...]:
+    """Return the keys of which a create must cover one.
+
+    That is the human-friendly id. If there is none or the server generates it, any uniqueness constraint will do. A
+    computed part is replaced by its inputs. If ``given`` names the attributes that the create sets, parts that are
+    left to their defaults are omitted.
+    """
+    keys: tuple[Key, ...] = (kind.human_friendly_id,) if kind.human_friendly_id else ()
+    if not keys or kind.has_generated_key:
+        keys += kind.uniqueness_constraints
+    return tuple(dict.fromkeys(_reduce_key(kind, key, given) for key in keys))
+
+
+def is_unique_by(kind: Kind, fields: Container[str]) -> bool:
+    """Return whether the fields cover a candidate key or any uniqueness constraint of the kind."""
+    keys = (*get_candidate_keys(kind, fields), *kind.uniqueness_constraints)
+    return any(all(path.field in fields for path in key) for key in keys)
+
+
+def _reduce_key(kind: Kind, key: Key, given: Container[str] | None) -> Key:
+    parts: list[KeyPath] = []
+    for path in key:
+        inputs = kind.attributes[path.field].computed_from if path.field in kind.attributes else ()
+        parts += [parse_key_path(name, kind.relationships) for name in inputs] or [path]
+    required = [path for path in parts if given is None or path.field in given or not _has_default(kind, path.field)]
+    return tuple(required or parts)
+
+
+def _has_default(kind: Kind, name: str) -> bool:
+    return name in kind.attributes and kind.attributes[name].default is not None
 
 
 def get_covered_keys(operation: PlannedOperation, kind: Kind) -> tuple[Key, ...]:
     """Return the candidate keys whose fields are all writable and part of the operation's identity."""
-    return tuple(key for key in get_candidate_keys(kind) if not _find_uncovered(operation, kind, key))
+    keys = get_candidate_keys(kind, operation.payload or {})
+    return tuple(key for key in keys if not _find_uncovered(operation, kind, key))
 
 
 def is_usable(value: Any) -> bool:
@@ -137,22 +166,29 @@ def _find_uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> list[t
     problems = []
     for path in key:
         reason = explain_unwritable_key(kind, path)
-        if reason is None and path.field not in operation.identity:
+        if reason is None and path.field not in operation.identity and not _is_implied(operation, kind, path):
             reason = "is not in the identity"
         if reason is not None:
             problems.append((path, reason))
     return problems
 
 
+def _is_implied(operation: PlannedOperation, kind: Kind, path: KeyPath) -> bool:
+    """Return whether a create sets this part of its human-friendly id, and is identified by another constraint."""
+    is_set = path.field in (operation.payload or {}) or _find_reference(operation, path.field) is not None
+    is_unique = any(all(part.field in operation.identity for part in key) for key in kind.uniqueness_constraints)
+    return is_set and is_unique and path in kind.human_friendly_id
+
+
 def _describe_uncovered(operation: PlannedOperation, kind: Kind, key: Key) -> str:
     return ", ".join(f"{path.raw} {reason}" for path, reason in _find_uncovered(operation, kind, key))
 
 
-def _check_key(operation: PlannedOperation, key: Key) -> list[str]:
-    return [f"{path.raw} {reason}" for path in key if (reason := _check_key_field(operation, path)) is not None]
+def _check_key(operation: PlannedOperation, key: Key, schema: DestinationSchema | None) -> list[str]:
+    return [f"{path.raw} {reason}" for path in key if (reason := _check_key_field(operation, path, schema))]
 
 
-def _check_key_field(operation: PlannedOperation, path: KeyPath) -> str | None:
+def _check_key_field(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema | None) -> str | None:
     if path.relationship is None:
         payload = operation.payload or {}
         return "is absent from the payload" if path.field not in payload else _explain_unusable(payload[path.field])
@@ -162,7 +198,10 @@ def _check_key_field(operation: PlannedOperation, path: KeyPath) -> str | None:
     if reference.cardinality != "one":
         return f"has no single peer: relationship {path.relationship} is given as many"
     peer = reference.peers[0]
-    if path.attribute is None:
+    peer_kind = None if schema is None else schema.node(reference.peer_kind)
+    if path.attribute is None or (
+        path.attribute not in peer and peer_kind is not None and is_unique_by(peer_kind, peer)
+    ):
         return None if any(is_usable(value) for value in peer.values()) else "has a peer without any usable value"
     if path.attribute not in peer:
         return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"

@@ -44,11 +44,16 @@ def normal_form(attribute: Attribute, value: Any, *, kind: str) -> Any:
         value = attribute.default
     canonical = canonical_value(value, kind=kind, field=attribute.name)
     if isinstance(canonical, float) and attribute.kind in NUMBER_KINDS:
-        return int(canonical) if canonical.is_integer() and abs(canonical) < _MAX_EXACT_FLOAT else canonical
+        return normalise_float(canonical)
     if not isinstance(canonical, str):
         return canonical
     normalised = normalise_text(attribute, canonical)
     return canonical if normalised is None else normalised
+
+
+def normalise_float(value: float) -> int | float:
+    """Return a float as an integer if that loses nothing."""
+    return int(value) if value.is_integer() and abs(value) < _MAX_EXACT_FLOAT else value
 
 
 def normalise_text(attribute: Attribute, text: str) -> str | None:

@@ -191,7 +191,7 @@ def _check_peer_count(
 ) -> list[ApplyLedgerError]:
     errors: list[ApplyLedgerError] = []
     count, min_count, max_count = len(reference.peers), relationship.min_count, relationship.max_count
-    if count < max(min_count, 0 if relationship.optional else 1):
+    if not relationship.optional and count < max(min_count, 1):  # Infrahub ignores the minimum of an optional one.
         errors.append(subject.mismatch_error(reference.field, f"at least {max(min_count, 1)} peers", str(count)))
     if max_count and count > max_count:
         errors.append(subject.mismatch_error(reference.field, f"at most {max_count} peers", str(count)))
@@ -214,6 +214,11 @@ def _check_mandatory_fields(subject: _Subject) -> Iterator[ApplyLedgerError]:
     operation, kind = subject.operation, subject.kind
     payload = operation.payload or {}
     present = {reference.field for reference in operation.relationships or ()} | set(payload)
+    if subject.schema is not None:
+        links = {reference.field for reference in operation.relationships or () if reference.peers}
+        present |= subject.schema.find_suppliable_fields(kind.kind, links)
+    if "CoreFileObject" in kind.inherit_from:
+        yield subject.mismatch_error("file", "an uploaded file, which a plan cannot contain", "none")
     for attribute in kind.attributes.values():
         if _is_mandatory(attribute) and attribute.name not in present:
             yield subject.mismatch_error(attribute.name, "a value, because the attribute is mandatory", "none")

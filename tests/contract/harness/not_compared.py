@@ -56,8 +56,8 @@ NOT_COMPARED: tuple[NotCompared, ...] = (
     ),
     NotCompared(
         "Profiles, groups, resource pools, templates, artifacts, diffs and proposed changes.",
-        "No plan writes them.",
-        "Relationships to them exist in the sandbox, but are always empty.",
+        "The sandbox does not simulate their effects.",
+        "Profiles, groups and templates are ordinary objects that supply no values.",
     ),
     NotCompared(
         "Values that a background worker computes: computed attributes and human-friendly ids of related objects.",

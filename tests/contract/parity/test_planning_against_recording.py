@@ -11,6 +11,7 @@ from ledger.core.schema import parse_schema
 from ledger.plan.format.errors import UnserializablePayloadValueError
 from ledger.plan.validation.attribute_values import check_value
 from ledger.plan.validation.normal_form import normal_form
+from producers.extract.cells import coerce_value
 from tests.contract.harness.attribute_inputs import VALUES
 from tests.contract.harness.recording import Transcript, read_recording
 from tests.contract.harness.schema import sandbox_document
@@ -20,16 +21,12 @@ pytestmark = pytest.mark.contract
 SENT = [(field, label) for field, values in VALUES.items() for label in values if field not in ("secret", "hashed")]
 
 STRICTER = {
-    "a value that is no text of its own": {
-        "amount/text", "amount/text-of-a-fraction", "amount/fraction", "amount/true",
-        "amount/false", "amount/blank-text", "amount/underscored-text", "amount/exponent", "flag/one", "flag/zero",
-        "flag/fraction", "level/text", "level/true", "speed/text", "bounded/text",
-    },
-    "text that stands for a list or a mapping and is stored as text": {
-        "entries/text-of-a-list", "entries/empty-text", "document/text-of-an-object", "document/empty-text",
+    "a conversion that loses or guesses something": {
+        "amount/text-of-a-fraction", "amount/fraction", "amount/true", "amount/false", "amount/underscored-text",
+        "amount/exponent", "level/true",
     },
     "the text NULL, which reads back as null": {"plain/NULL", "area/NULL", "anything/NULL", "code/null-text"},
-    "a line break behind it, which the merge check refuses": {"code/newline-behind", "mac/newline-behind"},
+    "a line break behind an address": {"mac/newline-behind"},
     "digits that are no whole address": {"mac/number-as-text"},
     "text that no plan can hold": {"plain/nul"},
     "a fraction, of which nothing is left": {"anything/fraction"},
@@ -46,7 +43,7 @@ def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
     """Return the planner's problems with a value, and its normal form."""
     attribute = parse_schema(sandbox_document()).kinds["ProbeValue"].attributes[field]
     try:
-        form = normal_form(attribute, value, kind="ProbeValue")
+        form = normal_form(attribute, coerce_value(attribute, value), kind="ProbeValue")
     except UnserializablePayloadValueError as exc:
         return [exc.found], None
     return [fault.expected for fault in check_value(attribute, form)], form

@@ -138,7 +138,7 @@ def _get_cells(rows: list[dict[str, Any]], cases: list[tuple[str, Any, Any]]) ->
 
 INVALID_VALUES = [
     ("height", 2.5, "2.5"),
-    ("height", "10", "text"),
+    ("height", "ten", "text"),
     ("height", True, "boolean"),
     ("height", 2**63, "64 bits"),
     ("notes", b"x", "bytes"),
@@ -147,7 +147,7 @@ INVALID_VALUES = [
     ("notes", object(), "object"),
     ("notes", 1j, "complex"),
     ("enabled", 0, "whole number"),
-    ("settings", "{}", "text"),
+    ("settings", "{", "text"),
     ("settings", {"a": b"x"}, "bytes"),
     ("settings", {"a": {1, 2}}, "set"),
     ("labels", [float("nan")], "float"),

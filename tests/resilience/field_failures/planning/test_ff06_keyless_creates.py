@@ -42,7 +42,7 @@ KEYLESS: dict[str, tuple[PlannedOperation, type[ProvenUnwrittenError], str]] = {
     "empty peer": (room("r1", name=""), UnaccountedIdentityComponentError, "site__name__value is empty"),
     "blank peer": (room("r2", name="\u2003"), UnaccountedIdentityComponentError, "site__name__value is blank"),
     "null peer": (room("r3", name=None), UnaccountedIdentityComponentError, "site__name__value is null"),
-    "peer without the part": (room("r4", asset="1"), UnaccountedIdentityComponentError, "has no name"),
+    "peer without the part": (room("r4", description="1"), UnaccountedIdentityComponentError, "has no name"),
     "no key at all": (create("LabLog", {"name": "x"}, {"name": "x"}), UnkeyedCreateRefusedError, "neither"),
 }
 

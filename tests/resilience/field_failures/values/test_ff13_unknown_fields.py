@@ -138,7 +138,7 @@ def make_changed_schema(**changes: Any) -> dict[str, Any]:
         {"kind": "Number"},
         {"kind": "Password"},
         {"regex": "^z$", "parameters": {"regex": "^z$"}},
-        {"max_length": 0, "parameters": {"max_length": 0}},
+        {"min_length": 2, "parameters": {"min_length": 2}},
         {"enum": ["y"]},
     ],
     ids=repr,

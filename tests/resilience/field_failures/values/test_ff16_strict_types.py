@@ -75,7 +75,7 @@ async def test_ff16_wrong_type_for_scalar_attribute_is_rejected(lab: Pipeline) -
     cases: list[tuple[str, Any, Any]] = [
         ("height", 1, True),
         ("height", 1, 1.5),
-        ("height", 1, "1"),
+        ("height", 1, "1.5"),
         ("height", 0, False),
         ("enabled", True, 1),
         ("enabled", False, 0),

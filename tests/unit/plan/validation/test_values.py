@@ -221,7 +221,7 @@ class TestNumbers:
     def test_64_bit_integers_are_accepted(self, value: int) -> None:
         assert value_fault("Number", value) == ""
 
-    @pytest.mark.parametrize("value", [True, False, 1.0, 0.5, "5", "", [], {}])
+    @pytest.mark.parametrize("value", [True, False, 1e300, 0.5, "5", "", [], {}])
     def test_non_integers_are_rejected(self, value: Any) -> None:
         assert "a whole number" in value_fault("Number", value)
 
@@ -255,12 +255,12 @@ class TestText:
         assert "at most 4,092 bytes" in value_fault("Text", "é" * 2047)
         assert value_fault("TextArea", "x" * 100_000) == ""
 
-    def test_pattern_must_match_the_whole_value(self) -> None:
+    def test_pattern_must_match_from_the_start(self) -> None:
         pattern = {"regex": "^[A-Z0-9]+$"}
         assert value_fault("Text", "ABC", **pattern) == ""
-        for value in ("ABC\n", "ABC DEF", "", "xABC"):
-            assert "as a whole" in value_fault("Text", value, **pattern)
-        assert "as a whole" in value_fault("Text", "box_a", regex="^box_")
+        for value in ("ABC DEF", "", "xABC"):
+            assert "a value that matches" in value_fault("Text", value, **pattern)
+        assert value_fault("Text", "box_a", regex="^box_") == ""
         assert value_fault("Text", None, **pattern) == ""
 
     def test_pattern_holds_for_each_entry_of_a_list(self) -> None:
@@ -290,8 +290,8 @@ class TestOtherKinds:
         [
             ("Boolean", [True, False], [0, 1, "true", "", []]),
             ("Checkbox", [True], ["on"]),
-            ("List", [[], [1, "a"]], ["[]", {}, 1]),
-            ("JSON", [{}, [], {"from_pool": 1}], ["{}", 1, True]),
+            ("List", [[], [1, "a"], "[]"], ["{}", "a", {}, 1]),
+            ("JSON", [{}, [], {"from_pool": 1}, "{}"], ["1", 1, True]),
             ("Any", [1, "x", [], ["a", "b"], True], [{}, 1.5, ["a", 1], [None], [[1]]]),
             ("DateTime", ["2026-01-01", "5m", ""], [20260101]),
             ("URL", ["https://x.example/a", "/path"], ["x.example", "", "http://", "http://[::1"]),

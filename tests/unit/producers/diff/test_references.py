@@ -227,49 +227,6 @@ async def test_static_peer_at_destination_is_not_deleted(tmp_path: Path) -> None
     assert "at the destination" in findings[0]
 
 
-async def test_g11_mixed_peer_kinds_are_rejected(tmp_path: Path) -> None:
-    rows: Rows = {
-        "devices": [{"id": 1, "name": "d", "type": "m__t", "site": {"id": 1}}],
-        "makers": [{"id": 1, "name": "m"}],
-        "types": [{"id": 1, "name": "t", "maker": {"id": 1}}],
-        "sites": [{"id": 1, "name": "s"}],
-        "lags": [{"id": 1, "name": "l", "device": {"id": 1}}],
-        "ports": [{"id": 2, "name": "p", "device": {"id": 1}}],
-        "addresses": [{"id": 1, "address": "10.0.0.1", "interfaces": ["d__l", "d__p"]}],
-    }
-    device = mapped("device", "device", "DcimDevice")
-    mapping = [
-        SITES,
-        entry("OrganizationManufacturer", "makers", ["name"], mapped("name")),
-        entry(
-            "DcimDeviceType",
-            "types",
-            ["manufacturer", "name"],
-            mapped("name"),
-            mapped("manufacturer", "maker", "OrganizationManufacturer"),
-        ),
-        entry(
-            "DcimDevice",
-            "devices",
-            ["name"],
-            mapped("name"),
-            mapped("device_type", "type", "DcimDeviceType"),
-            mapped("location", "site", "LocationSite"),
-        ),
-        entry("DcimConsolePort", "lags", ["device", "name"], mapped("name"), device),
-        entry("InterfacePhysical", "ports", ["device", "name"], mapped("name"), device),
-        entry(
-            "DcimCable",
-            "addresses",
-            ["cable_type"],
-            mapped("cable_type", "address"),
-            mapped("terminations", "interfaces", "DcimCableEnd"),
-        ),
-    ]
-    findings = await _plan_expecting_errors(write_config(tmp_path, rows, mapping), tmp_path)
-    assert any("InvalidRowError" in text and "DcimConsolePort, InterfacePhysical" in text for text in findings)
-
-
 @pytest.mark.rules("G11")
 async def test_circular_identity_is_rejected(tmp_path: Path) -> None:
     groups = entry(
