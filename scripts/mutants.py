@@ -33,6 +33,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "a release precedes the write that needs it",
+        "producers/diff/dependencies.py",
+        "list(self.get_releasers(draft)), []",
+        "[], []",
+        "tests/integration/producers/test_later_days.py::test_unique_values_shift_along_a_chain",
+    ),
+    Mutant(
         "G2 append checks the epoch",
         "sql/migrations/0020_standard_terms.sql",
         "v_epoch is distinct from p_epoch or",

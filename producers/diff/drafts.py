@@ -19,7 +19,7 @@ class Draft:
     """The create or update of one object.
 
     Attributes:
-        changed: The fields that differ. For a create, all fields.
+        changed: The fields that differ. For a create, those that have a value.
         step: A later update, for the fields that ``operation`` cannot write yet.
     """
 
@@ -63,7 +63,10 @@ def draft_change(desired: DesiredObject, differing: tuple[str, ...], schema: Des
     if desired.observed is None:
         ends = desired.kind.relationships
         links = [name for name, peers in desired.peers.items() if peers or ends[name].cardinality == "many"]
-        changed = (*desired.values, *links)
+        # An explicit null would hide the value of a profile. A mandatory one stays, for validation to report.
+        attributes = desired.kind.attributes
+        values = [name for name, value in desired.values.items() if value is not None or not attributes[name].optional]
+        changed = (*values, *links)
     return Draft(desired, changed, _build_operation(desired, changed, schema))
 
 

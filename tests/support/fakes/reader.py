@@ -36,6 +36,7 @@ class StoredObject:
     attributes: dict[str, Any] = field(default_factory=dict)
     one: dict[str, PeerPointer | None] = field(default_factory=dict)
     many: dict[str, list[PeerPointer]] = field(default_factory=dict)
+    profile: dict[str, Any] = field(default_factory=dict)
 
 
 class FakeDestination:
@@ -95,7 +96,7 @@ class FakeDestination:
     def _project(self, item: StoredObject, fields: FieldSelection, kind: Kind) -> ObservedObject:
         def value(name: str) -> Any:
             stored = item.attributes.get(name)
-            return kind.attributes[name].default if stored is None else stored
+            return item.profile.get(name, kind.attributes[name].default) if stored is None else stored
 
         return ObservedObject(
             kind=item.kind,

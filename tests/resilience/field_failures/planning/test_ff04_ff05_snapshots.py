@@ -124,7 +124,8 @@ async def test_ff05_mixed_values_round_trip(lab: Pipeline, monkeypatch: pytest.M
     assert (await lab.apply(run)).exit_code is ExitCode.DONE
     for number, (field, _, _) in enumerate(cases):
         stored = lab.values("LabDevice", name=f"d{number}")[field]
-        assert json.dumps(stored) == json.dumps(planned[f"d{number}"][field])
+        default = True if field == "enabled" else None
+        assert json.dumps(stored) == json.dumps(planned[f"d{number}"].get(field, default))
     second_run = await lab.plan({}, [DEVICES])
     assert operations(second_run) == []
     assert _get_cells(read_snapshot_rows(second_run, "LabDevice", "B"), cases) == expected

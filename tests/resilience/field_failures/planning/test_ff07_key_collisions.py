@@ -65,7 +65,9 @@ async def test_ff07_collision_between_creates_names_both(lab: Pipeline) -> None:
 async def test_ff07_collision_with_existing_object_names_both(lab: Pipeline, other: str) -> None:
     lab.add("LabDevice", name="r1", site=add_sites(lab)["dc1"], notes="as it is")
     source_rows = {"unchanged": {"site": "dc1"}, "updated by this plan": {"site": "dc1", "notes": "new"}}
-    rows = [source_rows[other]] if other in source_rows else []
+    # A single row with the key of an unmatched object would be an update of it.
+    rows = [source_rows.get(other, {"site": "dc3"})]
+    lab.add("LabSite", name="dc3", asset="dc3")
     error = await plan_expecting_collision(lab, devices(*rows, {"site": "dc2"}), SITES, DEVICES)
     assert has_finding_with(
         error, R1_AT_DC1, f"[{other}]", R1_AT_DC2, "[created by this plan]", "not part of the key: site"

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.plan.artifact.saved_plan import read_saved_plan
 from ledger.plan.format.model import PlannedOperation
 from producers.errors import PlanRefusedError
 from tests.support.harness.pipeline import Pipeline, names, operations
@@ -67,16 +66,10 @@ async def test_ff11_kind_order_ignores_mapping_order(lab: Pipeline) -> None:
     ],
     ids=["one field", "two fields", "three objects"],
 )
-async def test_ff11_optional_cycle_is_completed_by_next_plan(lab: Pipeline, links: dict[str, dict[str, Any]]) -> None:
+async def test_ff11_optional_cycle_is_completed_in_one_run(lab: Pipeline, links: dict[str, dict[str, Any]]) -> None:
     rows = groups(**links)
-    first = await lab.plan(rows, [GROUPS])
-    deferred = [line for line in read_saved_plan(first.run_dir).coverage or () if line.reason]
-    assert len(deferred) == 1
-    assert any(field in (deferred[0].reason or "") for field in ("parent", "friend"))
-    assert (await lab.apply(first)).exit_code is ExitCode.DONE
-    (closing,) = await lab.converge(rows, [GROUPS])
-    assert (closing.action, closing.operation_id[:3]) == ("update", "op_")
-    assert closing.identity == deferred[0].identity
+    first, *_, closing = await lab.converge(rows, [GROUPS])
+    assert (closing.action, closing.created_by) == ("update", first.operation_id)
 
 
 @pytest.mark.rules("P87", "H25", "G6")
@@ -85,8 +78,8 @@ async def test_ff11_self_reference_warns_on_every_plan(lab: Pipeline) -> None:
     assert (await lab.apply(await lab.plan(rows, [GROUPS]))).exit_code is ExitCode.DONE
     for _ in range(2):
         run = await lab.plan(rows, [GROUPS])
-        assert [operation.action for operation in operations(run)] == ["update"]
-        assert any("LabGroup.parent: 1 objects refer to themselves" in warning for warning in run.warnings)
+        assert (operations(run), run.counts["skip"], run.counts["none"]) == ([], 1, 0)
+        assert any("parent refers to the object itself" in warning for warning in run.warnings)
         assert (await lab.apply(run)).exit_code is ExitCode.DONE
 
 

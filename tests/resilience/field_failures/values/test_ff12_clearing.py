@@ -54,12 +54,12 @@ async def test_ff12_update_sends_nulls_and_clears_values(lab: Pipeline) -> None:
     (operation,) = await lab.converge(site(description=None, priority=None), [SITES])
     assert operation.payload == {"name": "dc1", "description": None, "priority": None}
     (sent,) = lab.mutations()
-    assert (sent.data["description"], sent.data["priority"]) == ({"value": None}, {"value": None})
+    assert (sent.data["description"], sent.data["priority"]) == ({"is_default": True}, {"is_default": True})
     assert lab.operation_events() == ["operation.applied"]
     stored = lab.values("LabSite", name="dc1")
     assert (stored["description"], stored["priority"]) == (None, None)
     assert (stored["code"], stored["asset"]) == ("OLD", "a")  # Absent fields are neither compared nor sent.
-    assert set(sent.data) == {"id", "name", "description", "priority"}
+    assert set(sent.data) == {"id", "description", "priority"}
 
 
 @pytest.mark.rules("P19", "G6", "H30")
@@ -75,11 +75,10 @@ async def test_ff12_every_kind_of_attribute_can_be_cleared(lab: Pipeline) -> Non
 
 
 @pytest.mark.rules("P19", "G6")
-async def test_ff12_create_sends_nulls_and_empty_values_distinctly(lab: Pipeline) -> None:
+async def test_ff12_create_omits_nulls_and_sends_empty_values(lab: Pipeline) -> None:
     await lab.converge(site(description=None, code=None, priority=None, asset=None, tags=[]), [TAGS, SITES])
     (sent,) = lab.mutations()
-    cleared = ("description", "code", "priority", "asset")
-    assert [sent.data[name] for name in cleared] == [{"value": None}] * 4
+    assert set(sent.data) == {"name", "tags"}
     assert sent.data["tags"] == []
     row = {"id": 1, "name": "sw1", "site": "dc1", "labels": [], "height": 0, "enabled": False, "notes": ""}
     await lab.converge({"tags": [], **site(), "devices": [row]}, [SITES, DEVICES])
@@ -96,7 +95,7 @@ async def test_ff12_create_sends_nulls_and_empty_values_distinctly(lab: Pipeline
 async def test_ff12_null_resets_to_default_and_converges(lab: Pipeline) -> None:
     lab.add("LabSite", name="dc1", status="drained")
     (operation,) = await lab.converge(site(status=None), [SITES])
-    assert (operation.payload or {})["status"] == "active"
+    assert (operation.payload or {})["status"] is None
     assert lab.values("LabSite", name="dc1")["status"] == "active"
 
 
@@ -156,8 +155,8 @@ async def test_ff12_unconfirmed_clear_is_unknown(lab: Pipeline, response: FaultA
     assert lab.values("LabSite", name="dc1")["description"] == "old"
 
 
-@pytest.mark.rules("A35", "P88", "P90", "P91")
-async def test_ff12_null_peer_is_kept_with_warning(lab: Pipeline) -> None:
+@pytest.mark.rules("A35")
+async def test_ff12_null_reference_removes_peers(lab: Pipeline) -> None:
     tag = lab.add("LabTag", name="t")
     top = lab.add("LabSite", name="top", asset="top")
     lab.add("LabSite", name="dc1", asset="a", parent=top, tags=[tag])
@@ -168,19 +167,5 @@ async def test_ff12_null_peer_is_kept_with_warning(lab: Pipeline) -> None:
             {"id": 2, "name": "top", "parent": None, "tags": None},
         ],
     }
-    run = await lab.plan(rows, [TAGS, SITES])
-    assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 0, "none": 3}
-    warnings = [warning for warning in run.warnings if "is null in" in warning]
-    assert [warning.split(" is null in ")[0] for warning in warnings] == ["LabSite.parent", "LabSite.tags"]
-    assert all("1 rows of 1:sites" in warning and "they keep them" in warning for warning in warnings)
-    # An empty list clears a set. A single peer is kept even when the object is updated.
-    rows["sites"][0] |= {"tags": [], "description": "new"}
-    run = await lab.plan(rows, [TAGS, SITES])
-    assert [warning.split(" is null in ")[0] for warning in run.warnings if "is null in" in warning] == [
-        "LabSite.parent"
-    ]
-    await lab.apply(run)
-    next_run = await lab.plan(rows, [TAGS, SITES])
-    assert next_run.counts["none"] == 3
-    (dc1,) = (row for row in lab.content() if row["name"] == ["LabSite", "dc1"])
-    assert dc1["relationships"] == {"parent": [["LabSite", "top"]]}
+    (operation,) = await lab.converge(rows, [TAGS, SITES])
+    assert lab.mutations()[-1].data == {"id": operation.destination_id, "parent": None, "tags": []}

@@ -43,7 +43,7 @@ def wrap_in_list(value: Any) -> Any:
 
 
 @pytest.mark.rules("A46", "A53", "H16")
-async def test_ff16_loosely_equal_json_values_produce_updates(lab: Pipeline) -> None:
+async def test_ff16_loosely_equal_json_values_are_updated_or_reported(lab: Pipeline) -> None:
     site = lab.add("LabSite", name="dc1")
     cases = [
         (field, wrap(one_value), wrap(other))
@@ -54,16 +54,15 @@ async def test_ff16_loosely_equal_json_values_produce_updates(lab: Pipeline) -> 
         lab.add("LabDevice", name=str(number), site=site, **{field: old})
     rows: Rows = {"devices": [{"id": n, "name": str(n), field: new} for n, (field, _, new) in enumerate(cases)]}
     run = await lab.plan(rows, [DEVICES])
-    assert run.counts == {"create": 0, "update": len(cases), "remove": 0, "skip": 0, "none": 0}
+    # Infrahub compares with Python equality, so it would ignore some of these updates.
+    writable = {str(number): (field, new) for number, (field, old, new) in enumerate(cases) if old != new}
+    ignored = len(cases) - len(writable)
+    assert run.counts == {"create": 0, "update": len(writable), "remove": 0, "skip": ignored, "none": 0}
     planned = {operation.identity["name"]: operation.payload or {} for operation in operations(run)}
-    for number, (field, _, new) in enumerate(cases):
-        assert repr(planned[str(number)][field]) == repr(new), "the value is planned as it was given"
-    # Infrahub compares with Python equality, so it ignores some of these updates.
-    ignored = {name: sum(old == new for field, old, new in cases if field == name) for name in ("labels", "settings")}
-    warnings = [warning for warning in run.warnings if "will change nothing" in warning]
-    assert [warning.split(" updates")[0] for warning in warnings] == [
-        f"LabDevice.{name}: {count:,}" for name, count in ignored.items()
-    ]
+    for name, (field, new) in writable.items():
+        assert repr(planned[name][field]) == repr(new), "the value is planned as it was given"
+    for field in ("labels", "settings"):
+        assert any(f"will still differ from the source: {field}" in warning for warning in run.warnings)
     # Identical values produce no change.
     same: Rows = {"devices": [{"id": n, "name": str(n), field: old} for n, (field, old, _) in enumerate(cases)]}
     assert (await lab.plan(same, [DEVICES])).counts["none"] == len(cases)

@@ -1,4 +1,4 @@
-"""Operation order: parents first, optional cycles deferred, and deletes after their referrers."""
+"""Operation order: parents first, optional cycles closed by a step, and deletes after their referrers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from ledger.plan.artifact.coverage import read_coverage
 from producers.errors import PlanRefusedError
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
@@ -45,31 +44,13 @@ async def test_ff11_parents_precede_children_of_same_kind(tmp_path: Path) -> Non
 
 
 @pytest.mark.rules("P87")
-async def test_ff11_optional_cycle_is_deferred_to_next_plan(tmp_path: Path) -> None:
+async def test_ff11_optional_cycle_is_closed_by_a_step(tmp_path: Path) -> None:
     rows: Rows = {"groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}]}
     destination = FakeDestination(namespaces=())
     loaded = write_config(tmp_path, rows, [GROUPS])
-    first = await plan(loaded, destination, tmp_path)
-    deferred = [op for op in operations(first) if op.relationships is None]
-    assert len(deferred) == 1
-    lines = read_coverage((first.run_dir / "plan" / "coverage.jsonl").read_bytes())
-    reasons = {line.operation_id: line.reason for line in lines if line.reason}
-    assert list(reasons) == [deferred[0].operation_id]
-    assert "parent_group" in str(reasons[deferred[0].operation_id])
-    destination.apply(operations(first))
-    second = await plan(loaded, destination, tmp_path)
-    assert second.counts == {"create": 0, "update": 1, "remove": 0, "skip": 0, "none": 1}
-    destination.apply(operations(second))
-    assert (await plan(loaded, destination, tmp_path)).manifest.operations_count == 0
-
-
-async def test_self_reference_is_deferred_to_next_plan(tmp_path: Path) -> None:
-    destination = FakeDestination(namespaces=())
-    loaded = write_config(tmp_path, {"groups": [{"id": 1, "name": "a", "parent": {"id": 1}}]}, [GROUPS])
-    destination.apply(operations(await plan(loaded, destination, tmp_path)))
-    second = await plan(loaded, destination, tmp_path)
-    assert second.counts["update"] == 1
-    destination.apply(operations(second))
+    first, second, step = operations(await plan(loaded, destination, tmp_path))
+    assert (first.relationships, step.created_by) == (None, first.operation_id)
+    destination.apply([first, second, step])
     assert (await plan(loaded, destination, tmp_path)).manifest.operations_count == 0
 
 
@@ -80,15 +61,15 @@ async def test_explicit_order_sets_tiers(tmp_path: Path) -> None:
     rows: Rows = {
         "tags": [{"id": 1, "name": "t"}],
         "sites": [{"id": 1, "name": "s", "tags": [{"id": 1}]}],
-        "groups": [{"id": 1, "name": "a", "parent": {"id": 2}}, {"id": 2, "name": "b", "parent": {"id": 1}}],
+        "groups": [{"id": 1, "name": "a"}, {"id": 2, "name": "b"}],
     }
     order = ["LocationSite", "OrganizationTenantGroup", "BuiltinTag"]
     destination = FakeDestination(namespaces=())
     destination.add("BuiltinTag", name="gone")
     run = await plan(write_config(tmp_path, rows, [tags, sites, GROUPS], order=order), destination, tmp_path)
     stored = operations(run)
-    assert {(op.kind, op.tier) for op in stored} == {(kind, index) for index, kind in enumerate(order)}
-    assert all(op.relationships for op in stored if op.kind == "OrganizationTenantGroup")
+    assert {(op.kind, op.tier) for op in stored[:-1]} == {(kind, index) for index, kind in enumerate(order)}
+    assert (stored[-1].step, list(stored[-1].field_values)) == (1, ["name", "tags"])
     assert [op.tier for op in stored] == sorted(op.tier for op in stored)
 
 

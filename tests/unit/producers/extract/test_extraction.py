@@ -130,7 +130,7 @@ async def test_unmapped_peer_kind_is_read_by_its_key(tmp_path: Path) -> None:
     destination.add("LocationSite", name="s", parent=region)
     regions = entry("LocationRegion", "regions", ["slug"], mapped("slug"), mapped("name"))
     sites = entry("LocationSite", "sites", ["name"], mapped("name"), mapped("parent", "parent", "LocationRegion"))
-    rows: Rows = {"sites": [{"id": 1, "name": "s", "parent": None}], "regions": []}
+    rows: Rows = {"sites": [{"id": 1, "name": "s"}], "regions": []}
     run = await plan(write_config(tmp_path, rows, [sites]), destination, tmp_path)
     assert run.counts["none"] == 1
     assert destination.requested["LocationRegion"] == FieldSelection(attributes=("slug",))

@@ -67,7 +67,7 @@ async def test_ff12_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) 
     payloads = {op.identity["name"]: (op.action, op.payload) for op in operations(run)}
     assert payloads == {
         "cleared": ("update", {"name": "cleared", "description": None}),
-        "new": ("create", {"name": "new", "description": None}),
+        "new": ("create", {"name": "new"}),
         "bare": ("create", {"name": "bare"}),
     }
     destination.apply(operations(run))
@@ -86,11 +86,22 @@ async def test_null_differs_from_empty_string(tmp_path: Path) -> None:
     assert (await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3
 
 
-async def test_null_becomes_schema_default(tmp_path: Path) -> None:
+async def test_profile_value_satisfies_null_and_equal_value(tmp_path: Path) -> None:
+    destination = FakeDestination(namespaces=())
+    statuses = {"null": None, "same": "planned", "other": "active"}
+    for name in statuses:
+        destination.add("LocationSite", name=name).profile["status"] = "planned"
+    rows: Rows = {"sites": [{"id": n, "name": n, "status": status, "facility": "f"} for n, status in statuses.items()]}
+    run = await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)
+    assert run.counts["update"] == 3
+    assert [op.identity["name"] for op in operations(run) if "status" in op.field_values] == ["other"]
+
+
+async def test_create_omits_null_attributes(tmp_path: Path) -> None:
     destination = FakeDestination(namespaces=())
     rows: Rows = {"sites": [{"id": 1, "name": "s", "status": None, "facility": None, "description": None}]}
     run = await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)
-    assert operations(run)[0].payload == {"name": "s", "status": "active", "facility": None, "description": None}
+    assert operations(run)[0].payload == {"name": "s"}
     destination.apply(operations(run))
     assert (await plan(write_config(tmp_path, rows, [SITES]), destination, tmp_path)).manifest.operations_count == 0
 
@@ -226,10 +237,10 @@ async def test_ff07_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> N
     loaded = write_config(tmp_path, rows, [addresses])
     with pytest.raises(PlanRefusedError) as caught:
         await plan(loaded, destination, tmp_path)
-    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"] * 2
+    assert [finding.name for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
     assert "not part of the key: fqdn" in str(caught.value)
     run = await plan(loaded, destination, tmp_path, continue_on_error=True)
-    assert run.counts == {"create": 1, "update": 0, "remove": 1, "skip": 3, "none": 0}
+    assert run.counts == {"create": 1, "update": 1, "remove": 0, "skip": 2, "none": 0}
 
 
 async def test_skipped_row_keeps_existing_object_and_dependants(tmp_path: Path) -> None:

@@ -1,0 +1,288 @@
+"""Syncs after the first load, with the real planner and writer against a sandbox."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from consumers.sandbox import RunningSandbox
+from ledger.core.exit_codes import ExitCode
+from ledger.plan.artifact.coverage import read_coverage
+from ledger.plan.format.coverage import CoverageLine
+from producers.errors import PlanRefusedError
+from producers.planning.sync import PlannedRun
+from tests.support.harness.pipeline import Pipeline, names, operations
+from tests.support.plans.planning import Rows, entry, mapped, write_config
+from tests.support.plans.sandbox_schema import attribute, kind, relationship
+
+NAME = attribute("name", optional=False, unique=True)
+BY_NAME = ["name__value"]
+NODES = [
+    kind("Campus", [NAME], hfid=BY_NAME),
+    kind(
+        "Host",
+        [NAME, attribute("note"), attribute("mtu", "Number", default_value=1500)],
+        [
+            relationship("place", "LabCampus", "place", max_count=1),
+            relationship("main_address", "LabAddress", "main_address", max_count=1),
+            relationship("uplink", "LabPort", "uplink", max_count=1),
+            relationship("ports", "LabPort", "host_port", cardinality="many"),
+        ],
+        hfid=BY_NAME,
+    ),
+    kind(
+        "Port",
+        [attribute("name", optional=False)],
+        [
+            relationship("host", "LabHost", "host_port", optional=False, min_count=1, max_count=1),
+            relationship("addresses", "LabAddress", "port_address", cardinality="many"),
+            relationship("link", "LabPort", "link", max_count=1),
+        ],
+        hfid=["host__name__value", "name__value"],
+        constraints=[["host", "name__value"]],
+    ),
+    kind("Address", [NAME], [relationship("port", "LabPort", "port_address", max_count=1)], hfid=BY_NAME),
+    kind("Segment", [NAME, attribute("number", "Number", optional=False, unique=True)], hfid=BY_NAME),
+    kind("Asset", [NAME, attribute("number", "Number", unique=True)], hfid=BY_NAME),
+]
+IDENTIFIERS = {"Host": ["place", "name"], "Port": ["host", "name"]}
+MAPPING = [
+    entry(
+        node["kind"],
+        node["name"],
+        IDENTIFIERS.get(node["name"], ["name"]),
+        *(mapped(item["name"]) for item in node["attributes"]),
+        *(mapped(item["name"], reference=item["peer"]) for item in node["relationships"]),
+    )
+    for node in NODES
+]
+LINKS = {item["name"] for node in NODES for item in node["relationships"]}
+
+Inventory = dict[str, dict[str, dict[str, Any]]]
+"""Fields by kind and object name. Peers are given by name."""
+
+
+@pytest.fixture(scope="module")
+def sandbox() -> Iterator[RunningSandbox]:
+    with RunningSandbox({"main": "later-days", "nodes": NODES, "generics": []}, token="later-days-token") as running:
+        yield running
+
+
+@pytest.fixture
+def lab(sandbox: RunningSandbox, tmp_path: Path) -> Pipeline:
+    return open_branch(sandbox, tmp_path)
+
+
+def open_branch(sandbox: RunningSandbox, folder: Path) -> Pipeline:
+    name = f"branch-{len(sandbox.store.branches)}"
+    sandbox.store.create_branch(name)
+    return Pipeline(folder, sandbox, name)
+
+
+async def plan(lab: Pipeline, inventory: Inventory, *, ordered: bool = False, **options: Any) -> PlannedRun:
+    def refer(value: Any) -> Any:
+        return [refer(item) for item in value] if isinstance(value, list) else value and {"id": value}
+
+    rows: Rows = {
+        endpoint: [
+            {"id": name, "name": name} | {key: refer(value) if key in LINKS else value for key, value in fields.items()}
+            for name, fields in objects.items()
+        ]
+        for endpoint, objects in inventory.items()
+    }
+    mapping = [item for item in MAPPING if item["mapping"] in inventory]
+    order = [item["name"] for item in mapping] if ordered else []
+    return await lab.plan_loaded(write_config(lab.folder, rows, mapping, order=order), **options)
+
+
+def read_lines(run: PlannedRun, action: str) -> list[CoverageLine]:
+    return [line for line in read_coverage((run.run_dir / "plan/coverage.jsonl").read_bytes()) if line.action == action]
+
+
+def find_differences(lab: Pipeline, inventory: Inventory) -> set[str]:
+    """Return the names of the objects that differ from the inventory, reading the sandbox's store directly."""
+    nodes = lab.sandbox.store.branches[lab.branch].nodes
+    by_name = {node.values["name"]: node for node in nodes.values()}
+    assert len(by_name) == len(nodes), "an object was duplicated"
+
+    def matches(name: str, field: str, value: Any) -> bool:
+        node = by_name[name]
+        if field in LINKS:
+            peers = {nodes[peer].values["name"] for peer in node.peer_ids(node.kind.ends[field].slot)}
+            return peers == set([value] if isinstance(value, str) else value or ())
+        return node.is_default(field) if value is None else bool(node.read(field) == value)
+
+    return {
+        name
+        for objects in inventory.values()
+        for name, fields in objects.items()
+        if name not in by_name or not all(matches(name, field, value) for field, value in fields.items())
+    }
+
+
+async def sync(lab: Pipeline, inventory: Inventory, **options: Any) -> PlannedRun:
+    """Plan and apply once, and check that exactly the rows reported as skipped still differ."""
+    run = await plan(lab, inventory, **options)
+    assert (await lab.apply(run)).exit_code is ExitCode.DONE, lab.ledger.log[-2:]
+    assert find_differences(lab, inventory) == {line.identity["name"] for line in read_lines(run, "skip")}
+    return run
+
+
+def host(**fields: Any) -> Inventory:
+    return {"Campus": {"north": {}, "south": {}}, "Host": {"h": {"place": "north", **fields}}}
+
+
+def ports(**addresses: list[str]) -> Inventory:
+    rows = {name: {"host": "h", "addresses": items} for name, items in addresses.items()}
+    return host() | {"Port": rows, "Address": {"a": {}, "b": {}}}
+
+
+def numbered(endpoint: str, numbers: Sequence[int | None]) -> Inventory:
+    return {endpoint: {f"{endpoint}{index}": {"number": number} for index, number in enumerate(numbers)}}
+
+
+@pytest.mark.rules("A36", "A37")
+async def test_update_keeps_manual_edit_of_another_field(lab: Pipeline) -> None:
+    await sync(lab, host(note="first", mtu=1))
+    run = await plan(lab, host(note="first", mtu=2))
+    branch = lab.sandbox.store.branches[lab.branch]
+    branch.set_values(next(iter(branch.iter_nodes("LabHost"))), {"note": "by hand"})
+    await lab.apply(run)
+    assert set(lab.mutations()[-1].data) == {"id", "mtu"}
+    assert find_differences(lab, host(note="by hand", mtu=2)) == set()
+
+
+async def test_null_removes_own_copy_of_default(lab: Pipeline) -> None:
+    await sync(lab, host(mtu=1500))
+    assert (await sync(lab, host(mtu=None))).counts["update"] == 1
+    assert operations(await plan(lab, host(mtu=None))) == []
+
+
+@pytest.mark.parametrize(("place", "version"), [("south", 3), (None, 4)])
+async def test_changed_identifier_updates_node_and_not_its_children(
+    lab: Pipeline, place: str | None, version: int
+) -> None:
+    children: Inventory = {"Port": {"p": {"host": "h"}}, "Address": {"a": {"port": "p"}}}
+    await sync(lab, host() | children)
+    run = await sync(lab, host(place=place) | children)
+    (line,) = read_lines(run, "update")
+    assert line.differences["place"].observed["identity"] == {"name": "north"}
+    assert (len(operations(run)), run.manifest.format_version) == (1, version)
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+async def test_primary_address_cycle_converges_in_one_run(lab: Pipeline, ordered: bool) -> None:
+    cycle = host(main_address="a") | {"Port": {"p": {"host": "h"}}, "Address": {"a": {"port": "p"}}}
+    run = await sync(lab, cycle, ordered=ordered)
+    assert [operation.step for operation in operations(run) if operation.action == "update"] == [1]
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+async def test_peer_is_released_before_it_is_taken(lab: Pipeline, ordered: bool) -> None:
+    await sync(lab, ports(p=["a"], q=[]))
+    for inventory in (ports(p=[], q=["a"]), ports(p=["a"], q=["b"])):
+        assert (await sync(lab, inventory, ordered=ordered)).manifest.format_version == 3
+    assert len(operations(await sync(lab, ports(p=["b"], q=["a"]), ordered=ordered))) == 3
+
+
+async def test_unique_values_shift_along_a_chain(lab: Pipeline) -> None:
+    await sync(lab, numbered("Segment", [1, 2, 3]))
+    assert len(operations(await sync(lab, numbered("Segment", [2, 3, 4, 1])))) == 4
+
+
+async def test_swaps_of_unique_values_take_turns_at_null(lab: Pipeline) -> None:
+    await sync(lab, numbered("Asset", [1, 2, 3, 4]))
+    assert len(operations(await sync(lab, numbered("Asset", [2, 1, 4, 3])))) == 6
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "message"),
+    [
+        (numbered("Segment", [1, 2]), numbered("Segment", [2, 1]), "a cycle"),
+        (numbered("Asset", [1, 2, None]), numbered("Asset", [2, 1, None]), "a cycle"),
+        (numbered("Segment", [1, 2]), numbered("Segment", [2]), "number must be unique"),
+        (ports(p=["a"]), ports(q=["a"]), "has no room in port"),
+        (ports(p=[]), ports(p=[]) | {"Address": {"a": {"port": "p"}}}, "contradicts it in addresses"),
+        (ports(p=[]), host(ports=[]), "would lose its mandatory host"),
+    ],
+    ids=["mandatory swap", "null in use", "value in use", "peer in use", "ends disagree", "mandatory other end"],
+)
+async def test_impossible_change_is_reported(lab: Pipeline, before: Inventory, after: Inventory, message: str) -> None:
+    await sync(lab, before)
+    with pytest.raises(PlanRefusedError, match=message) as caught:
+        await plan(lab, after)
+    assert set(names(caught.value)) == {"UnwritableChangeError"}
+    assert (await sync(lab, after, continue_on_error=True)).counts["skip"]
+
+
+async def test_null_does_not_undo_link_set_from_other_end(lab: Pipeline) -> None:
+    await sync(lab, ports(p=["a"]))
+    assert operations(await plan(lab, ports(p=["a"]) | {"Address": {"a": {"port": None}, "b": {}}})) == []
+
+
+def generate_inventory(random: Random, day: int, omitted: Mapping[str, str]) -> Inventory:
+    """Return a consistent inventory, larger on each day, in which any value or link may have changed."""
+    hosts, addresses = [f"h{n}" for n in range(2 + day)], [f"a{n}" for n in range(3 + day)]
+    owners = {f"{name}-p{n}": name for name in hosts for n in range(2)}
+    assigned = {address: random.choice([None, *owners]) for address in addresses}
+    cabled = random.sample(list(owners), 4)
+    links = dict(zip(cabled, reversed(cabled), strict=True))
+    inventory: Inventory = {
+        "Campus": {"north": {}, f"campus{day}": {}},
+        "Host": {
+            name: {
+                "place": random.choice([None, "north", f"campus{day}"]),
+                "note": random.choice([None, "", "note"]),
+                "mtu": random.choice([None, 1500, 9000]),
+                "main_address": random.choice([None, *addresses]),
+                "uplink": random.choice([None, *owners]),
+                "ports": [port for port in owners if owners[port] == name],
+            }
+            for name in hosts
+        },
+        "Port": {
+            port: {"host": owner, "link": links.get(port), "addresses": [a for a in addresses if assigned[a] == port]}
+            for port, owner in owners.items()
+        },
+        "Address": {address: {"port": port} for address, port in assigned.items()},
+        **numbered("Asset", random.sample(range(4 + day), 4 + day)),
+        **numbered("Segment", random.sample(range(5), random.randint(2, 4))),
+    }
+    for endpoint, field in omitted.items():
+        for fields in inventory[endpoint].values():
+            del fields[field]
+    return inventory
+
+
+@pytest.mark.slow
+@pytest.mark.rules("H31", "H32")
+@settings(max_examples=15, deadline=None, derandomize=True)
+@given(
+    random=st.randoms(use_true_random=True),
+    omitted=st.sampled_from([{}, {"Address": "port", "Host": "ports"}, {"Port": "addresses"}]),
+    ordered=st.booleans(),
+)
+def test_one_sync_converges_or_reports_why_not(
+    sandbox: RunningSandbox,
+    tmp_path_factory: pytest.TempPathFactory,
+    random: Random,
+    omitted: dict[str, str],
+    ordered: bool,
+) -> None:
+    async def run_days(lab: Pipeline) -> None:
+        for day in (0, 0, 1):
+            inventory = generate_inventory(random, day, omitted)
+            run = await sync(lab, inventory, ordered=ordered, continue_on_error=True)
+            # Only a segment's number has no intermediate state, or can be held by a dropped row.
+            assert [line.reason for line in read_lines(run, "skip") if line.kind != "LabSegment"] == []
+        again = await plan(lab, inventory, ordered=ordered, continue_on_error=True)
+        assert (again.counts["create"], again.counts["update"]) == (0, 0)
+
+    asyncio.run(run_days(open_branch(sandbox, tmp_path_factory.mktemp("days"))))
