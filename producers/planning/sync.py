@@ -22,7 +22,7 @@ from ledger.destination import DestinationReader
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import CoverageLine, Providers, count_by_action, encode_coverage
-from ledger.plan.format.describe import format_identity
+from ledger.plan.format.describe import format_object
 from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
 from ledger.plan.format.model import PlanManifest
 from ledger.plan.storage.files import write_durably
@@ -309,8 +309,8 @@ class _Run:
     def _log_skips(computed: ComputedPlan) -> None:
         for line in computed.coverage:
             if isinstance(line, CoverageLine) and line.action == "skip":
-                identity = format_identity(line.kind, line.identity)
-                _log.warning("left out of the plan", kind=line.kind, identity=identity, reason=line.reason)
+                label = format_object(line.kind, line.identity)
+                _log.warning("left out of the plan", object=label, reason=line.reason)
 
 
 def compute_schema_hash(mapping: CompiledMapping) -> str:
