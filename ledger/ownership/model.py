@@ -1,0 +1,128 @@
+"""The ownership of one object. Conflicts are not stored: they follow from the claims and the owners."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.events.precedence import Precedence
+from ledger.plan.format.canonical import same_bytes
+from ledger.plan.format.claims import Claim
+
+Decision = Literal["write", "keep", "conflict"]
+"""``write``: the source may set its value. ``keep``: its null yields to another source. ``conflict``: it may not."""
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """A source's value that differs from the owner's. The value of a relationship is a node id."""
+
+    field: str
+    owner: str
+    owner_value: Any
+    source: str
+    value: Any
+
+
+class ObjectOwnership(BaseModel):
+    """The claims on one object and the owner of each field.
+
+    Attributes:
+        claims: The current claim of each source.
+        owners: The owning source of each asserted field.
+        created_by: The source that created the object, or None if it was not created through this ledger.
+        orphan_of: The last source that mapped the object, if none maps it now.
+    """
+
+    model_config = ConfigDict(extra="forbid")
+
+    kind: str
+    claims: dict[str, Claim] = Field(default_factory=dict)
+    owners: dict[str, str] = Field(default_factory=dict)
+    created_by: str | None = None
+    orphan_of: str | None = None
+
+    @property
+    def claimants(self) -> list[str]:
+        """The sources that map the object."""
+        return sorted(source for source, claim in self.claims.items() if claim.identity is not None)
+
+    def decide(self, source: str, field: str, value: Any, precedence: Precedence) -> Decision:
+        """Return whether ``source`` may set an attribute or a cardinality-one relationship to ``value``."""
+        owner = self.owners.get(field)
+        if owner is None:
+            return "write"
+        current = self.claims[owner].get(field)
+        if value is None:
+            others = (claim.get(field) for name, claim in self.claims.items() if name != source)
+            return "keep" if any(same_bytes(other, current) for other in others) else "write"
+        if owner == source or same_bytes(value, current) or self._outranks(source, owner, field, precedence):
+            return "write"
+        return "conflict"
+
+    def set_claim(self, source: str, claim: Claim | None, precedence: Precedence, forced: Collection[str] = ()) -> None:
+        """Replace the claim of a source, or release the object if ``claim`` is None.
+
+        A released field passes to another source that asserts it: by precedence, then to one that agrees.
+        """
+        was_claimant = source in self.claimants
+        previous = self.claims.pop(source, Claim())
+        if claim is not None:
+            self.claims[source] = claim
+        asserted = claim.fields if claim else []
+        for field in asserted:
+            owner = self.owners.get(field)
+            if owner is None or field in forced or self._outranks(source, owner, field, precedence):
+                self.owners[field] = source
+        for field in previous.fields:
+            if field not in asserted and self.owners[field] == source:
+                self._release(field, previous.get(field), precedence)
+        if self.claimants:
+            self.orphan_of = None
+        elif was_claimant:
+            self.orphan_of = source
+
+    def iter_conflicts(self) -> Iterator[Conflict]:
+        """Yield the open conflicts, by field and source."""
+        for field, owner in sorted(self.owners.items()):
+            current = self.claims[owner].get(field)
+            for source in sorted(self.claims):
+                value = self.claims[source].get(field)
+                if source != owner and value is not None and not same_bytes(value, current):
+                    yield Conflict(field, owner, current, source, value)
+
+    def list_linking_sources(self, field: str, peer: str) -> list[str]:
+        """Return the sources whose link to ``peer`` is in force on this end of a relationship."""
+        if field in self.owners and self.claims[self.owners[field]].get(field) != peer:
+            return []
+        return sorted(
+            source
+            for source, claim in self.claims.items()
+            if claim.links.get(field) == peer or peer in claim.peers.get(field, ())
+        )
+
+    def _outranks(self, source: str, owner: str, field: str, precedence: Precedence) -> bool:
+        return precedence.rank(source, self.kind, field) < precedence.rank(owner, self.kind, field)
+
+    def _release(self, field: str, value: Any, precedence: Precedence) -> None:
+        candidates = [
+            (precedence.rank(source, self.kind, field), not same_bytes(claim.get(field), value), source)
+            for source, claim in self.claims.items()
+            if claim.get(field) is not None
+        ]
+        if candidates:
+            self.owners[field] = min(candidates)[-1]
+        else:
+            del self.owners[field]
+
+
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The ownership of a destination's objects, by node id, at a position of its log."""
+
+    objects: Mapping[str, ObjectOwnership]
+    precedence: Precedence
+    position: int

@@ -1,0 +1,67 @@
+"""Claims: what a source asserts about the objects that it maps.
+
+``plan/claims.jsonl`` has one line for each object whose claim differs from the one in the ledger, so it grows with
+change and not with the inventory. An object is named by its node id or, if the plan creates it, by the id of that
+operation.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from ledger.plan.format.canonical import canonical_json_bytes
+
+
+class Claim(BaseModel):
+    """Everything that one source asserts about one object, including values that lost a conflict.
+
+    Both ends of a relationship share one record. A link is therefore kept on each end that has cardinality one,
+    whichever end the source maps. Only a link without such an end is kept in ``peers``.
+
+    Attributes:
+        identity: The source's identity of the object. None if it only lists the object as a peer of another one.
+        rows: The ids of the source rows that map to the object, by endpoint. Empty unless renames are tracked.
+        values: Normalised attribute values. Null asserts nothing and is left out.
+        links: The peer of each cardinality-one relationship.
+        peers: The sorted peers of each cardinality-many relationship.
+    """
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    identity: dict[str, Any] | None = None
+    rows: dict[str, str] = Field(default_factory=dict)
+    values: dict[str, Any] = Field(default_factory=dict)
+    links: dict[str, str] = Field(default_factory=dict)
+    peers: dict[str, list[str]] = Field(default_factory=dict)
+
+    @property
+    def fields(self) -> list[str]:
+        """The names of the asserted fields that can have an owner."""
+        return [*self.values, *self.links]
+
+    def get(self, field: str) -> Any:
+        """Return the asserted value or peer of a field, or None."""
+        return self.values.get(field, self.links.get(field))
+
+
+class ClaimChange(BaseModel):
+    """One line of ``plan/claims.jsonl``: the claim that replaces the source's previous one.
+
+    Attributes:
+        node: The node id, or the id of the operation that creates the object.
+        claim: None releases the object.
+        forced: The fields that are taken from their owners with ``--force-conflicts``.
+    """
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    kind: str
+    node: str
+    claim: Claim | None = None
+    forced: list[str] = Field(default_factory=list)
+
+    def line(self) -> bytes:
+        """Return the canonical line with its newline."""
+        return canonical_json_bytes(self.model_dump(exclude_defaults=True)) + b"\n"

@@ -1,0 +1,60 @@
+"""The rules that decide who owns a field."""
+
+from __future__ import annotations
+
+from ledger.events.precedence import Precedence
+from ledger.ownership.model import Conflict, ObjectOwnership
+from ledger.plan.format.claims import Claim
+
+NO_PRECEDENCE = Precedence()
+
+
+def claim_note(note: str) -> Claim:
+    return Claim(identity={"name": "sw1"}, values={"note": note})
+
+
+def build_device(**notes: str) -> ObjectOwnership:
+    device = ObjectOwnership(kind="Device")
+    for source, note in notes.items():
+        device.set_claim(source, claim_note(note), NO_PRECEDENCE)
+    return device
+
+
+def test_first_source_owns_field_and_only_different_values_conflict() -> None:
+    device = build_device(netbox="core", cmdb="edge", files="core")
+    assert list(device.iter_conflicts()) == [Conflict("note", "netbox", "core", "cmdb", "edge")]
+    assert device.decide("cmdb", "note", "edge", NO_PRECEDENCE) == "conflict"
+    assert device.decide("files", "note", "core", NO_PRECEDENCE) == "write"
+
+
+def test_most_specific_precedence_decides() -> None:
+    device = build_device(netbox="core")
+    by_kind = Precedence(sources=["netbox"], kinds={"Device": ["cmdb"]})
+    by_field = Precedence(kinds={"Device": ["cmdb"]}, fields={"Device.note": ["netbox"]})
+    assert device.decide("cmdb", "note", "edge", by_kind) == "write"
+    assert device.decide("cmdb", "note", "edge", by_field) == "conflict"
+
+
+def test_null_clears_only_value_that_no_other_source_asserts() -> None:
+    assert build_device(netbox="core").decide("netbox", "note", None, NO_PRECEDENCE) == "write"
+    assert build_device(netbox="core", cmdb="core").decide("netbox", "note", None, NO_PRECEDENCE) == "keep"
+    assert build_device(netbox="core").decide("cmdb", "note", None, Precedence(sources=["cmdb"])) == "keep"
+
+
+def test_forced_claim_takes_field_over() -> None:
+    device = build_device(netbox="core")
+    device.set_claim("cmdb", claim_note("edge"), NO_PRECEDENCE, forced=["note"])
+    assert device.owners == {"note": "cmdb"}
+
+
+def test_released_field_passes_to_source_that_agrees() -> None:
+    device = build_device(netbox="core", cmdb="edge", files="core")
+    device.set_claim("netbox", None, NO_PRECEDENCE)
+    assert (device.owners, device.orphan_of) == ({"note": "files"}, None)
+
+
+def test_object_becomes_orphan_of_its_last_claimant() -> None:
+    device = build_device(netbox="core", cmdb="edge")
+    device.set_claim("netbox", None, NO_PRECEDENCE)
+    device.set_claim("cmdb", None, NO_PRECEDENCE)
+    assert (device.owners, device.orphan_of) == ({}, "cmdb")
