@@ -15,7 +15,8 @@ from typing import Any, Literal, NamedTuple
 from pydantic import BaseModel, ConfigDict
 
 from ledger.core.errors import Finding
-from ledger.events.commit import NAMESPACE, PlanCommit, Policy
+from ledger.events.commit import NAMESPACE, PlanCommit, Policy, SourceName
+from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import canonical_json_bytes
 
 SCHEMA_VERSION = 1
@@ -186,6 +187,21 @@ class CheckpointPublished(Body):
     note: str
 
 
+class PolicyChanged(Body):
+    """The writer's settings for the destination differ from the last recorded ones, and apply from here on."""
+
+    precedence: Precedence
+
+
+class OwnershipTransferred(Body):
+    """All claims of ``source`` passed to the source ``to``, or were released if ``to`` is None."""
+
+    source: SourceName
+    to: SourceName | None
+    by: str
+    reason: str
+
+
 BODIES: Mapping[str, type[Body]] = {
     "writer.opened": WriterOpened,
     "plan.committed": PlanCommitted,
@@ -202,11 +218,12 @@ BODIES: Mapping[str, type[Body]] = {
     "run.interrupted": RunEnded,
     "plan.sealed": PlanSealed,
     "checkpoint.published": CheckpointPublished,
+    "policy.changed": PolicyChanged,
+    "ownership.transferred": OwnershipTransferred,
 }
 
 OUTCOME_KINDS = frozenset({"operation.applied", "operation.skipped", "operation.failed", "operation.unknown"})
 TERMINAL_KINDS = frozenset({"run.stopped", "run.applied", "run.failed", "run.interrupted", "plan.refused"})
-CONTROL_KINDS = frozenset({"plan.committed", "plan.refused", "plan.sealed", "checkpoint.published"})
 
 BY_WRITER = "writer"
 """The actor recorded when the writer stops or resumes a run without a command."""

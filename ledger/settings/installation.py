@@ -36,6 +36,7 @@ from consumers.writer.state.settings import WriterTimes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
+from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 from ledger.settings.api import ApiLimits
 from ledger.settings.kafka import KafkaSettings
@@ -59,6 +60,7 @@ class DestinationSettings(BaseModel):
     ca_file: Path | None = None
     verify_tls: bool = True
     aliases: tuple[str, ...] = ()
+    precedence: Precedence = Precedence()
 
     @model_validator(mode="after")
     def _validate_token_source(self) -> Self:
@@ -273,6 +275,8 @@ def _describe_problem(error_type: str, location: tuple[int | str, ...], message:
         return f"{'.'.join(map(str, location)) or 'settings'}: {message}"
     *tables, key = (str(part) for part in location)
     known = (_TABLES[tables[0]] if tables and tables[0] in _TABLES else Settings).model_fields
+    if tables[-1:] == ["precedence"]:
+        known = Precedence.model_fields
     return f"{'.'.join([*tables, with_close_match(key, known)])}: unknown key"
 
 
