@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from ledger.app.audit.service import Audit
     from ledger.app.database import Database
     from ledger.app.doctor import Doctor
+    from ledger.app.ownership.service import OwnershipService
     from ledger.app.plans import Plans
     from ledger.app.runs import Runs
     from ledger.app.service import ServiceRunner
@@ -74,6 +75,13 @@ class Application:
         from ledger.app.runs import Runs
 
         return Runs(self.context)
+
+    @cached_property
+    def ownership(self) -> OwnershipService:
+        """Read and change which source owns what."""
+        from ledger.app.ownership.service import OwnershipService
+
+        return OwnershipService(self.context)
 
     @cached_property
     def audit(self) -> Audit:

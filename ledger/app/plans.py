@@ -25,9 +25,11 @@ from ledger.app.context import (
     open_infrahub_connector,
 )
 from ledger.app.lookup import find_run_directory, format_plan_command, get_run_name, read_plan_origin, require_kind
+from ledger.app.ownership.service import OwnershipService
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.destination import IncompleteExtractionError
+from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS
@@ -173,6 +175,7 @@ class Plans:
                 concurrent_load=concurrent_load,
                 baseline=baseline,
                 ledger_position=position,
+                ownership=await self._read_ownership(reader.binding),
             )
             with self._reporter.progress("objects") as report:
                 planned = await make_plan(
@@ -232,6 +235,16 @@ class Plans:
         if manifest is None:
             return row.head_position, None
         return row.head_position, count_snapshot_rows(parse_manifest(decode_manifest(manifest)).source_snapshot)
+
+    async def _read_ownership(self, binding: DestinationBinding) -> Ownership | None:
+        try:
+            return await OwnershipService(self._context).read(binding)
+        except LedgerUnavailableError:
+            self._reporter.warning(
+                "Planning without ownership: conflicts and renames are not detected, and the writer will refuse the "
+                "plan if it changes what another source owns."
+            )
+            return None
 
     async def _load_review_context(self, plan: SavedPlan) -> ReviewContext:
         binding = plan.manifest.destination_binding

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
+from ledger.ownership.model import Ownership
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
 from producers.diff.compare import Side, compare
@@ -55,7 +56,7 @@ class Planner:
     """The computation of one plan.
 
     Args:
-        name: The sync's name, for error messages.
+        name: The sync's name, which is also the source's name in the ledger.
         mapping: The compiled mapping.
         records: The source records.
         destination: The destination objects.
@@ -63,6 +64,7 @@ class Planner:
         continue_on_error: Skip invalid rows and their dependants instead of failing.
         providers: The names of both adapters.
         progress: Called with a phase, the number done and the total.
+        ownership: The claims of all sources, or None if they are unknown.
     """
 
     def __init__(
@@ -76,6 +78,7 @@ class Planner:
         continue_on_error: bool,
         providers: Providers,
         progress: Callable[[str, int, int], None],
+        ownership: Ownership | None = None,
     ) -> None:
         self._name = name
         self._mapping = mapping
@@ -84,6 +87,7 @@ class Planner:
         self._flags = flags
         self._continue_on_error = continue_on_error
         self._progress = progress
+        self._ownership = ownership
         self._kind_tiers = compute_kind_tiers(mapping)
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
         self._index = PeerIndex(records, mapping, destination)

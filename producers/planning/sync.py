@@ -19,6 +19,7 @@ import structlog
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.destination import DestinationReader
+from ledger.ownership.model import Ownership
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.coverage import CoverageLine, Providers, count_by_action, encode_coverage
@@ -86,6 +87,7 @@ class PlanOptions:
         concurrent_load: Read both sides at the same time (C57).
         baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
         ledger_position: The binding's position before the destination was read. None without a ledger.
+        ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
     """
 
     continue_on_error: bool = False
@@ -94,6 +96,7 @@ class PlanOptions:
     concurrent_load: bool = True
     baseline: Mapping[str, int] | None = None
     ledger_position: int | None = None
+    ownership: Ownership | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -280,6 +283,7 @@ class _Run:
             continue_on_error=self._options.continue_on_error,
             providers=Providers(source=self._config.source.name, destination=self._config.destination.name),
             progress=self._reporter.report,
+            ownership=self._options.ownership,
         ).compute()
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:

@@ -1,0 +1,1 @@
+"""Use cases about which source owns what."""
