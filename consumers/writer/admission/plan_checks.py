@@ -19,6 +19,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.core.schema import DestinationSchema
 from ledger.events.commit import PlanCommit, Policy
+from ledger.plan.artifact.claims import verify_claims
 from ledger.plan.artifact.coverage import verify_coverage
 from ledger.plan.artifact.reader import PlanArtifact, RawPlanArtifact, parse_artifact, require_applicable
 from ledger.plan.artifact.stored_operations import iter_operation_ids
@@ -71,6 +72,8 @@ class PlanChecks:
         findings += validate_operations(artifact.operations, schema)
         if raw.coverage is not None and artifact.manifest.coverage is not None:
             findings += verify_coverage(raw.coverage, artifact.operations)
+        if raw.claims is not None and (invalid := verify_claims(raw.claims)):
+            return findings + invalid, None
         return findings, artifact
 
     def _check_digest(self, raw: RawPlanArtifact) -> list[Finding]:

@@ -20,7 +20,7 @@ from urllib.parse import SplitResult, urlsplit
 from ledger.core.errors import ConfigurationError
 from ledger.plan.artifact.checksum import artifact_digest
 from ledger.plan.format.errors import ArtifactStoreUnavailableError, StoredArtifactConflictError
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, SOURCE_SIDE
+from ledger.plan.format.layout import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, SOURCE_SIDE
 from ledger.plan.storage.files import open_regular, require_inside, unreadable_error
 from ledger.plan.storage.private_copy import MAX_COPIED_BYTES, PrivateCopy, translate_copy_errors
 from ledger.plan.storage.private_folder import private_folder
@@ -28,7 +28,7 @@ from ledger.plan.storage.private_folder import private_folder
 if TYPE_CHECKING:
     from ledger.plan.artifact.reader import RawPlanArtifact
 
-PLAN_FILES: Final = (OPERATIONS_FILE, COVERAGE_FILE, MANIFEST_FILE)
+PLAN_FILES: Final = (OPERATIONS_FILE, COVERAGE_FILE, CLAIMS_FILE, MANIFEST_FILE)
 """The files of a plan in upload order. The manifest marks the upload as complete."""
 
 MAX_OBJECTS: Final = 10_000
@@ -202,6 +202,8 @@ def _iter_plan_files(raw: RawPlanArtifact) -> Iterator[tuple[str, PrivateCopy]]:
     yield OPERATIONS_FILE, raw.operations
     if raw.coverage is not None:
         yield COVERAGE_FILE, raw.coverage
+    if raw.claims is not None:
+        yield CLAIMS_FILE, raw.claims
     yield MANIFEST_FILE, PrivateCopy(raw.manifest_bytes)
 
 

@@ -14,15 +14,17 @@ from pathlib import Path
 from typing import Any
 
 from ledger.plan.artifact.checksum import artifact_digest
+from ledger.plan.artifact.claims import StoredClaims
 from ledger.plan.artifact.coverage import read_observed_values
 from ledger.plan.artifact.operations import parse_operations
+from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.errors import (
     ManifestInvalidError,
     PlanArtifactAbsentError,
     PlanFormatApplyUnsupportedError,
     TornPlanArtifactError,
 )
-from ledger.plan.format.layout import COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, PLAN_DIRECTORY, REPLAN
+from ledger.plan.format.layout import CLAIMS_FILE, COVERAGE_FILE, MANIFEST_FILE, OPERATIONS_FILE, PLAN_DIRECTORY, REPLAN
 from ledger.plan.format.manifest import MAX_MANIFEST_BYTES, decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS, PlanManifest, PlannedOperation
 from ledger.plan.storage.files import read_regular, resolve_inside, unreadable_error
@@ -37,7 +39,7 @@ class RawPlanArtifact:
     """The unparsed bytes of a plan.
 
     A missing manifest or operations file is empty here and listed in ``missing``, so that verification can report it
-    with other failures. ``coverage`` is None if there is no coverage file.
+    with other failures. ``coverage`` and ``claims`` are None if there is no such file.
     """
 
     run_dir: Path
@@ -45,6 +47,7 @@ class RawPlanArtifact:
     operations: PrivateCopy = field(repr=False)
     coverage: PrivateCopy | None = field(default=None, repr=False)
     missing: frozenset[str] = frozenset()
+    claims: PrivateCopy | None = field(default=None, repr=False)
 
     @property
     def artifact_digest(self) -> str:
@@ -61,6 +64,11 @@ class RawPlanArtifact:
         """The lines of the coverage file with their newlines, read lazily."""
         return None if self.coverage is None else self.coverage.lines()
 
+    @property
+    def claims_lines(self) -> Collection[bytes] | None:
+        """The lines of the claims file with their newlines, read lazily."""
+        return None if self.claims is None else self.claims.lines()
+
 
 @dataclass(frozen=True, slots=True)
 class PlanArtifact:
@@ -71,6 +79,12 @@ class PlanArtifact:
     operations: Sequence[PlannedOperation]
     lines: Sequence[bytes] = field(repr=False)
     raw: RawPlanArtifact = field(repr=False)
+
+    @property
+    def claims(self) -> Collection[ClaimChange] | None:
+        """The changed claims of a verified plan, or None if it was made without knowledge of ownership."""
+        lines = None if self.manifest.claims is None else self.raw.claims_lines
+        return None if lines is None else StoredClaims(lines)
 
     def read_observed(self) -> ObservedValues | None:
         """Return the values that the updates of a verified plan replace, or None without ``partial_updates``."""
@@ -127,6 +141,7 @@ def read_raw_artifact(run_dir: Path) -> RawPlanArtifact:
         manifest_bytes=manifest or b"",
         operations=PrivateCopy() if operations is None else operations,
         coverage=coverage,
+        claims=private_copy(resolve_inside(run_dir, CLAIMS_FILE)),
         missing=frozenset(name for name, data in required.items() if data is None),
     )
 

@@ -7,11 +7,12 @@ with the failures in ``problems``.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from ledger.core.errors import Finding
+from ledger.plan.artifact.claims import verify_claims
 from ledger.plan.artifact.coverage import compare_coverage, read_coverage
 from ledger.plan.artifact.reader import (
     PlanArtifact,
@@ -20,6 +21,7 @@ from ledger.plan.artifact.reader import (
 )
 from ledger.plan.artifact.steps import group_steps
 from ledger.plan.artifact.verify import verify_plan
+from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import (
     COVERAGE_ACTIONS,
     CoverageAction,
@@ -108,12 +110,14 @@ class SavedPlan:
         artifact: The parsed manifest and operations.
         coverage: One line per resource, or None if the coverage report is absent or invalid.
         problems: The verification failures. An apply refuses a plan that has any.
+        claims: The changed claims, or None if they are absent or invalid.
     """
 
     run_dir: Path
     artifact: PlanArtifact
     coverage: tuple[CoverageLine, ...] | None
     problems: tuple[Finding, ...]
+    claims: Collection[ClaimChange] | None = None
 
     @property
     def manifest(self) -> PlanManifest:
@@ -183,7 +187,11 @@ def read_saved_plan(run_dir: Path) -> SavedPlan:
             problems += exc.findings
     if coverage is not None:
         problems += compare_coverage(coverage, artifact.operations)
-    return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems))
+    claims = artifact.claims
+    if raw.claims is not None and (invalid := verify_claims(raw.claims)):
+        problems += invalid
+        claims = None
+    return SavedPlan(run_dir=run_dir, artifact=artifact, coverage=coverage, problems=tuple(problems), claims=claims)
 
 
 def format_counts(counts: dict[str, int]) -> str:

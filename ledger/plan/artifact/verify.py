@@ -22,6 +22,7 @@ from ledger.plan.format.errors import (
     UnrecognisedPlanFormatError,
 )
 from ledger.plan.format.layout import (
+    CLAIMS_FILE,
     COVERAGE_FILE,
     MANIFEST_FILE,
     OPERATIONS_FILE,
@@ -50,6 +51,7 @@ GATED_CHECKS = (
     "source_snapshot",
     "config_version",
     "coverage",
+    "claims",
 )
 
 _CHECKED = {
@@ -61,6 +63,7 @@ _CHECKED = {
     "source_snapshot": "a source snapshot",
     "config_version": "the configuration version",
     "coverage": "the coverage report",
+    "claims": "the claims",
     "write_surface": "the destination",
 }
 
@@ -121,6 +124,7 @@ def verify_plan(
         verifier.check_snapshots(document)
         verifier.check_config_version(document, config_version)
         verifier.check_coverage(document)
+        verifier.check_claims(document)
     verifier.check_write_surface(write_surface_missing_on)
     return verifier.failures
 
@@ -259,6 +263,13 @@ class _ArtifactVerifier:
             message = f"The file {COVERAGE_FILE} is missing or does not match the manifest."
             self._fail("coverage", message, expected=problem.expected, found=problem.found)
 
+    def check_claims(self, document: Mapping[str, Any]) -> None:
+        recorded, file = document.get("claims"), self._artifact.claims
+        actual = None if file is None else {"digest": file.digest(b""), "count": file.line_count}
+        if recorded != actual:
+            message = f"The file {CLAIMS_FILE} is missing or does not match the manifest."
+            self._fail("claims", message, expected=_describe_claims(recorded), found=_describe_claims(actual))
+
     def check_write_surface(self, missing_on: str | None) -> None:
         if missing_on is not None:
             self._fail(
@@ -268,6 +279,12 @@ class _ArtifactVerifier:
                 found=missing_on,
                 next_action="write to this destination with sync, or choose another destination",
             )
+
+
+def _describe_claims(record: Any) -> str:
+    if not isinstance(record, dict):
+        return "no such file"
+    return f"{short_repr(record.get('count'))} lines, digest {short_repr(record.get('digest'))}"
 
 
 def _describe_snapshot(record: Any) -> str:

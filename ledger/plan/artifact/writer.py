@@ -14,9 +14,11 @@ from typing import Any
 
 from ledger.core.binding import DestinationBinding
 from ledger.plan.artifact.checksum import plan_checksum
+from ledger.plan.artifact.claims import write_claims
 from ledger.plan.artifact.coverage import ActionCounter
 from ledger.plan.artifact.steps import check_steps
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_value
+from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.decode import require_bounded_line
 from ledger.plan.format.errors import (
     DuplicateOperationIdError,
@@ -62,6 +64,7 @@ def write_plan_artifact(
     delete_operations_computed: bool,
     partial_updates: bool = False,
     lineage: Lineage | None = None,
+    claims: Iterable[ClaimChange] | None = None,
     extra: Mapping[str, Any] | None = None,
 ) -> PlanManifest:
     """Write the ``plan/`` directory of a run and return its manifest. The format is 3 unless an operation needs 4.
@@ -80,6 +83,7 @@ def write_plan_artifact(
         delete_operations_computed: False if the destination was not read completely (A63, C37).
         partial_updates: True if the coverage lines list every field that an update changes, identity fields included.
         lineage: The source and owner to record on written values.
+        claims: The changed claims in any order, or None if the plan was made without knowledge of ownership.
         extra: Additional manifest keys. The checksum covers them, so they must be equal for equal plans.
 
     Raises:
@@ -109,7 +113,12 @@ def write_plan_artifact(
     _create_plan_directory(run_dir)
     if coverage_lines is not None:
         document["coverage"] = _write_coverage(run_dir, coverage_lines, coverage_counts)
-    operations_bytes = b"".join(lines)
+    if claims is not None:
+        document["claims"] = write_claims(run_dir, claims)
+    return _finish_plan(run_dir, document, b"".join(lines))
+
+
+def _finish_plan(run_dir: Path, document: dict[str, Any], operations_bytes: bytes) -> PlanManifest:
     write_durably(run_dir / OPERATIONS_FILE, operations_bytes, replace=False)
     document["plan_checksum"] = plan_checksum(document, operations_bytes)
     manifest = parse_manifest(document)

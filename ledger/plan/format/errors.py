@@ -155,6 +155,10 @@ class SnapshotCorruptError(PlanArtifactError):
     """A snapshot is corrupt."""
 
 
+class ClaimsInvalidError(PlanArtifactError):
+    """The claims of a plan are malformed."""
+
+
 class CoverageInvalidError(PlanArtifactError):
     """The coverage report is invalid or contradicts the operations."""
 

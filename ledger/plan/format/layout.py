@@ -10,6 +10,7 @@ PLAN_DIRECTORY = "plan"
 OPERATIONS_FILE = "plan/operations.jsonl"
 MANIFEST_FILE = "plan/manifest.json"
 COVERAGE_FILE = "plan/coverage.jsonl"
+CLAIMS_FILE = "plan/claims.jsonl"
 SOURCE_SIDE = "A"
 DESTINATION_SIDE = "B"
 

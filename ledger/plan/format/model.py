@@ -320,6 +320,15 @@ class Account(BaseModel):
     name: NonEmptyText
 
 
+class ClaimsRecord(BaseModel):
+    """The digest of ``plan/claims.jsonl`` and its number of lines."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    digest: Sha256Hex
+    count: int = Field(ge=0)
+
+
 class Lineage(BaseModel):
     """The source and the owner that a plan records on the values that it writes (ADR 0024)."""
 
@@ -377,6 +386,7 @@ class PlanManifest(BaseModel):
     source: str | None = None
     lineage: Annotated[Lineage, BeforeValidator(limit_keys)] | None = None
     coverage: Annotated[CoverageRecord, BeforeValidator(limit_keys)] | None = None
+    claims: Annotated[ClaimsRecord, BeforeValidator(limit_keys)] | None = None
     partial_updates: bool = False
     config_id: NonEmptyText | None = None
     registry_version: int | None = Field(default=None, ge=0)
