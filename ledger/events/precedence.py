@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from pydantic import BaseModel, ConfigDict, Field
+from typing import Any
+
+from pydantic import BaseModel, ConfigDict, Field, field_validator
 
 from ledger.events.commit import SourceName
 
@@ -23,6 +25,22 @@ class Precedence(BaseModel):
     sources: list[SourceName] = Field(default_factory=list)
     kinds: dict[str, list[SourceName]] = Field(default_factory=dict)
     fields: dict[str, list[SourceName]] = Field(default_factory=dict)
+
+    @field_validator("fields", mode="before")
+    @classmethod
+    def _join_dotted_keys(cls, fields: Any) -> Any:
+        """Accept an unquoted ``Kind.field``, which TOML reads as a nested table."""
+        if not isinstance(fields, dict):
+            return fields
+        joined: dict[str, Any] = {}
+        for name, value in fields.items():
+            joined |= {f"{name}.{key}": value[key] for key in value} if isinstance(value, dict) else {name: value}
+        return joined
+
+    @property
+    def source_names(self) -> set[str]:
+        """The sources that any list names."""
+        return set(self.sources).union(*self.kinds.values(), *self.fields.values())
 
     def rank(self, source: str, kind: str, field: str) -> tuple[int, ...]:
         """Return a sort key that is smaller for a source with higher precedence."""
