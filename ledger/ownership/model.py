@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.events.precedence import Precedence
 from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.claims import Claim
+from ledger.plan.format.claims import Claim, OwnedValue
 
 Decision = Literal["write", "keep", "conflict"]
 """``write``: the source may set its value. ``keep``: its null yields to another source. ``conflict``: it may not."""
@@ -62,6 +62,15 @@ class ObjectOwnership(BaseModel):
         if owner == source or same_bytes(value, current) or self._outranks(source, owner, field, precedence):
             return "write"
         return "conflict"
+
+    def find_contested(self, source: str, claim: Claim | None) -> dict[str, OwnedValue]:
+        """Return the fields of a new claim that another source owns with a different value."""
+        return {
+            field: OwnedValue(owner=owner, value=self.claims[owner].get(field))
+            for field, owner in self.owners.items()
+            if owner != source and claim is not None and claim.get(field) is not None
+            if not same_bytes(claim.get(field), self.claims[owner].get(field))
+        }
 
     def set_claim(self, source: str, claim: Claim | None, precedence: Precedence, forced: Collection[str] = ()) -> None:
         """Replace the claim of a source, or release the object if ``claim`` is None.

@@ -46,6 +46,15 @@ class Claim(BaseModel):
         return self.values.get(field, self.links.get(field))
 
 
+class OwnedValue(BaseModel):
+    """The owner of a field and the value or peer that it asserts."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+
+    owner: str
+    value: Any
+
+
 class ClaimChange(BaseModel):
     """One line of ``plan/claims.jsonl``: the claim that replaces the source's previous one.
 
@@ -53,6 +62,8 @@ class ClaimChange(BaseModel):
         node: The node id, or the id of the operation that creates the object.
         claim: None releases the object.
         forced: The fields that are taken from their owners with ``--force-conflicts``.
+        contested: The claimed fields that another source owned with a different value when the plan was made. The
+            writer refuses the plan if it finds other conflicts than these.
     """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
@@ -61,6 +72,7 @@ class ClaimChange(BaseModel):
     node: str
     claim: Claim | None = None
     forced: list[str] = Field(default_factory=list)
+    contested: dict[str, OwnedValue] = Field(default_factory=dict)
 
     def line(self) -> bytes:
         """Return the canonical line with its newline."""
