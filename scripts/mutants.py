@@ -33,6 +33,13 @@ class Mutant:
 
 MUTANTS = (
     Mutant(
+        "A computed key is never upserted",
+        "ledger/core/schema.py",
+        " and not self.has_generated_key",
+        "",
+        "tests/integration/producers/test_schema_features.py::test_computed_key_is_never_upserted",
+    ),
+    Mutant(
         "a release precedes the write that needs it",
         "producers/diff/dependencies.py",
         "list(self.get_releasers(draft)), []",

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ledger.core.schema import DestinationSchema, Kind
+from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind
 from ledger.plan.format.canonical import canonical_json_text, same_bytes
 from producers.diff.matching import Handle, Matches, encode_handles, encode_observed
 from producers.extract.records import ObservedRecord, Peer, SourceRecord
@@ -43,10 +43,8 @@ class DesiredObject:
 
     def encode_observed_fields(self, node: ObservedRecord) -> dict[str, str]:
         """Return the same fields of a node. A default or a profile's value satisfies a null."""
-        return {
-            name: "null" if name in node.inherited and self.values[name] is None else encode_observed(node, name)
-            for name in (*self.values, *self.peers)
-        }
+        texts = {name: encode_observed(node, name) for name in (*self.values, *self.peers)}
+        return texts | {name: "null" for name in node.inherited if name in self.values and self.values[name] is None}
 
 
 def build_desired_objects(
@@ -57,6 +55,7 @@ def build_desired_objects(
     for record in records:
         if record.is_comparable:
             item = _build_object(record, schema.kinds[record.kind], matches)
+            _drop_supplied_nulls(item, schema)
             _drop_self_references(item)
             _drop_type_changes(item)
             objects.setdefault(item.handle, item)
@@ -70,9 +69,24 @@ def _build_object(record: SourceRecord, kind: Kind, matches: Matches) -> Desired
     # An identity needs an actual value, so there a null stands for the default.
     if nulls := [name for name in record.defaulted if name not in (record.identity or ())]:
         values = {**values, **dict.fromkeys(nulls)}
-    if observed is not None and record.null_references:
+    if record.null_references and (observed is not None or peers.get(TEMPLATE_FIELD)):
         peers = {**dict.fromkeys(record.null_references, ()), **peers}
     return DesiredObject(record, kind, matches.get_handle(record.kind, record.identity_text), observed, values, peers)
+
+
+def _drop_supplied_nulls(item: DesiredObject, schema: DestinationSchema) -> None:
+    """Leave null fields to the template or profiles: mandatory fields, and those that a profile already fills."""
+    links = {name for name in (TEMPLATE_FIELD, PROFILES_FIELD) if item.peers.get(name)}
+    if not links:
+        return
+    kind, inherited = item.kind, () if item.observed is None else item.observed.inherited
+    # An existing object shows what it has from a profile, but not what it copied from its template.
+    suppliable = schema.find_suppliable_fields(kind.kind, links if item.observed is None else links - {PROFILES_FIELD})
+    nulls = [name for name, value in item.values.items() if value is None]
+    for name in nulls + [name for name, peers in item.peers.items() if not peers]:
+        field = kind.attributes.get(name) or kind.relationships[name]
+        if name in inherited or (name in suppliable and not field.optional):
+            item.drop_field(name)
 
 
 def _drop_self_references(item: DesiredObject) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.plan.format.canonical import canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.model import DECODED, PlannedOperation, RelationshipReference
 from producers.diff.desired import DesiredObject
@@ -66,6 +66,8 @@ def draft_change(desired: DesiredObject, differing: tuple[str, ...], schema: Des
         # An explicit null would hide the value of a profile. A mandatory one stays, for validation to report.
         attributes = desired.kind.attributes
         values = [name for name, value in desired.values.items() if value is not None or not attributes[name].optional]
+        if desired.peers.get(TEMPLATE_FIELD):  # The template's value would be copied, and cleared by the next sync.
+            values = list(desired.values)
         changed = (*values, *links)
     return Draft(desired, changed, _build_operation(desired, changed, schema))
 

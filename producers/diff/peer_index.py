@@ -11,6 +11,8 @@ from producers.extract.destination import DestinationSide
 from producers.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping, has_namespace
 from producers.extract.records import LocalId, ObservedRecord, Peer, PeerToken, SourceRecord, UniqueId
 
+_MAX_LISTED_KINDS = 10
+
 
 class PeerIndex:
     """An index of source records and destination objects.
@@ -214,7 +216,7 @@ class PeerIndex:
         by_name = isinstance(token, UniqueId)
         key_type = "unique id" if by_name else "source key"
         scope = "the source or at the destination" if by_name else "the source"
-        kinds = " or ".join(candidates)
+        kinds = " or ".join(candidates) if len(candidates) <= _MAX_LISTED_KINDS else field.reference
         if hits:
             found, next_action = " and ".join(hits), "choose identifiers that are unique among the peers"
         elif by_name or any(kind in self.mapping.kinds for kind in candidates):

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
+from ledger.core.schema import PROFILES_FIELD
 from ledger.destination import DestinationReader, FieldSelection, IncompleteExtractionError, ObservedObject, PeerPointer
 from ledger.plan.format.canonical import canonical_json_text
 from ledger.plan.format.errors import UnserializablePayloadValueError
@@ -71,8 +72,22 @@ async def load_destination(
         await extraction.read(pending)
         pending = sorted({pointer.kind for pointer in extraction.iter_pointers()} - set(side.by_id))
     extraction.require_no_dangling()
+    _mark_inherited_links(side, mapping)
     identify(side, mapping)
     return side
+
+
+def _mark_inherited_links(side: DestinationSide, mapping: CompiledMapping) -> None:
+    """Mark each relationship that has the same peers as in one of the object's profiles."""
+    for kind in mapping.kinds:
+        for record in side.get_records(kind):
+            for pointer in record.many.get(PROFILES_FIELD, ()):
+                profile = side.by_id[pointer.kind][pointer.id]
+                record.inherited += tuple(
+                    name
+                    for name in mapping.find_profile_links(profile.kind)
+                    if set(record.get_pointers(name)) == set(profile.get_pointers(name))
+                )
 
 
 class _Extraction:
@@ -125,7 +140,7 @@ class _Extraction:
         if mapped is None:
             return selection
         names = set(mapped.fields).intersection(selection.attributes).difference(mapped.identifiers)
-        return replace(selection, origins=tuple(sorted(n for n in names if mapped.kind.attributes[n].optional)))
+        return replace(selection, origins=tuple(sorted(names)))
 
     def _build_record(self, item: ObservedObject) -> ObservedRecord:
         attributes = self._mapping.schema.kinds[item.kind].attributes

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind, Relationship
+from ledger.core.schema import PROFILES_FIELD, Attribute, DestinationSchema, KeyPath, Kind, Relationship
 from ledger.core.text import with_close_match
 from ledger.destination import FieldSelection
 from ledger.plan.format.errors import SchemaMismatchError, SecretValueRefusedError
@@ -138,13 +138,19 @@ class CompiledMapping:
         siblings = {kind for name in constrained for kind in self.schema.concrete_kinds(name)}
         return tuple(sorted(siblings - set(self.kinds)))
 
+    def find_profile_links(self, kind: str) -> set[str]:
+        """Return the mapped relationships that a profile kind can supply to the kinds that refer to it."""
+        users = [plan for plan in self.kinds.values() if kind in plan.candidates.get(PROFILES_FIELD, ())]
+        links = self.schema.kinds[kind].relationships
+        return {name for plan in users for name in plan.fields if name in links and links[name].kind != "Group"}
+
     def select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read from the destination: mapped fields, identifiers and key parts.
 
         The collision check needs key parts even if they are not mapped (P61).
         """
         mapped, definition = self.kinds.get(kind), self.schema.kinds[kind]
-        names = set(self.get_identifiers(kind))
+        names = {*self.get_identifiers(kind), *self.find_profile_links(kind)}
         if kind == NAMESPACE_KIND:
             names.add(DEFAULT_NAMESPACE_FLAG)
         if has_namespace(definition):

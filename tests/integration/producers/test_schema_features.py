@@ -48,6 +48,7 @@ DOCUMENT = {
             "Host",
             ["name"],
             *(NAME, NOTE, attribute("model")),
+            relationship("system", "LabSystem"),
             relationship("object_template", "TemplateLabHost"),
             relationship("profiles", "CoreProfile", "many"),
         ),
@@ -64,7 +65,15 @@ DOCUMENT = {
         ),
     ],
     "profiles": [
-        kind("Profile", "LabHost", ["profile_name"], attribute("profile_name"), MODEL, inherit_from=["CoreProfile"])
+        kind(
+            "Profile",
+            "LabHost",
+            ["profile_name"],
+            attribute("profile_name"),
+            MODEL,
+            relationship("system", "LabSystem", identifier="profile_system"),
+            inherit_from=["CoreProfile"],
+        )
     ],
     "templates": [kind("Template", "LabHost", ["template_name"], attribute("template_name"), MODEL, NOTE)],
 }
@@ -98,7 +107,7 @@ async def test_template_or_profile_supplies_mandatory_field(
     hosts = {**HOSTS, "fields": [*HOSTS["fields"], mapped(field, reference=supplier)]}
     rows: Rows = {"suppliers": [{key: "base", "model": "m"}], "hosts": [{"name": "a", field: value}]}
     assert [item.kind for item in await lab.converge(rows, [hosts, suppliers])] == [supplier, "LabHost"]
-    rows = {"hosts": [*rows["hosts"], {"name": "b", field: value}]}
+    rows = {"hosts": [*rows["hosts"], {"name": "b", "model": None, field: value}]}
     assert len(await lab.converge(rows, [hosts])) == 1
     with pytest.raises(PlanRefusedError, match="the attribute is mandatory"):
         await lab.plan({"hosts": [*rows["hosts"], {"name": "c", field: None}]}, [hosts])
@@ -137,3 +146,20 @@ async def test_group_has_members_of_mixed_kinds(lab: Pipeline) -> None:
         rows: Rows = {"hosts": [{"name": "z", "model": "m"}], "groups": [{"name": "g", "members": members}]}
         (reference,) = (await lab.converge(rows, mapping))[-1].relationships or []
         assert len(reference.peers) == len(members)
+
+
+async def test_null_overrides_optional_value_of_template(lab: Pipeline) -> None:
+    lab.add("TemplateLabHost", template_name="base", model="m", note="ok")
+    hosts = {**HOSTS, "fields": [*HOSTS["fields"], mapped("object_template", "template", "TemplateLabHost")]}
+    (create,) = await lab.converge({"hosts": [{"name": "a", "template": "base", "model": None, "note": None}]}, [hosts])
+    assert create.payload == {"name": "a", "note": None}
+
+
+async def test_peer_from_profile_satisfies_null(lab: Pipeline) -> None:
+    systems = {name: lab.add("LabSystem", name=name, code=name) for name in ("inherited", "own")}
+    profile = lab.add("ProfileLabHost", profile_name="base", system=systems["inherited"])
+    for name, system in systems.items():
+        lab.add("LabHost", name=name, model="m", system=system, profiles=[profile])
+    fields = [mapped("name"), mapped("system", reference="LabSystem"), mapped("profiles", reference="CoreProfile")]
+    rows: Rows = {"hosts": [{"name": name, "system": None, "profiles": ["base"]} for name in systems]}
+    assert [item.identity for item in await lab.converge(rows, [{**HOSTS, "fields": fields}])] == [{"name": "own"}]
