@@ -186,6 +186,26 @@ class DestinationReader(Protocol):
         ...
 
 
+class NodeReader(Protocol):
+    """Reads selected objects of a destination."""
+
+    async def counts(self, kinds: Sequence[str]) -> Mapping[str, int]:
+        """Return the current number of objects of each kind."""
+        ...
+
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        """Return the objects that have one of the listed values in each filtered field.
+
+        The values for ``id`` and for a relationship are node ids.
+
+        Raises:
+            DestinationUnavailableError: A later attempt may succeed. All other errors are permanent.
+        """
+        ...
+
+
 class DispatchGuard(Protocol):
     """Holds a request back until its in-flight marker is durable (G4), and blocks it if the lease is lost (G2)."""
 
@@ -212,6 +232,7 @@ class OpenDestination:
         waits_for_guard: True if every request of ``writes`` awaits :meth:`DispatchGuard.ready`, which lets the writer
             start an operation while its in-flight marker is still being recorded.
         with_lineage: Returns a write surface that also records a source and an owner, if the destination stores them.
+        reader: Reads objects for the freshness check, if the destination can.
     """
 
     writes: PlannedWriteDestination | object
@@ -219,6 +240,7 @@ class OpenDestination:
     request_timeout: float
     waits_for_guard: bool = False
     with_lineage: Callable[[Lineage], PlannedWriteDestination] | None = None
+    reader: NodeReader | None = None
 
 
 class DestinationOpener(Protocol):

@@ -78,6 +78,7 @@ class InfrahubOpener:
                 request_timeout=timeout,
                 waits_for_guard=True,
                 with_lineage=lambda lineage: build_surface(lineage=lineage),
+                reader=InfrahubReader(gateway, schema=schema),
             )
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from consumers.infrahub.adapter.peer_query import Component
 from consumers.infrahub.client.responses import is_node_id
+from ledger.core.schema import Kind
 from ledger.destination import FieldSelection, ObservedObject, PeerPointer
 
 _POINTER = "node { id __typename }"
@@ -31,15 +33,35 @@ def build_page_query(
     kind: str, attributes: tuple[str, ...], one: tuple[str, ...], many: tuple[str, ...], origins: tuple[str, ...] = ()
 ) -> str:
     """Return the query for a page of objects with the given fields."""
+    edges = _select_edges(FieldSelection(attributes, one, many, origins))
+    page = f"{kind}(offset: $offset, limit: $limit, {_BY_ID}) {{ count {edges} }}"
+    return f"query Page($offset: Int!, $limit: Int!) {{ {page} }}"
+
+
+def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
+    """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on."""
+    variables, arguments = ["$offset: Int!", "$limit: Int!"], ["offset: $offset", "limit: $limit", _BY_ID]
+    for number, name in enumerate(filters):
+        if name in kind.attributes:
+            argument, item_type = f"{name}__values", Component.for_attribute(kind.attributes[name]).variable_type
+        else:
+            argument, item_type = "ids" if name == "id" else f"{kind.relationships[name].name}__ids", "ID!"
+        variables.append(f"$v{number}: [{item_type}]!")
+        arguments.append(f"{argument}: $v{number}")
+    page = f"{kind.kind}({', '.join(arguments)}) {{ {_select_edges(fields)} }}"
+    return f"query Find({', '.join(variables)}) {{ {page} }}"
+
+
+def _select_edges(selection: FieldSelection) -> str:
+    attributes, origins = selection.attributes, selection.origins
     fields = [
         "id",
         "__typename",
         *(f"{name} {{ value{' is_default is_from_profile' if name in origins else ''} }}" for name in attributes),
-        *(f"{name} {{ {_POINTER} }}" for name in one),
-        *(f"{name} {{ edges {{ {_POINTER} }} }}" for name in many),
+        *(f"{name} {{ {_POINTER} }}" for name in selection.one),
+        *(f"{name} {{ edges {{ {_POINTER} }} }}" for name in selection.many),
     ]
-    page = f"{kind}(offset: $offset, limit: $limit, {_BY_ID}) {{ count edges {{ node {{ {' '.join(fields)} }} }} }}"
-    return f"query Page($offset: Int!, $limit: Int!) {{ {page} }}"
+    return f"edges {{ node {{ {' '.join(fields)} }} }}"
 
 
 @lru_cache(maxsize=1024)
@@ -61,13 +83,19 @@ def read_count(data: Mapping[str, Any], kind: str) -> int | None:
 def read_page(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> Page | None:
     """Parse a page. Return None if a requested field is missing, so that it is never mistaken for empty."""
     try:
-        page = data[kind]
-        count = _require_count(page["count"])
-        nodes = [edge["node"] for edge in _require_list(page["edges"])]
-        objects = tuple(_parse_object(node, kind, fields) for node in nodes)
+        count = _require_count(data[kind]["count"])
     except (KeyError, TypeError, ValueError):
         return None
-    return Page(count=count, objects=objects)
+    objects = read_objects(data, kind, fields)
+    return None if objects is None else Page(count=count, objects=objects)
+
+
+def read_objects(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> tuple[ObservedObject, ...] | None:
+    """Parse the objects of a page. Return None if the response is malformed."""
+    try:
+        return tuple(_parse_object(edge["node"], kind, fields) for edge in _require_list(data[kind]["edges"]))
+    except (KeyError, TypeError, ValueError):
+        return None
 
 
 def _parse_object(node: Mapping[str, Any], kind: str, fields: FieldSelection) -> ObservedObject:

@@ -16,8 +16,10 @@ from typing import Any
 from consumers.infrahub.adapter.pages import (
     Page,
     build_count_query,
+    build_find_query,
     build_page_query,
     read_count,
+    read_objects,
     read_page,
 )
 from consumers.infrahub.adapter.protection import ProtectionQuery, find_account
@@ -41,10 +43,16 @@ _COUNT_BATCH_SIZE = 20
 class InfrahubReader:
     """Reads one branch. Implements :class:`ledger.destination.DestinationReader`; create it with ``open_reader``."""
 
-    def __init__(self, gateway: InfrahubGateway, schema_cache: SchemaCache | None = None) -> None:
+    def __init__(
+        self,
+        gateway: InfrahubGateway,
+        schema_cache: SchemaCache | None = None,
+        *,
+        schema: DestinationSchema | None = None,
+    ) -> None:
         self._gateway = gateway
         self._schema_cache = schema_cache
-        self._schema: DestinationSchema | None = None
+        self._schema = schema
         self._page_size = gateway.settings.page_size
 
     @property
@@ -126,6 +134,28 @@ class InfrahubReader:
                 yield observed
         if len(seen) != total:
             raise self._build_incomplete_error(kind, f"{total} objects", str(len(seen)), last)
+
+    async def find(
+        self, kind: str, fields: FieldSelection, filters: Mapping[str, Sequence[Any]]
+    ) -> list[ObservedObject]:
+        """Return the objects that match all filters. See :class:`ledger.destination.NodeReader`.
+
+        Raises:
+            SchemaMismatchError, SecretValueRefusedError, DestinationReadError: As for :meth:`read`.
+        """
+        definition = await self._require_kind(kind)
+        _require_fields(definition, fields)
+        query = build_find_query(definition, fields, filters)
+        variables = {f"v{number}": list(values) for number, values in enumerate(filters.values())}
+        found: dict[str, ObservedObject] = {}
+        while True:
+            offset = len(found)
+            page = read_objects(await self._fetch_page(kind, query, {**variables, "offset": offset}), kind, fields)
+            if page is None:
+                raise self._build_malformed_error(kind, "a requested field is missing or malformed")
+            found |= {item.id: item for item in page}
+            if len(page) < self._page_size or len(found) in (offset, len(filters.get("id", ()))):
+                return list(found.values())
 
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return the account, or the account group, with this name.

@@ -1,0 +1,1 @@
+"""Comparison of a plan with the current state of its destination."""
