@@ -284,6 +284,7 @@ class _Execution:
             lines=artifact.lines,
             object_keys=get_object_keys(artifact.operations),
             coverage=artifact.raw.coverage_lines,
+            claims=artifact.raw.claims_lines,
         )
         await self._executor.ledger.store_artifact(
             binding_id=self._executor.keeper.lease.binding_id,

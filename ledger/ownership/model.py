@@ -94,6 +94,24 @@ class ObjectOwnership(BaseModel):
         elif was_claimant:
             self.orphan_of = source
 
+    def transfer(self, source: str, to: str) -> None:
+        """Pass everything of a source to another one. Where both assert a field, the value of ``to`` is kept."""
+        if (old := self.claims.pop(source, None)) is not None:
+            new = self.claims.get(to, old)
+            mapped = old if new.identity is None else new
+            self.claims[to] = Claim(
+                identity=mapped.identity,
+                rows=mapped.rows,
+                values=old.values | new.values,
+                links=old.links | new.links,
+                peers=old.peers | {name: sorted({*ids, *old.peers.get(name, ())}) for name, ids in new.peers.items()},
+            )
+        self.owners = {field: to if owner == source else owner for field, owner in self.owners.items()}
+        if self.created_by == source:
+            self.created_by = to
+        if self.orphan_of == source:
+            self.orphan_of = to
+
     def iter_conflicts(self) -> Iterator[Conflict]:
         """Yield the open conflicts, by field and source."""
         for field, owner in sorted(self.owners.items()):

@@ -7,6 +7,7 @@ from typing import Self
 from ledger.store.db.connect import Timeouts
 from ledger.store.db.pool import Session
 from ledger.store.db.sql_functions import SqlFunction, load_expected_functions
+from ledger.store.ownership import OwnershipQueries
 from ledger.store.queries.checkpoints import CheckpointQueries
 from ledger.store.queries.inbox import InboxQueries
 from ledger.store.queries.live_projections import LiveProjectionQueries
@@ -25,6 +26,7 @@ class Ledger(
     ObjectHistoryQueries,
     CheckpointQueries,
     LiveProjectionQueries,
+    OwnershipQueries,
     RelayQueries,
     WorkerQueries,
 ):

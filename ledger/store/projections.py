@@ -17,6 +17,7 @@ from ledger.events.catalog import StoredEvent
 from ledger.projections.binding_status import BINDINGS, BindingStatus
 from ledger.projections.errors import ProjectionCollisionError, ProjectionDriftedError, ProjectionError
 from ledger.projections.fold import Fold, Key, Projection, State
+from ledger.projections.ownership.fold import OWNERSHIP
 from ledger.projections.registry import PROJECTIONS
 from ledger.projections.run_summary import RunSummary, summarise
 from ledger.projections.runs import RUNS, OperationState, RunState
@@ -24,6 +25,7 @@ from ledger.store.db.connect import Timeouts
 from ledger.store.db.errors import UnreadableValueError
 from ledger.store.db.pool import Session, transaction
 from ledger.store.db.sql_files import get_query
+from ledger.store.ownership import advance_ownership
 from ledger.store.queries.bindings import parse_event
 
 LIVE = "live"
@@ -109,13 +111,19 @@ class ProjectionStore:
             raise first_error
         return processed
 
+    async def catch_up_ownership(self) -> None:
+        """Update only the ownership projection. See :meth:`catch_up` for the errors."""
+        for row in await self.session.fetch_all("bindings", None, None, None):
+            await self.follow(ProjectionSlot(OWNERSHIP, row["id"]))
+
     async def _catch_up_binding(self, row: Any, page_size: int) -> int:
         processed = 0
         for projection in PROJECTIONS:
             target = ProjectionSlot(projection, row["id"])
             reached, count = await self.follow(target, page_size=page_size)
             processed += count
-            _require_same_log(target, reached, row["head_position"], row["head_hash"])
+            if projection is not OWNERSHIP:  # It checks its own cursor, and may be left to another process.
+                _require_same_log(target, reached, row["head_position"], row["head_hash"])
         return processed
 
     async def follow(
@@ -128,7 +136,10 @@ class ProjectionStore:
         )
         processed = 0
         while True:
-            cursor, count = await _retry_on_collision(self._process_page, target, until, page_size)
+            if target.projection is OWNERSHIP:
+                cursor, count = await _retry_on_collision(self._process_ownership, target, until)
+            else:
+                cursor, count = await _retry_on_collision(self._process_page, target, until, page_size)
             processed += count
             if count == 0:
                 return cursor, processed
@@ -164,6 +175,16 @@ class ProjectionStore:
                 reached = await self.get_cursor(ProjectionSlot(projection, row["id"]))
                 lag = max(lag, row["head_position"] - (reached.position if reached else 0))
         return lag
+
+    async def _process_ownership(self, target: ProjectionSlot, until: int | None) -> tuple[Cursor, int]:
+        count = await self.session.run(
+            lambda connection: advance_ownership(connection, target.binding_id, target.slot, until),
+            action="update the projection",
+        )
+        cursor = await self.get_cursor(target)
+        if cursor is None:
+            raise _collision_error(target)
+        return cursor, count
 
     async def _process_page(self, target: ProjectionSlot, until: int | None, page_size: int) -> tuple[Cursor, int]:
         cursor = await self.get_cursor(target)

@@ -4,6 +4,7 @@
 -- since DISABLE TRIGGER ALL also turns off foreign keys.
 select t.name
 from (values
+    ('plan_claims', 'refuse_change'),
     ('event', 'refuse_change'), ('binding', 'refuse_binding_change'), ('inbox', 'refuse_command_change'),
     ('intake_refusal', 'refuse_change'), ('plan', 'refuse_change'), ('plan_seal', 'refuse_change'),
     ('plan_operation', 'refuse_change'), ('plan_coverage', 'refuse_change'), ('artifact', 'refuse_change'),
@@ -95,6 +96,7 @@ from (values
     ('inbox', '(binding_id, run_id, kind) WHERE (state = ''open''::text)'),
     ('intake_refusal', '(topic, partition, "offset", digest)'),
     ('plan', '(checksum)'),
+    ('plan_claims', '(plan_checksum, ordinal)'),
     ('plan_seal', '(checksum)'),
     ('plan_operation', '(plan_checksum, ordinal)'),
     ('plan_coverage', '(plan_checksum, ordinal)'),

@@ -47,6 +47,14 @@ select ledger.store_artifact_v1($1, $2, $3, $4, $5, $6);
 select run_id, plan_checksum, source, manifest, artifact_digest, stored_at
 from ledger.artifact where binding_id = $1 and run_id = $2;
 
+-- name: add_plan_claims
+-- Add lines of the claims file to an open plan.
+select ledger.add_plan_claims_v1($1, $2, $3);
+
+-- name: claim_lines
+-- The lines of a plan's claims that start at ordinal $2.
+select lines from ledger.plan_claims where plan_checksum = $1 and ordinal = $2;
+
 -- name: store_detail
 -- Store a list that is too long for an event body.
 select ledger.store_detail_v1($1);

@@ -11,6 +11,7 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import NewEvent, StoredEvent
 from ledger.events.commit import PlanCommit
+from ledger.ownership.model import Ownership
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import (
     AppendResult,
@@ -55,6 +56,7 @@ class LedgerPort(Protocol):
         lines: Collection[bytes],
         object_keys: Collection[bytes],
         coverage: Collection[bytes] | None,
+        claims: Collection[bytes] | None = None,
     ) -> None: ...
 
     async def store_artifact(  # noqa: D102
@@ -72,6 +74,14 @@ class LedgerPort(Protocol):
     ) -> int | None: ...
 
     async def get_last_applied_manifest(self, binding_id: int, source: str) -> bytes | None: ...  # noqa: D102
+
+    async def read_ownership(  # noqa: D102
+        self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
+    ) -> Ownership: ...
+
+    async def find_nodes_by_key(  # noqa: D102
+        self, binding_id: int, object_keys: Collection[bytes]
+    ) -> dict[bytes, list[str]]: ...
 
     async def store_detail(self, data: bytes) -> str: ...  # noqa: D102
 

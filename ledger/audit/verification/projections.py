@@ -179,7 +179,7 @@ class ProjectionCheck:
 async def load_projections(ledger: AuditSource, row: BindingRow) -> list[ProjectionCheck]:
     """Compute the digest of each stored projection of a binding, including those without a cursor."""
     key = token_bytes(32)
-    return [await _load_projection(ledger, row, projection, key) for projection in PROJECTIONS]
+    return [await _load_projection(ledger, row, projection, key) for projection in PROJECTIONS if projection.folds]
 
 
 async def _load_projection(ledger: AuditSource, row: BindingRow, projection: Projection, key: bytes) -> ProjectionCheck:

@@ -27,6 +27,7 @@ QUERY_ACTIONS: Mapping[str, str] = {
     "append_control": "append control events",
     "add_plan_coverage": "store the plan",
     "add_plan_lines": "store the plan",
+    "add_plan_claims": "store the plan",
     "open_plan": "store the plan",
     "seal_plan": "store the plan",
     "store_artifact": "store the manifest",
@@ -222,6 +223,19 @@ class Session:
             yield connection
         finally:
             await self._pool.release(connection, timeout=_CLOSE_TIMEOUT)
+
+
+class PinnedSession(Session):
+    """Named queries on one connection, for use inside :meth:`Session.run`, which retries and translates errors."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._lock = asyncio.Lock()
+
+    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
+        """Call ``func`` with the connection, once any query that reads ahead has finished."""
+        async with self._lock:
+            return await func(self._connection)
 
 
 async def _skip_reset(_acquire: Any) -> None:

@@ -31,6 +31,7 @@ class PlanQueries:
         lines: Collection[bytes],
         object_keys: Collection[bytes],
         coverage: Collection[bytes] | None,
+        claims: Collection[bytes] | None = None,
     ) -> None:
         """Store a plan in one transaction. If it already exists, only compare it.
 
@@ -42,6 +43,7 @@ class PlanQueries:
             lines: The operation lines in plan order.
             object_keys: The 32-byte object key of each line.
             coverage: The coverage lines, or None if the plan has no coverage report.
+            claims: The lines of the claims file, if the plan has one.
 
         Raises:
             AlarmError: The content does not match the checksum or the stored plan.
@@ -63,6 +65,8 @@ class PlanQueries:
             async with transaction(connection):
                 if await connection.fetchval(get_query("open_plan"), *header):
                     await _add_lines(connection, header[0], lines, object_keys, coverage or ())
+                    async for first, texts in _read_chunks(claims or ()):
+                        await connection.execute(get_query("add_plan_claims"), header[0], first, "".join(texts))
                     await connection.execute(get_query("seal_plan"), header[0])
 
         await self._session.run(insert, action="store the plan")
@@ -119,6 +123,15 @@ class PlanQueries:
         await self._require_plan(checksum)
         async for row in self._iter_rows("coverage_lines", checksum):
             yield row["line"].encode()
+
+    async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        """Yield the lines of a plan's claims file in order, if it has any."""
+        await self._require_plan(checksum)
+        ordinal = 0
+        while text := await self._session.fetch_value("claim_lines", bytes.fromhex(checksum), ordinal):
+            for line in text.encode().splitlines(keepends=True):
+                ordinal += 1
+                yield line
 
     async def count_plan_rows(self, checksum: str) -> PlanRows:
         """Count the rows of a plan independently of pagination."""

@@ -20,6 +20,9 @@ from consumers.writer.state.ports import StorePorts
 from ledger.core.binding import DestinationBinding
 from ledger.events.catalog import OUTCOME_KINDS, NewEvent, StoredEvent, WriterOpened, new_event
 from ledger.events.commit import PlanCommit, Policy
+from ledger.ownership.model import Ownership
+from ledger.projections.ownership.documents import IDENTITIES, OBJECTS, MemoryStore, load_documents, load_precedence
+from ledger.projections.ownership.fold import fold_event
 from ledger.store.db.errors import (
     DuplicateFactError,
     EventConflictError,
@@ -37,6 +40,7 @@ from ledger.store.queries.records import (
     InFlight,
     Lease,
     RunCommand,
+    StoredPlan,
 )
 
 _EPOCH = datetime(2026, 11, 29, tzinfo=UTC)
@@ -80,6 +84,8 @@ class MemoryLedger:
     settle_until: float = 0.0
     plans: dict[str, list[bytes]] = field(default_factory=dict)
     coverage: dict[str, list[bytes] | None] = field(default_factory=dict)
+    claims: dict[str, list[bytes]] = field(default_factory=dict)
+    bodies: dict[str, bytes] = field(default_factory=dict)
     artifacts: dict[str, bytes] = field(default_factory=dict)
     details: dict[str, bytes] = field(default_factory=dict)
     foreign: list[ForeignWrite] = field(default_factory=list)
@@ -162,7 +168,7 @@ class MemoryLedger:
     async def iter_events(
         self, binding_id: int, *, after: int = 0, until: int | None = None, run_id: str | None = None
     ) -> AsyncIterator[StoredEvent]:
-        for event in list(self.log):
+        for event in self.log[:until]:
             if event.position > after and (run_id is None or event.run_id == run_id):
                 yield event
 
@@ -208,9 +214,24 @@ class MemoryLedger:
         lines: Collection[bytes],
         object_keys: Collection[bytes],
         coverage: Collection[bytes] | None,
+        claims: Collection[bytes] | None = None,
     ) -> None:
         self.plans[checksum] = list(lines)
         self.coverage[checksum] = None if coverage is None else list(coverage)
+        self.claims[checksum] = list(claims or ())
+        self.bodies[checksum] = body
+
+    async def get_plan(self, checksum: str) -> StoredPlan | None:
+        body = self.bodies.get(checksum)
+        return None if body is None else StoredPlan(checksum, body, len(self.plans[checksum]), None, None)
+
+    async def iter_coverage_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        for line in self.coverage[checksum] or ():
+            yield line
+
+    async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        for line in self.claims[checksum]:
+            yield line
 
     async def store_artifact(
         self, *, binding_id: int, run_id: str, checksum: str, source: str, manifest: bytes, digest: str
@@ -223,6 +244,26 @@ class MemoryLedger:
         digest = hashlib.sha256(data).hexdigest()
         self.details[digest] = data
         return digest
+
+    # --- ownership
+
+    async def fold_ownership(self) -> MemoryStore:
+        """Return the documents of the ownership projection."""
+        store = MemoryStore()
+        for event in list(self.log):
+            await fold_event(self, 1, event, store)
+        return store
+
+    async def read_ownership(
+        self, binding_id: int, node_ids: Collection[str] | None = None, kinds: Collection[str] | None = None
+    ) -> Ownership:
+        store = await self.fold_ownership()
+        objects = await load_documents(store, OBJECTS, node_ids, kinds)
+        return Ownership(objects, await load_precedence(store), len(self.log))
+
+    async def find_nodes_by_key(self, binding_id: int, object_keys: Collection[bytes]) -> dict[bytes, list[str]]:
+        found = await load_documents(await self.fold_ownership(), IDENTITIES, (key.hex() for key in object_keys))
+        return {bytes.fromhex(item): known.nodes for item, known in found.items()}
 
     # --- with the lease
 

@@ -1,0 +1,33 @@
+-- name: use_snapshot
+-- Make all queries of the transaction see the same documents.
+set transaction isolation level repeatable read, read only;
+
+-- name: try_lock_projection_cursor
+-- Returns no row while another process updates the projection.
+select position, hash from ledger.projection_cursor
+where projection = $1 and version = $2 and slot = $3 and binding_id = $4
+for update skip locked;
+
+-- name: last_event
+-- The last event at or before position $2, or of the whole log if it is null.
+select position, hash from ledger.event
+where binding_id = $1 and position <= coalesce($2::bigint, 9223372036854775807)
+order by position desc limit 1;
+
+-- name: events_of_kinds
+-- Up to $5 events at positions ($2, $3] that have one of the kinds $4. "not like" matches the index event_by_kind.
+select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,
+       e.attempt, e.writer_epoch, e.recorded_at, e.body, e.prev_hash, e.hash
+from ledger.event e join ledger.binding b on b.id = e.binding_id
+where e.binding_id = $1 and e.position > $2 and e.position <= $3 and e.kind = any($4::text[])
+  and e.kind not like 'operation.applied' and e.kind not like 'operation.skipped'
+order by e.position limit $5;
+
+-- name: scan_projection_documents
+-- The documents of subject $5, for a cursor.
+select item, document from ledger.projection_document
+where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and subject = $5;
+
+-- name: delete_projection_document
+delete from ledger.projection_document
+where projection = $1 and version = $2 and slot = $3 and binding_id = $4 and subject = $5 and item = $6;
