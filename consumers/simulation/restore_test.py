@@ -144,7 +144,8 @@ async def run_restore_test(
                     comparison.expect(operation, restorer.ids_by_original_id[outcome.node_id], values)
                 progress(result.asserted + result.not_rebuilt_total)
             await comparison.compare(reader)
-    result.passed_over = kinds.total() - len(restorer.ids_by_key.keys() - restorer.failed_keys)
+    failed = {restorer.ids_by_key.get(key) for key in restorer.failed_keys}
+    result.passed_over = kinds.total() - sum(node not in failed for node in restorer.ids_by_original_id.values())
     return result
 
 

@@ -98,8 +98,29 @@ join ledger.artifact a on a.binding_id = $1 and a.run_id = i.run_id
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2
 order by last.position desc limit 1;
 
+-- name: node_keys
+-- The object keys under which node $2 was written, or was meant to be.
+select o.object_key
+from (
+    select binding_id, run_id, ordinal from ledger.event
+    where kind like 'operation.applied'
+      and left(split_part(split_part(body, '"node_id":"', 2), '"', 1), 200) = left($2, 200) offset 0
+) e
+cross join lateral (
+    select i.plan_checksum from ledger.inbox i
+    where i.binding_id = $1 and i.run_id = e.run_id and i.kind = 'commit' offset 0
+) i
+cross join lateral (
+    select o.object_key from ledger.plan_operation o
+    where o.plan_checksum = i.plan_checksum and o.ordinal = e.ordinal offset 0
+) o
+where e.binding_id = $1
+union
+select object_key from ledger.plan_operation
+where line like '{"action":"update","destination\_id":"%' and left(split_part(line, '"', 8), 200) = left($2, 200);
+
 -- name: object_history
--- Up to $4 outcomes for object $2 before position $3, newest first, with their plan lines and commits.
+-- The outcomes for object key $2, oldest first, with their plan lines and commits.
 select e.position, e.event_id, e.kind, e.recorded_at, e.run_id, e.operation_id, e.ordinal, e.attempt, e.writer_epoch,
        e.body, o.plan_checksum, o.line, i.body as commit_body
 from (select plan_checksum, operation_id, line from ledger.plan_operation
@@ -117,14 +138,13 @@ cross join lateral (
       and e.kind in ('operation.applied', 'operation.skipped', 'operation.failed', 'operation.unknown')
     order by e.binding_id, e.run_id, e.operation_id, e.attempt offset 0
 ) e
-where e.position < $3
-order by e.position desc limit $4;
+order by e.position;
 
 -- name: recent_outcomes
 -- Outcomes of operations among the last $2 events of binding $1, with the lines of their plans, the newest first.
-select e.position, e.kind, e.recorded_at, e.run_id, o.object_key, o.line
+select e.position, e.kind, e.recorded_at, e.run_id, e.body, o.object_key, o.line
 from (
-    select position, kind, recorded_at, run_id, ordinal from ledger.event
+    select position, kind, recorded_at, run_id, ordinal, body from ledger.event
     where binding_id = $1 order by binding_id desc, position desc limit $2
 ) e
 cross join lateral (

@@ -24,8 +24,9 @@ MAX_IDENTITY = 16_384
 ObjectKey = Annotated[
     str,
     Path(
-        pattern=r"^[0-9a-f]{64}$",
-        description="The SHA-256 digest of the canonical JSON of [kind, identity].",
+        pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,127}$",
+        description="A node ID, or the SHA-256 digest of the canonical JSON of [kind, identity]. A digest selects the"
+        " node that last had this identity.",
         examples=["c0ffee" * 10 + "c0ff"],
     ),
 ]
@@ -36,10 +37,11 @@ class ObjectQuery(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    kind: KindName
+    kind: KindName | None = None
     identity: str = Field(
         max_length=MAX_IDENTITY,
-        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
+        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.'
+        ' A node ID has the form {"id": …} and needs no kind.',
         examples=['{"name":"red"}'],
     )
     binding: int | None = Field(default=None, ge=1, le=2**63 - 1, description="Search only this destination.")
@@ -47,7 +49,7 @@ class ObjectQuery(BaseModel):
 
 @router.get("/objects", response_model=list[models.ObjectView], summary="Find an object")
 async def find_objects(request: Request, service: Service, query: Annotated[ObjectQuery, Query()]) -> Response:
-    """Return one entry for each destination that has an outcome for this object."""
+    """Return each node that has had this identity. On each destination, the one that has it now comes first."""
     return respond(request, await service.objects.find(query.kind, [_parse_identity(query.identity)], query.binding))
 
 

@@ -42,6 +42,7 @@ from ledger.audit.verification.verify import is_normalised
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.events.catalog import StoredEvent
+from ledger.plan.format.canonical import object_key
 from ledger.projections.errors import ProjectionDriftedError
 from ledger.store.projection_rebuild import rebuild
 from ledger.store.projections import ProjectionStore
@@ -220,19 +221,19 @@ class Audit:
         Raises:
             RunNotFoundError, NeverWrittenError: The run or the object is not in the ledger.
         """
-        if (kind is None) != (not identities):
+        if kind is not None and not identities:
             raise ValueError("kind and identities must be given together")
         run_id = None if run is None else parse_run_id(run)
         ledger = await self._context.get_existing_ledger()
         if run_id is not None:
             await find_run_binding(ledger, run_id)
         rows = await select_bindings(ledger, url, branch)
-        histories = [] if kind is None else await require_histories(ledger, rows, kind, identities)
+        histories = await require_histories(ledger, rows, kind, identities) if identities else []
         for row in rows:
             lower = max(after, await resolve_lower_bound(ledger, row, start))
             upper = await resolve_upper_bound(ledger, row, end)
             ranges = [(lower, upper)] if lower < upper else []
-            if kind is not None:
+            if identities:
                 own = [history for history in histories if (history.url, history.branch) == (row.url, row.branch)]
                 positions = sorted(write.outcome.position for history in own for write in history.assertions)
                 ranges = [(position - 1, position) for position in positions if lower < position <= upper]
@@ -242,11 +243,22 @@ class Audit:
                         yield event
 
     async def state(
-        self, *, url: str | None = None, branch: str | None = None, at: Bound | None = None, kind: str | None = None
+        self,
+        *,
+        url: str | None = None,
+        branch: str | None = None,
+        at: Bound | None = None,
+        kind: str | None = None,
+        identities: Sequence[Identity] = (),
     ) -> AsyncGenerator[StateRecord, None]:
-        """Yield the recorded state of each object at a position or time, by default the latest."""
+        """Yield the recorded state of each object at a position or time, by default the latest.
+
+        ``identities`` selects one object, as in :meth:`history`.
+        """
         ledger = await self._context.get_existing_ledger()
         rows = await select_bindings(ledger, url, branch)
+        histories = await require_histories(ledger, rows, kind, identities) if identities else []
+        selected = {history.node.id or object_key(history.kind, history.identity) for history in histories}
         empty = True
         for row in rows:
             with self._track("replaying") as progress:
@@ -254,7 +266,8 @@ class Audit:
                 async with aclosing(audit.iter_states(await audit.resolve(at), kind)) as records:
                     async for record in records:
                         empty = False
-                        yield record
+                        if not selected or (record.state.node_id or record.state.object_key) in selected:
+                            yield record
         if empty and kind is not None:
             await require_known_kind(ledger, rows, kind)
 
@@ -276,10 +289,17 @@ class Audit:
             await require_known_kind(ledger, [row], kind)
 
     async def history(
-        self, kind: str, identity: Identity, *alternatives: Identity, url: str | None = None, branch: str | None = None
+        self,
+        kind: str | None,
+        identity: Identity,
+        *alternatives: Identity,
+        url: str | None = None,
+        branch: str | None = None,
     ) -> list[ObjectHistory]:
-        """Return every attempt to write an object, with one history per binding.
+        """Return every attempt to write an object, with one history per binding and node.
 
+        Any identity that a node has had finds it, and so does ``{"id": node_id}``, which needs no kind. If several
+        nodes have had the identity, the one that has it now comes first.
         ``alternatives`` are other readings of the identity, such as ``{"vid": 10}`` for ``{"vid": "10"}``.
 
         Raises:
@@ -290,7 +310,7 @@ class Audit:
         return await require_histories(ledger, rows, kind, [identity, *alternatives])
 
     async def blame(
-        self, kind: str, identity: Identity, *, url: str | None = None, branch: str | None = None
+        self, kind: str | None, identity: Identity, *, url: str | None = None, branch: str | None = None
     ) -> list[AttributeBlame]:
         """Return the write that last set each attribute of an object in one binding."""
         row = await select_binding(await self._context.get_existing_ledger(), url, branch)

@@ -11,16 +11,17 @@ from ledger.audit.history.objects import Result
 
 
 class ObjectView(View):
-    """An object and the latest attempt to write it."""
+    """An object and the latest attempt to write it, if there was one."""
 
     binding_id: int
-    object_key: Sha256 = Field(description="Identifies the object in URLs.")
+    object_key: Sha256 = Field(description="The digest of `kind` and `identity`.")
+    node_id: str | None = Field(description="Identifies the object in URLs. If it is null, use `object_key`.")
     kind: str
     identity: dict[str, Any]
-    outcome: Result
-    run_id: str
-    position: Position
-    recorded_at: str
+    outcome: Result | None = None
+    run_id: str | None = None
+    position: Position | None = None
+    recorded_at: str | None = None
 
 
 class ResumptionView(View):
@@ -70,6 +71,8 @@ class ObjectHistoryView(View):
     object_key: Sha256
     kind: str
     identity: dict[str, Any]
+    node_id: str | None
+    identities: list[dict[str, Any]] = Field(description="Every identity that the node has had.")
     items: list[HistoryEntryView]
     next: str | None = Field(description="Pass it as `cursor`; null at the end.")
 
@@ -94,6 +97,7 @@ class AttributeView(View):
     """
 
     name: str
+    owner: str | None = Field(description="The source that owns the attribute now.")
     value: Any
     before: Any = Field(default=None, description="The previous value that the plan observed; omitted if unknown.")
     outcome: Result
@@ -121,6 +125,14 @@ class AttributeView(View):
     in_doubt_total: int
 
 
+class NodeChangeView(View):
+    """A write with which a node took an identity that another node had."""
+
+    position: Position
+    run_id: str
+    before: str = Field(description="The ID of the other node.")
+
+
 class BlameView(View):
     """The origin of each value of an object."""
 
@@ -131,6 +143,10 @@ class BlameView(View):
     kind: str
     identity: dict[str, Any]
     node_id: str | None
+    identities: list[dict[str, Any]] = Field(description="Every identity that the node has had.")
+    node_changes: list[NodeChangeView]
+    owners: dict[str, str] = Field(description="The owner of each field, including fields that needed no write.")
+    claimed_by: list[str] = Field(description="The sources that map the object.")
     attributes: list[AttributeView]
     deletes_recorded: list[OutcomeView] = Field(description="Deletes that were recorded and not executed.")
     deletes_recorded_total: int

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC
 from typing import Any
@@ -10,16 +11,17 @@ from ledger.app.queries import object_models as models
 from ledger.app.queries.cursors import decode_cursor, encode_cursor
 from ledger.app.queries.errors import NotFoundError, build_not_found_error
 from ledger.app.queries.reader import LedgerReader
-from ledger.audit.history.lookup import find_partial_matches
+from ledger.audit.history.lookup import find_objects
+from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
 from ledger.audit.history.objects import get_outcome_name
-from ledger.audit.model.records import try_parse_object
+from ledger.audit.model.records import get_text, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.plan.format.canonical import object_key
 from ledger.store.queries.records import BindingRow, ObjectOutcome, RecentOutcome
 
 MAX_ITEMS = 20
-"""Maximum number of search candidates, and of entries in each list of a blame."""
+"""Maximum number of entries in each list of a blame."""
 
 RECENT_EVENTS = 200
 """Number of events at the end of a log that are searched for recent objects."""
@@ -33,12 +35,12 @@ class ObjectReader:
         self._ledger = reader.ledger
 
     async def find(
-        self, kind: str, identities: Sequence[Mapping[str, Any]], binding_id: int | None = None
+        self, kind: str | None, identities: Sequence[Mapping[str, Any]], binding_id: int | None = None
     ) -> list[models.ObjectView]:
-        """Return the object on every binding that knows it, or partial matches if there is no exact one.
+        """Return each node that has had an identity, or partial matches if there is no exact one.
 
         Args:
-            kind: The object's kind.
+            kind: The object's kind. A node id, given as ``{"id": ...}``, needs none.
             identities: Alternative interpretations of its identity. The first one that matches is used.
             binding_id: Search only this binding.
 
@@ -47,32 +49,24 @@ class ObjectReader:
             NotFoundError: The binding does not exist.
         """
         rows = await self._select_bindings(binding_id)
-        for key in [object_key(kind, identity) for identity in identities]:
-            if match := await self._find_by_key(rows, key):
-                return match
-        for identity in identities:
-            if candidates := await find_partial_matches(self._ledger, rows, kind, identity):
-                keys = [object_key(kind, candidate) for candidate in candidates[:MAX_ITEMS]]
-                return [match for key in keys for match in await self._find_by_key(rows, key)]
-        return []
-
-    async def _find_by_key(self, rows: Sequence[BindingRow], key: bytes) -> list[models.ObjectView]:
-        latest = [(row, await self._ledger.list_object_outcomes(row.id, key, limit=1)) for row in rows]
-        return [_build_object_view(row, outcomes[0], key) for row, outcomes in latest if outcomes]
+        matches = await find_objects(self._ledger, rows, kind, identities)
+        return [_build_node_view(row, node) for row, node in matches.nodes]
 
     async def list_recent(self, binding_id: int, *, limit: int) -> list[models.ObjectView]:
         """Return the most recently attempted objects of a binding, newest first."""
         row = await self._reader.get_binding_row(binding_id)
-        objects: dict[bytes, models.ObjectView] = {}
+        objects: dict[str, models.ObjectView] = {}
         for outcome in await self._ledger.list_recent_outcomes(row.id, scan_limit=RECENT_EVENTS):
-            if len(objects) < limit and outcome.object_key not in objects:
-                objects[outcome.object_key] = _build_object_view(row, outcome, outcome.object_key)
-        return list(objects.values())
+            view = _build_recent_view(row, outcome)
+            if view.node_id or all(other.object_key != view.object_key for other in objects.values()):
+                objects.setdefault(view.node_id or view.object_key, view)
+        # A recorded delete has no node id, and hides the earlier writes with its key.
+        return [view for view in objects.values() if objects.get(view.object_key, view) is view][:limit]
 
     async def get_history(
         self, binding_id: int, key: str, *, cursor: str | None, limit: int
     ) -> models.ObjectHistoryView:
-        """Return one page of an object's history, newest first.
+        """Return one page of an object's history, newest first. ``key`` is a node id or an object key.
 
         Raises:
             InvalidCursorError: The cursor is invalid.
@@ -81,20 +75,14 @@ class ObjectReader:
         row = await self._reader.get_binding_row(binding_id)
         scope = ["history", binding_id, key]
         before = None if cursor is None else decode_cursor(cursor, scope, (int,))[0]
-        history = await load_history_page(self._ledger, row, bytes.fromhex(key), before=before, limit=limit + 1)
-        if history is None and before is None:
-            raise _build_missing_object_error(row, key)
-        entries = [] if history is None else history.to_dict()["assertions"][::-1]
+        node = await self._get_node(row, key)
+        history = await load_history_page(self._ledger, row, node, before=before, limit=limit + 1)
+        entries = history.to_dict()["assertions"][::-1]
         items = entries[:limit]
         return models.ObjectHistoryView.model_validate(
             {
-                **(
-                    history.describe_object()
-                    if history
-                    else {"url": row.url, "branch": row.branch, "kind": "", "identity": {}}
-                ),
+                **history.describe_object(),
                 "binding_id": binding_id,
-                "object_key": key,
                 "items": items,
                 "next": encode_cursor(scope, (items[-1]["position"],)) if len(entries) > limit else None,
             }
@@ -103,10 +91,18 @@ class ObjectReader:
     async def get_blame(self, binding_id: int, key: str) -> models.BlameView:
         """Return the origin of each value of an object, or raise ``NotFoundError``."""
         row = await self._reader.get_binding_row(binding_id)
-        document = await load_blame_summary(self._ledger, row, bytes.fromhex(key), limit=MAX_ITEMS)
-        if document is None:
+        document = await load_blame_summary(self._ledger, row, await self._get_node(row, key), limit=MAX_ITEMS)
+        return models.BlameView.model_validate({**document, "binding_id": binding_id})
+
+    async def _get_node(self, row: BindingRow, key: str) -> Node:
+        finder = NodeFinder(self._ledger, row.id)
+        if re.fullmatch(r"[0-9a-f]{64}", key):
+            node = next(iter(await finder.find(bytes.fromhex(key))), None)
+        else:
+            node = await finder.get(key)
+        if node is None:
             raise _build_missing_object_error(row, key)
-        return models.BlameView.model_validate({**document, "binding_id": binding_id, "object_key": key})
+        return node
 
     async def _select_bindings(self, binding_id: int | None) -> list[BindingRow]:
         if binding_id is not None:
@@ -114,19 +110,37 @@ class ObjectReader:
         return await self._ledger.list_bindings()
 
 
-def _build_object_view(row: BindingRow, outcome: ObjectOutcome | RecentOutcome, key: bytes) -> models.ObjectView:
+def _build_node_view(row: BindingRow, node: Node) -> models.ObjectView:
+    return models.ObjectView(
+        binding_id=row.id,
+        object_key=object_key(node.kind, node.identity).hex(),
+        node_id=node.id,
+        kind=node.kind,
+        identity=dict(node.identity),
+        **(_describe_outcome(node.outcomes[-1]) if node.outcomes else {}),
+    )
+
+
+def _build_recent_view(row: BindingRow, outcome: RecentOutcome) -> models.ObjectView:
     record = try_parse_object(outcome.line) or {}
     identity = record.get("identity")
     return models.ObjectView(
         binding_id=row.id,
-        object_key=key.hex(),
+        object_key=outcome.object_key.hex(),
+        node_id=get_text(try_parse_object(outcome.body), "node_id") or get_text(record, "destination_id"),
         kind=str(record.get("kind")),
         identity=identity if isinstance(identity, dict) else {},
-        outcome=get_outcome_name(outcome.kind),
-        run_id=outcome.run_id,
-        position=outcome.position,
-        recorded_at=format_utc(outcome.recorded_at.astimezone(UTC)),
+        **_describe_outcome(outcome),
     )
+
+
+def _describe_outcome(outcome: ObjectOutcome | RecentOutcome) -> dict[str, Any]:
+    return {
+        "outcome": get_outcome_name(outcome.kind),
+        "run_id": outcome.run_id,
+        "position": outcome.position,
+        "recorded_at": format_utc(outcome.recorded_at.astimezone(UTC)),
+    }
 
 
 def _build_missing_object_error(row: BindingRow, key: str) -> NotFoundError:

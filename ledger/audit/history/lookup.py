@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
+from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import try_parse_object
 from ledger.core.errors import UsageError
 from ledger.core.text import with_close_match
+from ledger.plan.format.canonical import object_key
 from ledger.plan.format.describe import format_identity, format_object, is_reference
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -17,16 +20,38 @@ from ledger.store.queries.records import BindingRow
 # Suggestions search only the most recent plans, because a ledger can contain millions of lines.
 _MAX_LINES_FOR_KINDS = 100_000
 _MAX_LINES_FOR_OBJECTS = 5_000
+_MAX_CANDIDATES = 20
+_NODE_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+class Matches(NamedTuple):
+    """The result of a search. ``ambiguous`` has the matching identities if they belong to unrelated objects."""
+
+    nodes: list[tuple[BindingRow, Node]]
+    ambiguous: Sequence[Mapping[str, Any]] = ()
+
+
+def parse_object(arguments: Sequence[str]) -> tuple[str | None, list[dict[str, Any]]]:
+    """Parse a node id, or a kind and an identity, into the kind and candidate identities.
+
+    Raises:
+        UsageError: The arguments have neither form.
+    """
+    if len(arguments) > 1:
+        return arguments[0], parse_identity(arguments[1:])
+    return None, parse_identity(arguments)
 
 
 def parse_identity(arguments: Sequence[str]) -> list[dict[str, Any]]:
-    """Parse ``FIELD=VALUE`` arguments or one JSON object into candidate identities.
+    """Parse ``FIELD=VALUE`` arguments, one JSON object or a node id into candidate identities.
 
     The first candidate has string values. If any value is valid JSON, a second candidate has the parsed values.
 
     Raises:
         UsageError: The arguments have neither form.
     """
+    if len(arguments) == 1 and _NODE_ID.fullmatch(arguments[0].lower()):
+        return [{"id": arguments[0].lower()}]
     if len(arguments) == 1 and arguments[0].lstrip().startswith("{"):
         try:
             document = json.loads(arguments[0])
@@ -56,7 +81,7 @@ def _build_identity_error(found: str) -> UsageError:
     return UsageError(
         f"{found!r} is not a valid identity.",
         checked="IDENTITY",
-        expected="FIELD=VALUE, each field once, or one JSON object",
+        expected="FIELD=VALUE, each field once, or one JSON object, or a node id",
         found=found,
         next_action="pass each field once as FIELD=VALUE, for example `apply-ledger blame BuiltinTag name=prod`",
     )
@@ -86,7 +111,102 @@ async def require_known_kind(ledger: Ledger, rows: Sequence[BindingRow], kind: s
         )
 
 
-async def find_partial_matches(
+async def find_objects(
+    ledger: Ledger, rows: Sequence[BindingRow], kind: str | None, identities: Sequence[Mapping[str, Any]]
+) -> Matches:
+    """Return the nodes that have had the first identity that matches, or else those that match it partially.
+
+    ``{"id": ...}`` is a node id, and needs no kind. The node that has an identity now precedes those that had it.
+
+    Raises:
+        UsageError: ``kind`` is missing.
+        UnserializablePayloadValueError: An identity has a value that plans cannot contain.
+    """
+    finders = [(row, NodeFinder(ledger, row.id)) for row in rows]
+    keys = [object_key(kind or "", identity) for identity in identities]
+    if list(identities[0]) == ["id"]:
+        by_id = [(row, await finder.get(str(identities[0]["id"]))) for row, finder in finders]
+        return Matches([(row, node) for row, node in by_id if node and kind in (None, node.kind)])
+    if kind is None:
+        raise UsageError(
+            "The object's kind is missing.",
+            checked="the kind",
+            expected="a kind, unless the object is named by its node id",
+            found="none",
+            next_action="give the kind too, such as BuiltinTag",
+        )
+
+    async def find(key: bytes) -> list[tuple[BindingRow, Node]]:
+        return [(row, node) for row, finder in finders for node in await finder.find(key)]
+
+    for key in keys:
+        if nodes := await find(key):
+            return Matches(nodes)
+    for identity in identities:
+        candidates = await _find_partial_matches(ledger, rows, kind, identity)
+        candidates = candidates or await _find_through_renamed_peers(ledger, rows, kind, identity)
+        groups = [await find(object_key(kind, candidate)) for candidate in candidates[:_MAX_CANDIDATES]]
+        groups.sort(key=len, reverse=True)
+        unique = {(row.id, node.id or node.position): (row, node) for group in groups for row, node in group}
+        if unique:
+            # Several identities may name one node. They are ambiguous unless one of them finds all the nodes.
+            return Matches(list(unique.values()), candidates if len(unique) > len(groups[0]) else ())
+    return Matches([])
+
+
+async def _find_through_renamed_peers(
+    ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
+) -> list[dict[str, Any]]:
+    """Return the identities that match if a peer is given another of its names.
+
+    This finds a child that no plan has mentioned since its parent was renamed.
+    """
+    paths = dict(_flatten(identity))
+    matches = []
+    for row in rows:
+        finder = NodeFinder(ledger, row.id)
+        for path, target in paths.items():
+            others = {name: value for name, value in paths.items() if name != path}
+            if not isinstance(target, str):
+                continue
+            keys = await _find_peer_keys(finder, target)
+            for candidate in await _find_partial_matches(ledger, [row], kind, others) if keys else ():
+                if not keys.isdisjoint(_iter_reference_keys(candidate.get(path.partition(".")[0]))):
+                    matches.append(candidate)
+    return matches
+
+
+async def _find_peer_keys(finder: NodeFinder, name: str) -> set[bytes]:
+    """Return all object keys of the nodes that recent plans wrote with ``name`` in their identity."""
+    lines = await finder.ledger.search_plan_lines(
+        finder.binding_id, None, limit=_MAX_LINES_FOR_OBJECTS, containing=[name]
+    )
+    records = [record for line in lines if (record := try_parse_object(line))]
+    keys = {
+        object_key(str(record.get("kind")), record["identity"])
+        for record in records
+        if isinstance(record.get("identity"), dict) and name in record["identity"].values()
+    }
+    nodes = [node for key in sorted(keys)[:_MAX_CANDIDATES] for node in await finder.find(key)]
+    return {object_key(node.kind, identity) for node in nodes for identity in node.identities}
+
+
+def _flatten(identity: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in identity.items():
+        if is_reference(value):
+            yield from _flatten(value["identity"], f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
+def _iter_reference_keys(value: Any) -> Iterator[bytes]:
+    if is_reference(value):
+        yield object_key(value["peer_kind"], value["identity"])
+        for inner in value["identity"].values():
+            yield from _iter_reference_keys(inner)
+
+
+async def _find_partial_matches(
     ledger: Ledger, rows: Sequence[BindingRow], kind: str, identity: Mapping[str, Any]
 ) -> list[dict[str, Any]]:
     """Return the identities in recent plans that match a partial identity.

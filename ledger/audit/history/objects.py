@@ -13,14 +13,15 @@ from functools import cached_property, partial
 from typing import Any, Literal, TypeVar
 
 from ledger.audit.history.before_images import find_coverage
-from ledger.audit.history.lookup import describe_near_matches, find_partial_matches
+from ledger.audit.history.lookup import describe_near_matches, find_objects
+from ledger.audit.history.nodes import Node, NodeFinder
 from ledger.audit.history.outcomes import find_relationships, get_written_fields
 from ledger.audit.model.errors import NeverWrittenError
 from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.events.commit import format_utc
 from ledger.plan.format.asserted import observed_values
-from ledger.plan.format.canonical import canonical_identity, object_key
-from ledger.plan.format.describe import format_object
+from ledger.plan.format.canonical import object_key
+from ledger.plan.format.describe import format_object, format_value
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow, ObjectOutcome, Resumption
 
@@ -51,7 +52,7 @@ class Assertion:
     Attributes:
         outcome: The stored event, plan line and commit.
         operation: The parsed plan line.
-        fields: The values that the operation asserts. These include the identity, even if the request omits it.
+        fields: The values that the request carries.
         coverage: The operation's coverage record, which has the previous values of changed fields.
         resumed: The resumption that preceded this attempt, if any.
         preceding: The values that earlier operations of the same run wrote to the object.
@@ -120,13 +121,27 @@ class Assertion:
 
 @dataclass(frozen=True, slots=True)
 class ObjectHistory:
-    """All assertions of one object on one binding, oldest first."""
+    """All assertions of one node on one binding, oldest first."""
 
     url: str
     branch: str
-    kind: str
-    identity: Mapping[str, Any]
+    node: Node
     assertions: Sequence[Assertion]
+
+    @property
+    def kind(self) -> str:
+        """The object's kind."""
+        return self.node.kind
+
+    @property
+    def identity(self) -> Mapping[str, Any]:
+        """The object's most recent identity."""
+        return self.node.identity
+
+    @property
+    def owners(self) -> dict[str, str]:
+        """The source that owns each field, including fields that it never had to write."""
+        return {} if self.node.ownership is None else dict(sorted(self.node.ownership.owners.items()))
 
     def describe_object(self) -> dict[str, Any]:
         """Return the keys that identify the object and its binding."""
@@ -137,6 +152,8 @@ class ObjectHistory:
             "kind": self.kind,
             "identity": dict(self.identity),
             "object_key": key,
+            "node_id": self.node.id,
+            "identities": list(self.node.identities),
         }
 
     def to_dict(self) -> dict[str, Any]:
@@ -150,31 +167,12 @@ class ObjectHistory:
         """Return, for each attribute, its last write, earlier writes and any later unknown outcomes."""
         return {
             **self.describe_object(),
-            "node_id": self.get_node_id(),
-            "node_changes": self.list_node_changes(),
+            "node_changes": list(self.node.successions),
+            "owners": self.owners,
+            "claimed_by": [] if self.node.ownership is None else self.node.ownership.claimants,
             "attributes": [attribute.to_dict() for attribute in self.blame_attributes()],
             "deletes_recorded": [dict(assertion.provenance) for assertion in self.list_recorded_deletes()],
         }
-
-    def get_node_id(self) -> str | None:
-        """Return the node id from the last applied write."""
-        applied = (assertion for assertion in reversed(self.assertions) if assertion.result == "applied")
-        return next((node for node in (assertion.provenance["node_id"] for assertion in applied) if node), None)
-
-    def list_node_changes(self) -> list[dict[str, Any]]:
-        """Return the writes at which the node id changed, oldest first.
-
-        apply-ledger never deletes, so a new id means that the old object was deleted or renamed at the destination.
-        """
-        changes: list[dict[str, Any]] = []
-        last: str | None = None
-        for assertion in self.assertions:
-            node = assertion.provenance["node_id"] if assertion.result == "applied" else None
-            if node is not None and last not in (None, node):
-                summary = {name: assertion.provenance[name] for name in ("position", "recorded_at", "action", "run_id")}
-                changes.append({**summary, "node_id": node, "before": last})
-            last = node or last
-        return changes
 
     def list_recorded_deletes(self) -> list[Assertion]:
         """Return the deletes that were recorded but not executed, oldest first."""
@@ -187,7 +185,7 @@ class ObjectHistory:
             if assertion.result in ("applied", "unknown"):
                 for name in assertion.fields:
                     by_field.setdefault(name, []).append(assertion)
-        return [_blame_attribute(name, by_field[name]) for name in sorted(by_field)]
+        return [_blame_attribute(name, by_field[name], self.owners.get(name)) for name in sorted(by_field)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,17 +196,20 @@ class AttributeBlame:
         last: The last applied write, if any.
         earlier: The applied writes before it, oldest first.
         in_doubt: The later writes whose outcome is unknown, oldest first.
+        owner: The source that owns the attribute now. It need not be the one that wrote it last.
     """
 
     name: str
     last: Assertion | None
     earlier: Sequence[Assertion]
     in_doubt: Sequence[Assertion]
+    owner: str | None
 
     def to_dict(self) -> dict[str, Any]:
         """Return the blame as a JSON object."""
         return {
             "name": self.name,
+            "owner": self.owner,
             **({"value": None, "outcome": "unknown"} if self.last is None else self.describe(self.last)),
             "earlier": [self.describe(assertion) for assertion in self.earlier],
             "in_doubt": [self.describe(assertion) for assertion in self.in_doubt],
@@ -219,25 +220,27 @@ class AttributeBlame:
         return {**assertion.changes[self.name], **assertion.provenance}
 
 
-def _blame_attribute(name: str, assertions: Sequence[Assertion]) -> AttributeBlame:
+def _blame_attribute(name: str, assertions: Sequence[Assertion], owner: str | None) -> AttributeBlame:
     applied = [assertion for assertion in assertions if assertion.result == "applied"]
     since = applied[-1].outcome.position if applied else 0
     in_doubt = [entry for entry in assertions if entry.result == "unknown" and entry.outcome.position > since]
-    return AttributeBlame(name, applied[-1] if applied else None, applied[:-1], in_doubt)
+    return AttributeBlame(name, applied[-1] if applied else None, applied[:-1], in_doubt, owner)
 
 
 async def load_history(ledger: Ledger, row: BindingRow, kind: str, identity: Mapping[str, Any]) -> ObjectHistory | None:
-    """Return the history of an object, or None if no operation on it has an outcome on this binding.
+    """Return the history of the node that last had exactly this identity, or None.
 
     Raises:
         UnserializablePayloadValueError: ``identity`` has a value that plans cannot contain.
         StoreError: The database cannot be read.
     """
-    outcomes = await ledger.list_object_outcomes(row.id, object_key(kind, identity))
-    if not outcomes:
-        return None
-    assertions = await load_details(ledger, row.id, build_assertions(outcomes))
-    return ObjectHistory(row.url, row.branch, kind, canonical_identity(identity, kind=kind), assertions)
+    nodes = await NodeFinder(ledger, row.id).find(object_key(kind, identity))
+    return await load_node_history(ledger, row, nodes[0]) if nodes else None
+
+
+async def load_node_history(ledger: Ledger, row: BindingRow, node: Node) -> ObjectHistory:
+    """Return the complete history of a node."""
+    return ObjectHistory(row.url, row.branch, node, await load_details(ledger, row.id, build_assertions(node.outcomes)))
 
 
 def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
@@ -258,16 +261,18 @@ def build_assertions(outcomes: Sequence[ObjectOutcome]) -> list[Assertion]:
 
 
 async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Assertion]) -> list[Assertion]:
-    """Return copies of ``assertions`` with their coverage records and resumptions."""
-    coverage_queries, resumption_queries = {}, {}
+    """Return copies of ``assertions`` with their coverage records and resumptions, and without unsent fields."""
+    coverage_queries, resumption_queries, plan_queries = {}, {}, {}
     for assertion in assertions:
         outcome = assertion.outcome
         coverage_queries[outcome.plan_checksum, outcome.operation_id] = partial(
             find_coverage, ledger, outcome.plan_checksum, assertion.operation, ordinal=outcome.ordinal
         )
         resumption_queries[outcome.run_id] = partial(ledger.list_resumptions, binding_id, outcome.run_id)
+        plan_queries[outcome.plan_checksum] = partial(_has_partial_updates, ledger, outcome.plan_checksum)
+    is_partial = await _run_queries(plan_queries)
     coverage, resumptions = await _run_queries(coverage_queries), await _run_queries(resumption_queries)
-    return [
+    detailed = [
         replace(
             assertion,
             coverage=coverage[assertion.outcome.plan_checksum, assertion.outcome.operation_id],
@@ -275,6 +280,21 @@ async def load_details(ledger: Ledger, binding_id: int, assertions: Sequence[Ass
         )
         for assertion in assertions
     ]
+    return [_omit_unchanged_keys(entry) if is_partial[entry.outcome.plan_checksum] else entry for entry in detailed]
+
+
+async def _has_partial_updates(ledger: Ledger, checksum: str) -> bool:
+    plan = await ledger.get_plan(checksum)
+    return plan is not None and (try_parse_object(plan.body) or {}).get("partial_updates") is True
+
+
+def _omit_unchanged_keys(assertion: Assertion) -> Assertion:
+    """Remove the identity fields that a partial update lists but does not send."""
+    identity = assertion.operation.get("identity")
+    if assertion.action != "update" or not isinstance(identity, dict):
+        return assertion
+    unsent = identity.keys() - observed_values(assertion.coverage).keys()
+    return replace(assertion, fields={name: value for name, value in assertion.fields.items() if name not in unsent})
 
 
 async def _run_queries(queries: Mapping[Any, Callable[[], Awaitable[T]]]) -> dict[Any, T]:
@@ -292,23 +312,25 @@ def _find_resumption(resumptions: Sequence[Resumption], *, before: int) -> Resum
 
 
 async def require_histories(
-    ledger: Ledger, rows: Sequence[BindingRow], kind: str, identities: Sequence[Mapping[str, Any]]
+    ledger: Ledger, rows: Sequence[BindingRow], kind: str | None, identities: Sequence[Mapping[str, Any]]
 ) -> list[ObjectHistory]:
-    """Return an object's history on each binding, using the first candidate identity that matches.
-
-    If none matches exactly, a unique partial match is used.
+    """Return the history of each node that :func:`find_objects` finds.
 
     Raises:
-        NeverWrittenError: No object matches, or several do.
+        NeverWrittenError: No object matches, or a partial identity matches unrelated objects.
     """
-    if histories := await _load_first_match(ledger, rows, kind, identities):
-        return histories
-    matches: list[dict[str, Any]] = []
-    for identity in identities:
-        matches = matches or await find_partial_matches(ledger, rows, kind, identity)
-    if len(matches) == 1 and (histories := await _load_first_match(ledger, rows, kind, matches)):
-        return histories
+    nodes, matches = await find_objects(ledger, rows, kind, identities)
+    if nodes and not matches:
+        return [await load_node_history(ledger, row, node) for row, node in nodes]
     bindings = ", ".join(str(row.binding) for row in rows) or "any destination"
+    if kind is None or list(identities[0]) == ["id"]:
+        raise NeverWrittenError(
+            f"The ledger has no record of a {kind or 'node'} with the id {format_value(identities[0].get('id'))}.",
+            checked=f"the node ids on {bindings}",
+            expected="a node that a source wrote or claimed",
+            found="none",
+            next_action="check the id, or name the object by its kind and identity",
+        )
     name = format_object(kind, identities[0])
     raise NeverWrittenError(
         f"{name} matches {len(matches):,} objects." if len(matches) > 1 else f"The ledger has no record of {name}.",
@@ -320,18 +342,6 @@ async def require_histories(
         next_action="check the kind and identity with `apply-ledger show RUN`, and write a reference as site=lab or"
         " site.name=lab",
     )
-
-
-async def _load_first_match(
-    ledger: Ledger, rows: Sequence[BindingRow], kind: str, identities: Sequence[Mapping[str, Any]]
-) -> list[ObjectHistory]:
-    for identity in identities:
-        histories = [
-            history for row in rows if (history := await load_history(ledger, row, kind, identity)) is not None
-        ]
-        if histories:
-            return histories
-    return []
 
 
 def _format_matches(kind: str, matches: Sequence[Mapping[str, Any]]) -> str:

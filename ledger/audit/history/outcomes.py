@@ -45,7 +45,7 @@ async def iter_outcomes(
         for run_id, group in groupby(relevant, lambda event: event.run_id or ""):
             events = list(group)
             ordinals = [event.ordinal or 0 for event in events]
-            checksum = await _fetch_plan_checksum(ledger, row, run_id)
+            checksum = await fetch_plan_checksum(ledger, row, run_id)
             lines = await ledger.get_plan_lines(checksum, min(ordinals), max(ordinals))
             for event, ordinal in zip(events, ordinals, strict=True):
                 if ordinal in lines:
@@ -90,7 +90,8 @@ def _decode_outcome(event: OutcomeRow, object_key: bytes) -> OperationOutcome:
     )
 
 
-async def _fetch_plan_checksum(ledger: Ledger, row: BindingRow, run_id: str) -> str:
+async def fetch_plan_checksum(ledger: Ledger, row: BindingRow, run_id: str) -> str:
+    """Return the checksum of a run's plan, or raise ``StoredPlanMissingError``."""
     artifact = await ledger.get_artifact(row.id, run_id)
     if artifact is None:
         raise StoredPlanMissingError(

@@ -13,12 +13,13 @@ from typing import Any
 
 from ledger.audit.history.outcomes import (
     OperationOutcome,
+    fetch_plan_checksum,
     find_relationships,
     get_written_fields,
     iter_outcomes,
 )
-from ledger.audit.history.spill import ObjectSpill
-from ledger.audit.model.records import try_parse_json
+from ledger.audit.history.spill import NodeSpill
+from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
 from ledger.audit.model.source import Progress
 from ledger.plan.format.canonical import same_bytes
 from ledger.store.ledger import Ledger
@@ -33,13 +34,14 @@ _Entry = tuple[OperationOutcome, dict[str, Any]]
 
 @dataclass(slots=True)
 class ObjectState:
-    """The recorded state of one object.
+    """The recorded state of one node.
 
     Attributes:
         kind: None only if the object's plan lines are unreadable.
+        identity: The identity that the last applied operation used. ``object_key`` is derived from it.
         fields: The last applied value of each field.
         position: The last applied outcome, or 0 if there is none. ``run_id`` and ``recorded_at`` refer to it.
-        node_id: The last node id that the destination returned.
+        node_id: None if the only write is an unconfirmed create.
         in_doubt: The fields of unknown outcomes that have not been overwritten since, by position.
         delete_recorded: The position of a delete that was recorded but not executed.
     """
@@ -83,7 +85,10 @@ class ObjectState:
     def apply(self, outcome: OperationOutcome, operation: dict[str, Any]) -> None:
         """Update the state with the object's next outcome."""
         self.kind = operation.get("kind", self.kind)
-        self.identity = operation.get("identity", self.identity)
+        self.node_id = outcome.node_id or get_text(operation, "destination_id") or self.node_id
+        if self.identity is None or outcome.kind == "operation.applied":
+            self.identity = operation.get("identity", self.identity)
+            self.object_key = bytes.fromhex(outcome.object_key)
         if outcome.kind == "operation.skipped":
             self.delete_recorded = outcome.position
             return
@@ -98,7 +103,6 @@ class ObjectState:
             return
         self.fields |= fields
         self.position, self.run_id, self.recorded_at = outcome.position, outcome.run_id, outcome.recorded_at
-        self.node_id = outcome.node_id or self.node_id
         self.delete_recorded = None
         for position, uncertain in list(self.in_doubt.items()):
             self.in_doubt[position] = {name: value for name, value in uncertain.items() if name not in fields}
@@ -133,6 +137,7 @@ class StateChange:
             "object_key": self.after.object_key.hex(),
             "kind": self.object.kind,
             "identity": self.object.identity,
+            "node_id": self.object.node_id,
             "change": self.change,
             "fields": {
                 name: {
@@ -159,7 +164,7 @@ async def iter_states(
         StoredPlanMissingError: A run has outcomes but no stored plan.
         StoreError: The database cannot be read.
     """
-    with ObjectSpill() as spill:
+    with NodeSpill() as spill:
         await _spill_outcomes(ledger, row, until, spill, progress)
         for index, (object_key, records) in enumerate(spill.iter_objects()):
             await _yield_periodically(index)
@@ -184,7 +189,7 @@ async def iter_state_changes(
     ``second`` may be the earlier position. Raises the same errors as :func:`iter_states`.
     """
     low, high = sorted((first, second))
-    with ObjectSpill() as spill:
+    with NodeSpill() as spill:
         await _spill_outcomes(ledger, row, high, spill, progress)
         for index, (object_key, records) in enumerate(spill.iter_objects()):
             await _yield_periodically(index)
@@ -223,11 +228,47 @@ def _diff_states(older: ObjectState, newer: ObjectState, *, backwards: bool) -> 
 
 
 async def _spill_outcomes(
-    ledger: Ledger, row: BindingRow, until: int, spill: ObjectSpill, progress: Progress | None
+    ledger: Ledger, row: BindingRow, until: int, spill: NodeSpill, progress: Progress | None
 ) -> None:
-    """Spill each outcome as two JSON lines: the outcome and its plan line."""
+    """Spill each outcome under its node, as two JSON lines: the outcome and its plan line."""
+    unconfirmed: dict[bytes, list[tuple[int, bytes]]] = {}
+    deletes = _DeleteTargets(ledger, row)
     async for outcome, line in iter_outcomes(ledger, row, until=until, progress=progress):
-        spill.put(bytes.fromhex(outcome.object_key), outcome.position, json.dumps(outcome).encode() + b"\n" + line)
+        key, operation = bytes.fromhex(outcome.object_key), try_parse_object(line) or {}
+        record = json.dumps(outcome).encode() + b"\n" + line
+        applied, identity = outcome.kind == "operation.applied", operation.get("identity")
+        node = outcome.node_id or get_text(operation, "destination_id") or spill.get_holder(key)
+        if node is None and outcome.kind == "operation.unknown":
+            # The create belongs to the next node with this identity.
+            unconfirmed.setdefault(key, []).append((outcome.position, record))
+            continue
+        node = node or await deletes.find_node(outcome.run_id or "", operation) or key.hex()
+        if outcome.kind != "operation.unknown" and isinstance(identity, dict):
+            spill.set_holder(key, node, identity)
+        for position, data in (*unconfirmed.pop(key, ()), (outcome.position, record)):
+            spill.put(node, key, position, data, applied=applied)
+    for key, records in unconfirmed.items():
+        for position, data in records:
+            spill.put(key.hex(), key, position, data, applied=False)
+
+
+@dataclass(slots=True)
+class _DeleteTargets:
+    """The node ids of one run's recorded deletes, which only its coverage report has."""
+
+    ledger: Ledger
+    row: BindingRow
+    _run_id: str | None = None
+    _nodes: dict[str | None, str | None] = field(default_factory=dict)
+
+    async def find_node(self, run_id: str, operation: dict[str, Any]) -> str | None:
+        if run_id != self._run_id:
+            self._run_id, self._nodes = run_id, {}
+            async for line in self.ledger.iter_coverage_lines(await fetch_plan_checksum(self.ledger, self.row, run_id)):
+                if line.startswith(b'{"action":"remove"'):
+                    record = try_parse_json(line)
+                    self._nodes[get_text(record, "operation_id")] = get_text(record, "destination_id")
+        return self._nodes.get(get_text(operation, "operation_id"))
 
 
 def _decode_record(record: bytes) -> _Entry:

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ledger.audit.history.lookup import parse_identity
+from ledger.audit.history.lookup import parse_object
 from ledger.audit.history.objects import ObjectHistory
 from ledger.cli.terminal.invocation import call_app
 from ledger.cli.terminal.options import BranchOption, OutputOption, UrlOption
@@ -15,6 +15,7 @@ from ledger.cli.terminal.output import (
     OutputFormat,
     format_timestamp,
     print_line,
+    stderr,
     write_document,
     write_records,
     write_rows,
@@ -22,13 +23,16 @@ from ledger.cli.terminal.output import (
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.format.describe import format_object, format_value
 
-KindArgument = Annotated[str, typer.Argument(metavar="KIND", help="The object's kind, such as BuiltinTag.")]
+KindArgument = Annotated[
+    str, typer.Argument(metavar="KIND", help="The object's kind, such as BuiltinTag, or its node id.")
+]
 IdentityArgument = Annotated[
-    list[str], typer.Argument(metavar="FIELD=VALUE", help="Its identity, as FIELD=VALUE pairs or one JSON object.")
+    list[str] | None,
+    typer.Argument(metavar="FIELD=VALUE", help="Any identity it has had, as FIELD=VALUE pairs or one JSON object."),
 ]
 
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
-BLAME_COLUMNS = ("attribute", "value", "position", "recorded_at", "source", "actor", "run_id", "reason")
+BLAME_COLUMNS = ("attribute", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
 SPARE = ("position", "source", "run_id", "action")
 """Columns to drop on a narrow terminal. Actor, time and reason are always shown."""
 FOLDED = ("attribute", "value", "changes", "reason", "in_doubt")
@@ -43,7 +47,7 @@ def register(app: typer.Typer) -> None:
 def history(
     context: typer.Context,
     kind: KindArgument,
-    identity: IdentityArgument,
+    identity: IdentityArgument = None,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
@@ -52,7 +56,7 @@ def history(
 
     Old and new values come from the stored plans. The destination is not contacted.
     """
-    entries = call_app(context, lambda app: app.audit.history(kind, *parse_identity(identity), url=url, branch=branch))
+    entries = _load_histories(context, [kind, *(identity or ())], url, branch)
     if output is OutputFormat.JSON:
         write_document([entry.to_dict() for entry in entries])
     elif output is OutputFormat.NDJSON:
@@ -69,16 +73,16 @@ def history(
 def blame(
     context: typer.Context,
     kind: KindArgument,
-    identity: IdentityArgument,
+    identity: IdentityArgument = None,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Show who last set each attribute of one object, when and why.
+    """Show who last set each attribute of one object, when and why, and which source owns it.
 
     An attribute is in doubt if a later write has an unknown outcome. `--output json` includes all earlier values.
     """
-    entries = call_app(context, lambda app: app.audit.history(kind, *parse_identity(identity), url=url, branch=branch))
+    entries = _load_histories(context, [kind, *(identity or ())], url, branch)
     if output is OutputFormat.JSON:
         write_document([entry.blame() for entry in entries])
     elif output is OutputFormat.NDJSON:
@@ -89,6 +93,7 @@ def blame(
             document = entry.blame()
             rows = [_build_blame_row(attribute) for attribute in document["attributes"]]
             in_doubt = any(row["in_doubt"] for row in rows)
+            rows += _build_unwritten_rows(entry, written={row["name"] for row in rows})
             _print_object(entry, rows, (*BLAME_COLUMNS, "in_doubt") if in_doubt else BLAME_COLUMNS)
             for delete in document["deletes_recorded"]:
                 print_line(
@@ -99,15 +104,29 @@ def blame(
     return ExitCode.DONE
 
 
+def _load_histories(
+    context: typer.Context, arguments: list[str], url: str | None, branch: str | None
+) -> list[ObjectHistory]:
+    kind, identities = parse_object(arguments)
+    entries = call_app(context, lambda app: app.audit.history(kind, *identities, url=url, branch=branch))
+    if len({(entry.url, entry.branch) for entry in entries}) < len(entries):
+        stderr.print("Several objects have had this identity; the latest is first. Pass a node id to select one.")
+    return entries
+
+
 def _print_object(entry: ObjectHistory, rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
     heading = f"{format_object(entry.kind, entry.identity)} on {entry.url} [{entry.branch}]"
-    node_id = entry.get_node_id()
+    node_id = entry.node.id
     print_line(heading if node_id is None else f"{heading}, node id {node_id}")
+    for identity in entry.node.identities[:-1]:
+        print_line(f"also known as {format_object(entry.kind, identity)}", "dim")
     write_rows(rows, form=OutputFormat.TABLE, stream="history", columns=columns, spare=SPARE, folded=FOLDED)
-    for change in entry.list_node_changes():
+    if not entry.assertions:
+        print_line("No run has had to write this object.")
+    for change in entry.node.successions:
         print_line(
-            f"The node id changed from {change['before']} to {change['node_id']} in run {change['run_id']}"
-            f" (event {change['position']:,}). The earlier object was deleted or renamed outside this ledger.",
+            f"This object took an identity of node {change['before']} in run {change['run_id']}"
+            f" (event {change['position']:,}). That node was renamed or deleted.",
             "yellow",
         )
 
@@ -126,6 +145,15 @@ def _build_blame_row(attribute: Mapping[str, Any]) -> dict[str, Any]:
         "recorded_at": format_timestamp(attribute.get("recorded_at")),
         "in_doubt": unconfirmed or None,
     }
+
+
+def _build_unwritten_rows(entry: ObjectHistory, written: set[str]) -> list[dict[str, Any]]:
+    """Return a row for each field that has an owner although no operation on this object wrote it."""
+    return [
+        {"attribute": name, "value": "(not written)", "owner": owner}
+        for name, owner in entry.owners.items()
+        if name not in written
+    ]
 
 
 def _format_change(name: str, change: Mapping[str, Any]) -> str:

@@ -29,7 +29,8 @@ RunOption = Annotated[str | None, typer.Option("--run", help="Only the events of
 OperationOption = Annotated[str | None, typer.Option("--operation", help="Only the events of this operation.")]
 KindOption = Annotated[str | None, typer.Option("--kind", help="The object kind, for --state, --diff or --identity.")]
 IdentityOption = Annotated[
-    list[str] | None, typer.Option("--identity", metavar="FIELD=VALUE", help="Only the events of this object.")
+    list[str] | None,
+    typer.Option("--identity", metavar="FIELD=VALUE", help="Only this object. A node id needs no --kind."),
 ]
 AfterOption = Annotated[int, typer.Option("--after", min=0, help="Only the events after this position.")]
 FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
@@ -90,13 +91,17 @@ def replay(
         write_restore_test(result, output)
         return ExitCode.DONE if result.passed else ExitCode.ERROR
 
+    identities = parse_identity(identity) if identity else []
+    if identities and list(identities[0]) != ["id"]:
+        require_with(context, "--identity", "--kind")
+
     async def write(app: Application) -> None:
         if diff is not None:
             first, second = (parse_bound(text, option="--diff", upper=True) for text in diff)
             changes = app.audit.diff(first, second, url=url, branch=branch, kind=kind)
             await _write_stream("state-diff", changes, ChangeRecord.to_dict, limit, output)
         elif state:
-            states = app.audit.state(url=url, branch=branch, at=as_of, kind=kind)
+            states = app.audit.state(url=url, branch=branch, at=as_of, kind=kind, identities=identities)
             await _write_stream("state", states, StateRecord.to_dict, limit, output)
         else:
             events = app.audit.replay(
@@ -105,7 +110,7 @@ def replay(
                 run=run,
                 operation_id=operation,
                 kind=kind,
-                identities=parse_identity(identity) if identity else (),
+                identities=identities,
                 after=after,
                 start=None if start is None else parse_bound(start, option="--from"),
                 end=_parse_upper_bound(end, "--to"),
@@ -118,11 +123,10 @@ def replay(
 
 def _check_options(context: typer.Context) -> None:
     allow_only(context, "--onto", "--url", "--branch", "--record-branch", "--at")
-    allow_only(context, "--state", "--url", "--branch", "--kind", "--limit", "--at")
+    allow_only(context, "--state", "--url", "--branch", "--kind", "--identity", "--limit", "--at")
     allow_only(context, "--diff", "--url", "--branch", "--kind", "--limit")
     require_with(context, "--record-branch", "--onto")
     require_with(context, "--at", "--state", "--onto")
-    require_with(context, "--identity", "--kind")
     require_with(context, "--kind", "--state", "--diff", "--identity")
 
 

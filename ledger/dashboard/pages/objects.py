@@ -49,11 +49,11 @@ async def objects(request: Request, renderer: Renderer, query: Annotated[Objects
     bindings = await renderer.service.reader.list_heads()
     results: list[ObjectView] | None = None
     error: ApplyLedgerError | None = None
-    if query.kind and query.identity:
+    if query.identity and query.identity.strip():
         try:
             reject_duplicate_keys(query.identity)
             identities = parse_identity(_split_identity(query.identity))
-            results = await renderer.service.objects.find(query.kind, identities, query.binding)
+            results = await renderer.service.objects.find(query.kind or None, identities, query.binding)
         except (UsageError, UnserializablePayloadValueError) as exc:
             error = exc
     selected = [binding for binding in bindings if query.binding in (None, binding.id)]
@@ -87,7 +87,7 @@ async def show_object(
     # Blame reads the entire history, so only the first page shows it.
     blame = None if has_previous else await reader.get_blame(binding_id, object_key)
     history = await reader.get_history(binding_id, object_key, cursor=query.cursor, limit=PER_PAGE)
-    title = f"{history.kind} {_abbreviate(history.identity)}" if history.kind else f"Object {object_key[:12]}…"
+    title = f"{history.kind} {_abbreviate(history.identity)}"
     return renderer.render(
         request,
         "object.html",
@@ -95,6 +95,7 @@ async def show_object(
         current="/objects",
         blame=blame,
         history=history,
+        key=object_key,
         has_previous=has_previous,
         peer=parse_reference,
         command=blame and format_object_command("blame", blame.kind, blame.identity, blame.url, blame.branch),
@@ -109,7 +110,9 @@ def _split_identity(text: str) -> list[str]:
 
 async def _list_recent(renderer: PageRenderer, bindings: list[int]) -> list[ObjectView]:
     results = [await renderer.service.objects.list_recent(binding_id, limit=RECENT) for binding_id in bindings[:RECENT]]
-    newest = sorted((item for items in results for item in items), key=lambda item: item.recorded_at, reverse=True)
+    newest = sorted(
+        (item for items in results for item in items), key=lambda item: item.recorded_at or "", reverse=True
+    )
     return newest[:RECENT]
 
 

@@ -8,9 +8,6 @@ from ledger.plan.format.canonical import canonical_json_text
 from ledger.store.db.pool import Session
 from ledger.store.queries.records import ForeignWrite, LastWrite, ObjectOutcome, RecentOutcome, Resumption
 
-_MAX_POSITION = 2**63 - 1
-
-
 _SEARCH_SCAN_LIMIT = 200_000
 """The number of plan lines that a search reads, starting with the newest plan."""
 
@@ -57,16 +54,13 @@ class ObjectHistoryQueries:
         manifest: bytes | None = await self._session.fetch_value("last_applied_manifest", binding_id, source)
         return manifest
 
-    async def list_object_outcomes(
-        self, binding_id: int, object_key: bytes, *, before: int | None = None, limit: int | None = None
-    ) -> list[ObjectOutcome]:
-        """Return the outcomes of all operations on an object, oldest first.
+    async def list_node_keys(self, binding_id: int, node_id: str) -> list[bytes]:
+        """Return the object keys of the creates and updates of a node."""
+        return [row["object_key"] for row in await self._session.fetch_all("node_keys", binding_id, node_id)]
 
-        ``before`` is an exclusive upper position. ``limit`` keeps only the most recent outcomes.
-        """
-        rows = await self._session.fetch_all(
-            "object_history", binding_id, object_key, _MAX_POSITION if before is None else before, limit
-        )
+    async def list_object_outcomes(self, binding_id: int, object_key: bytes) -> list[ObjectOutcome]:
+        """Return the outcomes of all operations with an object key, oldest first."""
+        rows = await self._session.fetch_all("object_history", binding_id, object_key)
         return [
             ObjectOutcome(
                 position=row["position"],
@@ -83,7 +77,7 @@ class ObjectHistoryQueries:
                 line=row["line"].encode(),
                 commit=row["commit_body"].encode(),
             )
-            for row in reversed(rows)
+            for row in rows
         ]
 
     async def list_recent_outcomes(self, binding_id: int, *, scan_limit: int) -> list[RecentOutcome]:
@@ -91,7 +85,13 @@ class ObjectHistoryQueries:
         rows = await self._session.fetch_all("recent_outcomes", binding_id, scan_limit)
         return [
             RecentOutcome(
-                row["position"], row["kind"], row["recorded_at"], row["run_id"], row["object_key"], row["line"].encode()
+                row["position"],
+                row["kind"],
+                row["recorded_at"],
+                row["run_id"],
+                row["object_key"],
+                row["line"].encode(),
+                row["body"].encode(),
             )
             for row in rows
         ]
@@ -106,10 +106,12 @@ class ObjectHistoryQueries:
         return [row["kind"] for row in await self._session.fetch_all("known_kinds", binding_id, scan_limit)]
 
     async def search_plan_lines(
-        self, binding_id: int, kind: str, *, limit: int, containing: Sequence[str] = ()
+        self, binding_id: int, kind: str | None, *, limit: int, containing: Sequence[str] = ()
     ) -> list[bytes]:
         """Return up to ``limit`` lines of recent plans that match ``kind`` and every text in ``containing``."""
-        texts = [f'"kind":{canonical_json_text(kind)}', *(canonical_json_text(text)[1:-1] for text in containing)]
+        texts = [canonical_json_text(text)[1:-1] for text in containing]
+        if kind is not None:
+            texts.append(f'"kind":{canonical_json_text(kind)}')
         return [
             row["line"].encode()
             for row in await self._session.fetch_all("search_plan_lines", binding_id, texts, limit, _SEARCH_SCAN_LIMIT)

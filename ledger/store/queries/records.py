@@ -253,6 +253,7 @@ class RecentOutcome:
     run_id: str
     object_key: bytes
     line: bytes
+    body: bytes
 
 
 @dataclass(frozen=True, slots=True)

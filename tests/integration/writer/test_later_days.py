@@ -69,8 +69,9 @@ async def test_swap_and_clear_send_and_record_only_the_changes(real: RealWriter)
     (row,) = await real.ledger.list_bindings()
     history = await load_history(real.ledger, row, "LabSite", A)
     assert history is not None
-    blame = {item["name"]: (item["before"], item["value"]) for item in history.blame()["attributes"]}
+    blame = {item["name"]: (item.get("before"), item["value"]) for item in history.blame()["attributes"]}
     assert (blame["asset"], blame["parent"]) == ((None, "2"), (parent.value, None))
+    assert blame["name"] == (None, "a"), "only the create sent the name"
     states = {state.node_id: state.fields async for state in iter_states(real.ledger, row, until=row.head_position)}
     assert states[a] == {"name": "a", "asset": "2", "parent": None}
     await _assert_restorable(real, 2)

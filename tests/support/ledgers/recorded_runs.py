@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -189,10 +190,16 @@ class Recorder:
         body = RunResumed(by="somebody", reason="again", from_ordinal=ordinal, policy=Policy())
         return await self.event("run.resumed", body, plan.run_id, n=f"resume-{ordinal}")
 
-    async def outcome(self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1) -> AppendResult:
-        """Append the outcome of one attempt."""
+    async def outcome(
+        self, plan: RecordedPlan, ordinal: int, outcome: str, *, attempt: int = 1, node_id: str | None = None
+    ) -> AppendResult:
+        """Append the outcome of one attempt. By default, the id of a new node follows from its identity."""
+        operation = plan.operations[ordinal % len(plan.operations)]
+        name = str(operation.identity.get("name")).removeprefix("create-")
+        is_plain = list(operation.identity) == ["name"] and re.fullmatch(r"[a-z0-9-]{1,40}", name)
+        node_id = node_id or operation.destination_id or f"node-{name if is_plain else operation.operation_id}"
         bodies: Mapping[str, Body] = {
-            "applied": OperationApplied(node_id=f"node-{ordinal}", sent_ms=1, duration_ms=2),
+            "applied": OperationApplied(node_id=node_id, sent_ms=1, duration_ms=2),
             "skipped": OperationSkipped(why="recorded delete"),
             "failed": OperationFailed(error="PeerNotFoundError", message="no such peer", next_action="plan again"),
             "unknown": OperationUnknown(error="ReadTimeout", message="no answer", sent=True, next_action="resume"),

@@ -10,7 +10,6 @@ import pytest
 from consumers.sandbox import RunningSandbox
 from ledger.audit import iter_states, load_history
 from ledger.audit.history.object_pages import load_blame_summary, load_history_page
-from ledger.plan.format.canonical import object_key
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
 from tests.support.ledgers.audit_scenario import make_covered_plan
@@ -28,14 +27,11 @@ PAYLOAD = {**SENT, "site": None}
 async def _assert_readers_report(ledger: Ledger, expected: dict[str, Any]) -> None:
     """Check that the last operation is reported as ``SENT``, and the current values as ``expected``."""
     (row,) = await ledger.list_bindings()
-    key = object_key(KIND, IDENTITY)
     history = await load_history(ledger, row, KIND, IDENTITY)
-    page = await load_history_page(ledger, row, key, before=None, limit=1)
     assert history is not None
-    assert page is not None
+    page = await load_history_page(ledger, row, history.node, before=None, limit=1)
     assert history.assertions[-1].fields == page.assertions[-1].fields == SENT
-    for blame in (history.blame(), await load_blame_summary(ledger, row, key, limit=5)):
-        assert blame is not None
+    for blame in (history.blame(), await load_blame_summary(ledger, row, history.node, limit=5)):
         assert {attribute["name"]: attribute["value"] for attribute in blame["attributes"]} == expected
     assert [state.fields async for state in iter_states(ledger, row, until=row.head_position)] == [expected]
 

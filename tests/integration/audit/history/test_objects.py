@@ -123,25 +123,21 @@ async def test_blame_lists_recorded_deletes(scenario_dsns: dict[str, str]) -> No
 
 
 @pytest.mark.rules("H16")
-async def test_blame_reports_changed_node_id(
-    ledger_dsns: dict[str, str],
-) -> None:
-    first, second, *_ = [operation.identity["name"] for operation in CREATED.operations]
-    # The recorder derives the node id from the operation's ordinal.
-    again = {name: make_covered_plan(f"run-{name}", "netbox", [tag(name, note="back")]) for name in (first, second)}
+async def test_recreated_object_does_not_inherit_blame(ledger_dsns: dict[str, str]) -> None:
+    again = make_covered_plan("run-again", "netbox", [tag("red", note="back")])
     async with recorder(ledger_dsns) as recording:
         await record_audit_scenario(recording)
-        for plan in again.values():
-            await commit(recording, plan, actor="ada", reason="")
-            await recording.started(plan)
-            await recording.outcome(plan, 0, "applied")
-            await recording.ended(plan, "run.applied")
-    last = (await _load_tag_history(ledger_dsns, second)).blame()["node_changes"][-1]
-    assert (last["run_id"], last["action"], last["node_id"]) == (f"run-{second}", "create", "node-0")
-    assert last["before"] != "node-0"
-    applied = [entry for entry in (await _load_tag_history(ledger_dsns, first)).assertions if entry.result == "applied"]
-    same = {entry.provenance["node_id"] for entry in applied} == {"node-0"}
-    assert ((await _load_tag_history(ledger_dsns, first)).list_node_changes() == []) is same
+        await commit(recording, again, actor="ada", reason="")
+        await recording.started(again)
+        await recording.outcome(again, 0, "unknown")
+        await recording.outcome(again, 0, "applied", attempt=2, node_id="node-new")
+        rows = await recording.ledger.list_bindings()
+        new, old = await require_histories(recording.ledger, rows, TAG, [{"name": "red"}])
+    assert [entry.result for entry in new.assertions] == ["unknown", "applied"]
+    assert [attribute.name for attribute in new.blame_attributes()] == ["name", "note"]
+    [change] = new.blame()["node_changes"]
+    assert (change["run_id"], change["node_id"], change["before"]) == ("run-again", "node-new", "node-red")
+    assert (len(old.assertions), old.blame()["node_changes"]) == (4, [])
 
 
 def _rack(name: str, site: str) -> PlannedOperation:

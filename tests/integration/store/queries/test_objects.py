@@ -162,7 +162,8 @@ async def test_history_queries_use_index_lookups(
     queries: dict[str, tuple[Any, ...]] = {
         "foreign_writes": (lease.binding_id, "source-0", 0, keys),
         "last_writers": (lease.binding_id, keys),
-        "object_history": (lease.binding_id, keys[0], 2**63 - 1, 50),
+        "object_history": (lease.binding_id, keys[0]),
+        "node_keys": (lease.binding_id, "no such node"),
         "recent_outcomes": (lease.binding_id, 4),
         "resumptions": (lease.binding_id, "run-0"),
         "newer_apply": (lease.binding_id, "source-0", "run-0", 0),

@@ -1,0 +1,184 @@
+"""Grouping of outcomes by destination node.
+
+Plans name an object by its identity, which differs between sources, changes with a rename and can pass to another
+object. The node id does none of that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC
+from itertools import groupby, pairwise
+from typing import Any, NamedTuple
+
+from ledger.audit.history.before_images import find_coverage
+from ledger.audit.model.records import get_text, try_parse_json, try_parse_object
+from ledger.events.commit import format_utc
+from ledger.ownership.model import ObjectOwnership
+from ledger.plan.format.canonical import object_key
+from ledger.store.ledger import Ledger
+from ledger.store.queries.records import ObjectOutcome
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """An object at the destination and the outcomes of all operations on it.
+
+    Attributes:
+        id: None if the ledger never learned the id, as after a failed create.
+        identities: Every known identity, oldest first.
+        outcomes: Oldest first. Empty if a source claims the object but never had to write it.
+        successions: The writes with which the node took an identity that another node had before.
+    """
+
+    id: str | None
+    kind: str
+    identities: Sequence[Mapping[str, Any]]
+    outcomes: Sequence[ObjectOutcome]
+    successions: Sequence[Mapping[str, Any]] = ()
+    ownership: ObjectOwnership | None = None
+
+    @property
+    def identity(self) -> Mapping[str, Any]:
+        """The most recent identity."""
+        return self.identities[-1]
+
+    @property
+    def current_identities(self) -> list[Mapping[str, Any]]:
+        """The most recent identity for each set of identifying fields."""
+        return list({frozenset(identity): identity for identity in self.identities}.values())
+
+    @property
+    def position(self) -> int:
+        """The position of the last outcome, or 0."""
+        return self.outcomes[-1].position if self.outcomes else 0
+
+
+class _Entry(NamedTuple):
+    """An outcome, its parsed plan line and the node that it is about."""
+
+    outcome: ObjectOutcome
+    operation: dict[str, Any]
+    node_id: str | None
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        identity = self.operation.get("identity")
+        return identity if isinstance(identity, dict) else {}
+
+    @property
+    def is_applied(self) -> bool:
+        return self.outcome.kind == "operation.applied"
+
+
+@dataclass(slots=True)
+class NodeFinder:
+    """Finds the nodes of one binding through indexes. It caches what it reads, so use it for one request only."""
+
+    ledger: Ledger
+    binding_id: int
+    _entries: dict[bytes, list[_Entry]] = field(default_factory=dict)
+
+    async def find(self, key: bytes) -> list[Node]:
+        """Return the nodes that have had the identity with this object key, starting with the one that has it now."""
+        entries = await self._load_entries(key)
+        node_ids = {entry.node_id for entry in entries if entry.node_id}
+        nodes = [node for node_id in sorted(node_ids) if (node := await self.get(node_id))]
+        assigned = {outcome.position for node in nodes for outcome in node.outcomes}
+        if rest := [entry for entry in entries if entry.outcome.position not in assigned]:
+            kind = str(rest[-1].operation.get("kind"))
+            nodes.append(Node(None, kind, [rest[-1].identity], [entry.outcome for entry in rest]))
+
+        def rank(node: Node) -> tuple[bool, int]:
+            return any(object_key(node.kind, identity) == key for identity in node.current_identities), node.position
+
+        return sorted(nodes, key=rank, reverse=True)
+
+    async def get(self, node_id: str) -> Node | None:
+        """Return a node, or None if the ledger does not know it."""
+        keys = await self.ledger.list_node_keys(self.binding_id, node_id)
+        groups = [await self._load_entries(key) for key in keys]
+        entries = _select_entries(groups, node_id)
+        if not entries:
+            return None
+        identities = [entry.identity for entry in entries if entry.is_applied] or [entries[-1].identity]
+        return Node(
+            node_id,
+            str(entries[-1].operation.get("kind")),
+            _keep_last(identities),
+            [entry.outcome for entry in entries],
+            _list_successions(groups, node_id),
+        )
+
+    async def _load_entries(self, key: bytes) -> list[_Entry]:
+        """Return the outcomes of the operations that use one identity, oldest first."""
+        if key not in self._entries:
+            parsed = map(_parse_outcome, await self.ledger.list_object_outcomes(self.binding_id, key))
+            entries: list[_Entry] = []
+            for action, group in groupby(parsed, lambda entry: entry.operation.get("action")):
+                entries += await self._resolve_deletes(list(group)) if action == "delete" else group
+            self._entries[key] = _infer_node_ids(entries)
+        return self._entries[key]
+
+    async def _resolve_deletes(self, deletes: list[_Entry]) -> list[_Entry]:
+        """Take the node id of a recorded delete, which every later plan repeats, from the last coverage report."""
+        outcome, operation, _ = deletes[-1]
+        coverage = await find_coverage(self.ledger, outcome.plan_checksum, operation, ordinal=outcome.ordinal)
+        return [entry._replace(node_id=entry.node_id or get_text(coverage, "destination_id")) for entry in deletes]
+
+
+def _parse_outcome(outcome: ObjectOutcome) -> _Entry:
+    operation = try_parse_object(outcome.line) or {}
+    node_id = get_text(try_parse_json(outcome.body), "node_id") or get_text(operation, "destination_id")
+    return _Entry(outcome, operation, node_id)
+
+
+def _infer_node_ids(entries: Sequence[_Entry]) -> list[_Entry]:
+    """Give an unconfirmed create the next node with its identity, and any other outcome the previous one."""
+    upcoming = [entry.node_id for entry in reversed(entries) if entry.node_id]
+    previous, inferred = None, []
+    for entry in entries:
+        if entry.node_id:
+            previous = upcoming.pop()
+        looks_ahead = not entry.node_id and (previous is None or entry.operation.get("action") == "create")
+        inferred.append(entry._replace(node_id=upcoming[-1] if looks_ahead and upcoming else previous))
+    return inferred
+
+
+def _select_entries(groups: Sequence[Sequence[_Entry]], node_id: str) -> list[_Entry]:
+    """Return the entries of one node, without attempts to create an identity while the node had a different one."""
+    candidates = [entry for group in groups for entry in group if entry.node_id == node_id]
+    current: dict[frozenset[str], dict[str, Any]] = {}
+    selected = []
+    for entry in sorted(candidates, key=lambda entry: entry.outcome.position):
+        fields = frozenset(entry.identity)
+        if entry.is_applied:
+            current[fields] = entry.identity
+        if entry.operation.get("action") != "create" or current.get(fields, entry.identity) == entry.identity:
+            selected.append(entry)
+    return selected
+
+
+def _list_successions(groups: Sequence[Sequence[_Entry]], node_id: str) -> list[dict[str, Any]]:
+    pairs = (pair for group in groups for pair in pairwise(entry for entry in group if entry.is_applied))
+    return [
+        {
+            "position": entry.outcome.position,
+            "recorded_at": format_utc(entry.outcome.recorded_at.astimezone(UTC)),
+            "action": entry.operation.get("action"),
+            "run_id": entry.outcome.run_id,
+            "node_id": node_id,
+            "before": before.node_id,
+        }
+        for before, entry in sorted(pairs, key=lambda pair: pair[1].outcome.position)
+        if entry.node_id == node_id != before.node_id
+    ]
+
+
+def _keep_last(identities: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    unique: list[Mapping[str, Any]] = []
+    for identity in reversed(identities):
+        if identity not in unique:
+            unique.append(identity)
+    return unique[::-1]
