@@ -1,0 +1,122 @@
+"""The recorded ownership of a destination, as one source sees it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection
+from functools import cache, lru_cache
+from typing import Any
+
+from ledger.core.schema import DestinationSchema, Relationship
+from ledger.events.precedence import Precedence
+from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.ownership.precedence import resolve_precedence
+from ledger.plan.format.claims import Claim
+from producers.diff.matching import Handle
+from producers.extract.destination import DestinationSide
+
+End = tuple[Handle, str]
+"""An object and one of its fields."""
+
+_CACHED_OBJECTS = 1_024
+
+
+class OwnershipIndex:
+    """An index of node ids. Claims are looked up on demand, because they take as much memory as the inventory.
+
+    Attributes:
+        nodes: The destination objects that were read, by id.
+        claimed: The nodes on which this source has a claim.
+        shared: The nodes on which another source has a claim.
+        get: Returns the ownership of a node, or None.
+        get_reverse: Returns the other end of a relationship, given its kind, its name and the peer's kind.
+    """
+
+    def __init__(
+        self, source: str, ownership: Ownership | None, schema: DestinationSchema, destination: DestinationSide
+    ) -> None:
+        ownership = ownership or Ownership({}, Precedence(), 0)
+        self.source = source
+        self.precedence = resolve_precedence(ownership.precedence, schema)
+        self.nodes = {node.id: node for nodes in destination.by_id.values() for node in nodes.values()}
+        self.claimed: set[str] = set()
+        self.shared: set[str] = set()
+        self.get = lru_cache(_CACHED_OBJECTS)(self._find)
+        self.get_reverse = cache(self._find_reverse)
+        self._objects = ownership.objects
+        self._schema = schema
+        self._listed: set[str] = set()
+        self._peers: dict[End, list[str]] = defaultdict(list)
+        for node_id, state in ownership.objects.items():
+            for name, claim in state.claims.items():
+                if name == source:
+                    self.claimed.add(node_id)
+                else:
+                    self._add_other_claim(node_id, claim)
+
+    def get_shared(self, handle: Handle) -> ObjectOwnership | None:
+        """Return the ownership of an object if another source has a claim on it."""
+        return self.get(handle) if handle in self.shared else None
+
+    def get_own_claim(self, handle: Handle) -> Claim | None:
+        """Return the recorded claim of this source on an object."""
+        state = self.get(handle) if handle in self.claimed else None
+        return None if state is None else state.claims[self.source]
+
+    def get_other_peers(self, handle: Handle, field: str) -> Collection[str]:
+        """Return the existing peers that other sources list in a relationship, at either of its ends."""
+        return self._peers.get((handle, field), ())
+
+    def list_other_claimants(self, handle: Handle) -> list[str]:
+        """Return the other sources that map an object."""
+        state = self.get_shared(handle)
+        return [] if state is None else [name for name in state.claimants if name != self.source]
+
+    def is_claimed_by_others(self, node_id: str) -> bool:
+        """Return whether another source maps a node or lists it as a peer."""
+        return node_id in self.shared or node_id in self._listed
+
+    def is_held_by_others(self, handle: Handle, field: str) -> bool:
+        """Return whether another source asserts the value of a field, so that this source may not clear it."""
+        state = self.get_shared(handle)
+        return state is not None and state.decide(self.source, field, None, self.precedence) == "keep"
+
+    def get_last_claimant(self, node_id: str) -> str | None:
+        """Return the source whose orphan a node is, given that no source maps it any more."""
+        state = self.get(node_id)
+        if state is None:
+            return None
+        return self.source if self.source in state.claimants else state.orphan_of
+
+    def outranks(self, source: str, other: str, kind: str, field: str) -> bool:
+        """Return whether ``source`` has precedence over ``other`` for a field."""
+        return self.precedence.rank(source, kind, field) < self.precedence.rank(other, kind, field)
+
+    def describe_node(self, node_id: str) -> Any:
+        """Return a node's kind and identity from the destination or from a claim, or else its id."""
+        node = self.nodes.get(node_id)
+        if node is not None and node.identity is not None:
+            return {"identity": node.identity, "peer_kind": node.kind}
+        state = self.get(node_id)
+        if state is not None and state.claimants:
+            return {"identity": state.claims[state.claimants[0]].identity, "peer_kind": state.kind}
+        return node_id
+
+    def _find(self, node_id: str) -> ObjectOwnership | None:
+        return self._objects.get(node_id)
+
+    def _find_reverse(self, kind: str, name: str, peer_kind: str) -> Relationship | None:
+        relationship = self._schema.kinds[kind].relationships.get(name)
+        return None if relationship is None else self._schema.find_reverse(relationship, peer_kind)
+
+    def _add_other_claim(self, node_id: str, claim: Claim) -> None:
+        self.shared.add(node_id)
+        node = self.nodes.get(node_id)
+        for name, peer_ids in claim.peers.items():
+            self._listed.update(peer_ids)
+            if node is None:
+                continue
+            for peer in filter(None, map(self.nodes.get, peer_ids)):
+                self._peers[node.id, name].append(peer.id)
+                if reverse := self.get_reverse(node.kind, name, peer.kind):
+                    self._peers[peer.id, reverse.name].append(node.id)
