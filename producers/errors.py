@@ -41,6 +41,14 @@ class UnwritableChangeError(PlanningError):
     """A row needs a unique value or a link that no order of writes can give it."""
 
 
+class FieldConflictError(PlanningError):
+    """Another source owns a field and has a different value."""
+
+
+class ConflictsRefusedError(PlanRefusedError):
+    """The plan has open conflicts, and was made with --on-conflict fail."""
+
+
 class AmbiguousDestinationObjectError(PlanningError):
     """Several objects at the destination have the same identity, so an update is ambiguous."""
 

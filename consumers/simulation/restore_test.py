@@ -23,9 +23,15 @@ from ledger.audit.history.state import iter_states
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.schema import DestinationSchema, Kind
-from ledger.destination import DestinationReader, ObservedObject, PlannedWriteDestination, ProvenUnwrittenError
+from ledger.destination import (
+    DestinationReader,
+    ObservedObject,
+    PeerResolver,
+    PlannedWriteDestination,
+    ProvenUnwrittenError,
+)
 from ledger.plan.format.canonical import canonical_json_bytes, object_key
-from ledger.plan.format.model import DECODED, PlannedOperation
+from ledger.plan.format.model import DECODED, PlannedOperation, get_node_id
 from ledger.plan.validation.normal_form import normal_form
 from ledger.store.ledger import Ledger
 from ledger.store.queries.records import BindingRow
@@ -172,14 +178,30 @@ async def _require_empty(reader: DestinationReader, kinds: list[str]) -> None:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class _RestoredPeers:
+    """A resolver that translates the peers that a plan names by node id, because the target assigns new ids."""
+
+    peers: PeerResolver
+    ids_by_original_id: Mapping[str, str]
+
+    def remember(self, kind: str, identity: Mapping[str, Any], node_id: str) -> None:
+        self.peers.remember(kind, identity, node_id)
+
+    async def resolve(self, *, peer_kind: str, identity: Mapping[str, Any], referring_operation_id: str) -> str:
+        return self.ids_by_original_id.get(get_node_id(identity) or "") or await self.peers.resolve(
+            peer_kind=peer_kind, identity=identity, referring_operation_id=referring_operation_id
+        )
+
+
 class _Restorer:
     """Writes operations to the target and tracks the node ids that it assigns."""
 
     def __init__(self, destination: PlannedWriteDestination) -> None:
-        self.peers = destination.new_peer_resolver()
         self.ids_by_key: dict[bytes, str] = {}
         self.failed_keys: set[bytes] = set()
         self.ids_by_original_id: dict[str, str] = {}
+        self.peers = _RestoredPeers(destination.new_peer_resolver(), self.ids_by_original_id)
         self._destination = destination
 
     async def replay(self, operation: PlannedOperation, original_id: str) -> str | None:

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from pydantic import BaseModel, ConfigDict
 
-from consumers.writer.admission.overlaps import find_overlaps
 from consumers.writer.admission.staleness import check_staleness
 from ledger.app.context import (
     Context,
@@ -31,9 +30,10 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding
 from ledger.destination import IncompleteExtractionError
 from ledger.ownership.model import Ownership
 from ledger.plan import SavedPlan, read_saved_plan
+from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from ledger.plan.format.model import APPLICABLE_FORMATS
-from ledger.review.context import LastWriter, ReviewContext
+from ledger.review.context import ReviewContext
 from ledger.review.origin import PlanOrigin
 from ledger.store.db.errors import LedgerUnavailableError
 from ledger.store.ledger import Ledger
@@ -58,6 +58,8 @@ class Plan(BaseModel):
         run: ``<sync-name>/<run-id>``, the name by which other methods find the plan.
         plan_checksum: The value to pass as ``expected_checksum`` after the review.
         counts: The number of objects per action, such as ``create`` or ``unchanged``.
+        conflicts: The number of conflicts per status: ``open``, ``overruled``, ``prevails`` or ``forced``.
+        claims_count: The number of objects whose claim changes, or None if the plan was made without ownership.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         findings: The errors of rows that ``continue_on_error`` skipped.
@@ -71,6 +73,8 @@ class Plan(BaseModel):
     plan_checksum: str
     counts: dict[str, int]
     operations_count: int
+    conflicts: dict[str, int]
+    claims_count: int | None
     filtered_rows: dict[str, int]
     source_rows: dict[str, EndpointRows]
     findings: tuple[Finding, ...]
@@ -88,7 +92,7 @@ class Review:
     Attributes:
         run: ``<sync-name>/<run-id>``.
         plan: The manifest, the operations and any integrity problems.
-        ledger: Last writers, overlaps with other sources, and staleness.
+        ledger: Whether the plan is stale or already committed.
         origin: The configuration and rows that the plan was made from.
     """
 
@@ -131,6 +135,8 @@ class Plans:
         allow_rowcount_drop: bool = False,
         allow_rowcount_drop_of: Collection[str] = (),
         concurrent_load: bool = True,
+        on_conflict: OnConflict = "skip",
+        force_conflicts: bool = False,
     ) -> Plan:
         """Compare a source with its destination and save the differences as a plan.
 
@@ -142,6 +148,8 @@ class Plans:
             allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
             allow_rowcount_drop_of: Allow such a drop for these kinds only.
             concurrent_load: Read source and destination at the same time.
+            on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
+            force_conflicts: Take such fields over, unless their owner has precedence.
 
         Raises:
             ConfigurationError: The file is invalid, or its destination is not declared.
@@ -173,6 +181,8 @@ class Plans:
                 allow_rowcount_drop=allow_rowcount_drop,
                 allow_rowcount_drop_of=frozenset(allow_rowcount_drop_of),
                 concurrent_load=concurrent_load,
+                on_conflict=on_conflict,
+                force_conflicts=force_conflicts,
                 baseline=baseline,
                 ledger_position=position,
                 ownership=await self._read_ownership(reader.binding),
@@ -230,7 +240,7 @@ class Plans:
                 return 0, None
             manifest = await ledger.get_last_applied_manifest(row.id, source)
         except LedgerUnavailableError as exc:
-            self._warn_unreachable(exc, "Every write by another source will count as newer than this plan.")
+            self._warn_unreachable(exc, "Row counts are compared with the last run in the cache.")
             return None, None
         if manifest is None:
             return row.head_position, None
@@ -252,14 +262,14 @@ class Plans:
             folder = get_embedded_server(self._settings).status().folder
             if is_occupied(folder):
                 self._reporter.warning(
-                    f"{folder} contains no ledger that this user can read. Writes by other sources are not shown."
+                    f"{folder} contains no ledger that this user can read. Staleness was not checked."
                 )
         elif binding is not None:
             try:
                 ledger = await self._context.get_ledger()
                 return await _compare_with_ledger(ledger, self._settings.resolve_alias(binding), plan)
             except LedgerUnavailableError as exc:
-                self._warn_unreachable(exc, "The plan was not checked for overlaps or staleness.")
+                self._warn_unreachable(exc, "The plan was not checked for staleness.")
         return ReviewContext()
 
     def _warn_unreachable(self, error: LedgerUnavailableError, consequence: str) -> None:
@@ -297,6 +307,8 @@ def _build_plan(planned: PlannedRun) -> Plan:
         plan_checksum=planned.manifest.plan_checksum,
         counts=dict(planned.counts),
         operations_count=planned.manifest.operations_count,
+        conflicts=dict(planned.conflicts),
+        claims_count=None if planned.manifest.claims is None else planned.manifest.claims.count,
         filtered_rows=dict(planned.filtered_rows),
         source_rows=dict(planned.source_rows),
         findings=planned.findings,
@@ -306,21 +318,12 @@ def _build_plan(planned: PlannedRun) -> Plan:
 async def _compare_with_ledger(ledger: Ledger, binding: DestinationBinding, plan: SavedPlan) -> ReviewContext:
     row = await ledger.get_binding(binding)
     if row is None:
-        return ReviewContext(last_writers={})
+        return ReviewContext()
     try:
         position = read_run_record(plan.run_dir).ledger_position
     except RunDirectoryError:  # A plan from another tool has no run.json.
         position = None
-    source = plan.manifest.source
-    overlaps = (
-        await find_overlaps(ledger, row.id, source=source, after_position=position, operations=plan.operations)
-        if position is not None and source is not None
-        else []
-    )
-    writes = await ledger.get_last_writers(row.id, None)
     return ReviewContext(
-        last_writers={key: LastWriter(write.source, write.run_id, write.position) for key, write in writes.items()},
-        overlaps=[item.overlap for item in overlaps],
         stale=await _find_staleness(ledger, row.id, plan, position),
         committed=await ledger.get_run_commit(row.id, plan.manifest.run_id) is not None,
     )

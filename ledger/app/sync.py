@@ -16,6 +16,7 @@ from ledger.app.runs import Runs
 from ledger.app.validation import validate_command
 from ledger.events.commit import Policy
 from ledger.plan import SavedPlan
+from ledger.plan.format.coverage import OnConflict
 from ledger.plan.format.manifest import decode_manifest, parse_manifest
 from producers.config.starter import StarterSource, write_starter
 from producers.errors import PlanRefusedError
@@ -67,6 +68,8 @@ class Syncs:
         allow_rowcount_drop: bool = False,
         allow_rowcount_drop_of: Collection[str] = (),
         concurrent_load: bool = True,
+        on_conflict: OnConflict = "skip",
+        force_conflicts: bool = False,
         reason: str = "",
         actor: str | None = None,
         policy: Policy | None = None,
@@ -89,9 +92,11 @@ class Syncs:
             allow_rowcount_drop=allow_rowcount_drop,
             allow_rowcount_drop_of=allow_rowcount_drop_of,
             concurrent_load=concurrent_load,
+            on_conflict=on_conflict,
+            force_conflicts=force_conflicts,
         )
         review = await self._plans.review(plan.run)
-        if not plan.has_changes and await self._is_recorded(review.plan):
+        if not (plan.has_changes or plan.claims_count) and await self._is_recorded(review.plan):
             write_rowcounts(plan.run_dir.parent, count_snapshot_rows(review.plan.manifest.source_snapshot))
             return SyncResult(outcome="unchanged", plan=plan)
         if confirm is not None and not confirm(review):

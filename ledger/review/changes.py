@@ -12,7 +12,7 @@ from ledger.plan.artifact.saved_plan import Resource
 from ledger.plan.artifact.steps import get_step_values
 from ledger.plan.format.canonical import canonical_json_bytes
 from ledger.plan.format.describe import SENSITIVE, SecretFields, format_field, format_value, is_reference
-from ledger.plan.format.model import PlannedOperation
+from ledger.plan.format.model import NODE_ID, PlannedOperation
 
 MAX_INLINE_LENGTH = 160
 """Longer text, and any multi-line text, is displayed as a diff (H21)."""
@@ -118,6 +118,8 @@ def format_change(resource: Resource, change: FieldChange, secrets: SecretFields
         return _format_new_value(resource.kind, name, desired, secrets)
     if resource.action == "remove":
         return ChangeText(f"was {format_field(resource.kind, name, observed, secrets=secrets)}")
+    if isinstance(observed, list) and _is_peer_list(desired):
+        observed = [_convert_keyless_peer(item) for item in observed]
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
         return _format_peer_diff(resource.kind, name, observed, desired, secrets)
     if _is_long_text(observed) or _is_long_text(desired):
@@ -200,6 +202,13 @@ def _format_peer_diff(
     visible = excerpt[:MAX_EXCERPT_LINES]
     line = f"{_pluralise(len(before), 'peer')} → {_pluralise(len(after), 'peer')}"
     return ChangeText(line, (*visible, *_format_omitted(len(excerpt) - len(visible))))
+
+
+def _convert_keyless_peer(value: Any) -> Any:
+    """Return an observed peer that has no identity in the form in which an operation names it."""
+    if isinstance(value, dict) and value.keys() == {"destination_id", "peer_kind"}:
+        return {"identity": {NODE_ID: value["destination_id"]}, "peer_kind": value["peer_kind"]}
+    return value
 
 
 def _is_peer_list(value: Any) -> bool:

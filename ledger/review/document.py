@@ -22,8 +22,8 @@ from ledger.review.changes import (
 from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.lineage import get_protected_fields
 from ledger.review.origin import PlanOrigin
+from ledger.review.ownership import build_conflict_records
 from ledger.review.summary import SIGNS
-from ledger.review.writers import get_last_writer
 
 DOCUMENT = "apply-ledger.plan-review"
 DOCUMENT_VERSION = 1
@@ -39,8 +39,8 @@ def build_review_document(
 ) -> dict[str, Any]:
     """Return a review as plain JSON values. See :func:`ledger.review.render.render_review` for the arguments.
 
-    ``kind`` filters ``groups``, ``resources`` and ``overlaps``, but not ``counts``. A change has no ``observed`` key if
-    the plan does not record that value, and a ``protected`` key only if another owner has protected it.
+    ``kind`` filters ``groups``, ``resources`` and ``conflicts``, but not ``counts``. A change has no ``observed`` key
+    if the plan does not record that value, and a ``protected`` key only if another owner has protected it.
     """
     secrets = SecretFields(schema)
     resources = saved.resources(kind)
@@ -56,10 +56,10 @@ def build_review_document(
         "deletes": "recorded, not executed",
         "problems": [finding.model_dump() for finding in saved.problems],
         "stale": [finding.model_dump() for finding in ledger.stale],
-        "overlaps": [item.model_dump() for item in ledger.overlaps if kind is None or item.kind == kind],
+        "conflicts": [record for resource in resources for record in build_conflict_records(resource, secrets)],
         "kind": kind,
         "groups": _build_groups(resources),
-        "resources": [_build_resource(resource, secrets, ledger) for resource in resources],
+        "resources": [_build_resource(resource, secrets) for resource in resources],
     }
 
 
@@ -77,6 +77,7 @@ def _build_header(saved: SavedPlan) -> dict[str, Any]:
         "format_version": manifest.format_version,
         "applicable": manifest.format_version in APPLICABLE_FORMATS and not saved.problems,
         "operations_count": manifest.operations_count,
+        "claims_count": None if manifest.claims is None else manifest.claims.count,
         "source_snapshot": [record.model_dump() for record in manifest.source_snapshot],
     }
 
@@ -89,7 +90,7 @@ def _build_groups(resources: Sequence[Resource]) -> list[dict[str, Any]]:
     ]
 
 
-def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewContext) -> dict[str, Any]:
+def _build_resource(resource: Resource, secrets: SecretFields) -> dict[str, Any]:
     line, operation = resource.line, resource.operation
     record: dict[str, Any] = {
         "action": resource.action,
@@ -105,6 +106,9 @@ def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewCon
             name: mask_value(resource.kind, name, value, secrets)
             for name, value in get_other_sent_fields(resource).items()
         },
+        "conflicts": build_conflict_records(resource, secrets),
+        "shared_with": [] if line is None else line.shared_with,
+        "orphan_of": None if line is None else line.orphan_of,
         "reason": None if line is None else line.reason,
         "entry": None if line is None or line.entry is None else line.entry.model_dump(),
         "filters": [] if line is None else line.filters,
@@ -120,10 +124,6 @@ def _build_resource(resource: Resource, secrets: SecretFields, ledger: ReviewCon
             }
             for item, values in get_steps(resource)
         ]
-    if resource.action in ("create", "update", "remove") and ledger.last_writers is not None:
-        writer = get_last_writer(resource, ledger)
-        record["last_writer"] = None if writer is None else writer.source
-        record["last_write"] = None if writer is None else {"run_id": writer.run_id, "position": writer.position}
     return record
 
 

@@ -14,17 +14,16 @@ from ledger.plan.format.describe import SecretFields
 from ledger.review.context import NO_LEDGER, ReviewContext
 from ledger.review.lineage import print_protected
 from ledger.review.origin import PlanOrigin, print_filtered_rows, print_warnings
+from ledger.review.ownership import print_conflicts, print_shared
 from ledger.review.page import Page
 from ledger.review.resources import SUMMARY_LIMIT, ResourceLists
 from ledger.review.summary import (
     print_header,
     print_notes,
-    print_overlaps,
     print_problems,
     print_stale,
     print_table,
 )
-from ledger.review.writers import print_other_writers
 
 
 def render_review(
@@ -56,13 +55,13 @@ def render_review(
     print_problems(page, saved)
     print_stale(page, ledger.stale)
     print_warnings(page, origin)
-    print_overlaps(page, ledger.overlaps, kind)
     print_table(page, resources)
     print_filtered_rows(page, origin, resources, kind)
-    print_other_writers(page, resources, ledger, saved.manifest.source)
+    print_shared(page, resources)
     secrets = SecretFields(schema)
+    print_conflicts(page, resources, secrets, limit=None if detail else SUMMARY_LIMIT)
     print_protected(page, resources, secrets, limit=SUMMARY_LIMIT)
-    lists = ResourceLists(page, secrets, ledger, saved.manifest.source, detail=detail)
+    lists = ResourceLists(page, secrets, saved, detail=detail)
     if listed:
         lists.print_groups(resources)
     lists.print_deletes(resources)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any
@@ -11,7 +10,7 @@ from typing import Any
 from rich.text import Text
 
 from ledger.core.text import shorten_text
-from ledger.plan.artifact.saved_plan import Resource
+from ledger.plan.artifact.saved_plan import Resource, SavedPlan
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
 from ledger.plan.format.describe import (
     MAX_PARTS,
@@ -23,11 +22,10 @@ from ledger.plan.format.describe import (
     format_value,
 )
 from ledger.review.changes import format_change, get_field_changes, get_other_sent_fields, get_previous_key, get_steps
-from ledger.review.context import ReviewContext
 from ledger.review.lineage import describe_protection, get_protected_fields
+from ledger.review.ownership import describe_delete
 from ledger.review.page import Page
 from ledger.review.summary import SIGNS, STYLES
-from ledger.review.writers import describe_last_writer, get_last_writer, get_other_writer
 
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 SUMMARY_LIMIT = 20
@@ -35,15 +33,12 @@ SUMMARY_LIMIT = 20
 
 
 class ResourceLists:
-    """A printer for the resources of a plan made by ``source``."""
+    """A printer for the resources of a plan."""
 
-    def __init__(
-        self, page: Page, secrets: SecretFields, ledger: ReviewContext, source: str | None, *, detail: bool
-    ) -> None:
+    def __init__(self, page: Page, secrets: SecretFields, saved: SavedPlan, *, detail: bool) -> None:
         self._page = page
         self._secrets = secrets
-        self._ledger = ledger
-        self._source = source
+        self._saved = saved
         self._detail = detail
 
     def print_groups(self, resources: Iterable[Resource]) -> None:
@@ -62,33 +57,19 @@ class ResourceLists:
             self._page.add_blank()
 
     def print_deletes(self, resources: Iterable[Resource]) -> None:
-        """Print the recorded deletes, grouped by the source that last wrote each object.
-
-        Objects of other sources appear as deletes in every plan, so they are only counted unless ``detail`` is set.
-        """
+        """Print the recorded deletes, grouped by the source that last mapped each object."""
         deletes = [resource for resource in resources if resource.action == "remove"]
         if not deletes:
             return
         title = f"Deletes ({len(deletes):,}): recorded, not executed. These objects stay at the destination."
         self._page.add_line(Text(title, style="bold red"))
-        ordered = sorted(deletes, key=lambda r: (describe_last_writer(r, self._ledger), r.kind, self._sort_key(r)))
-        for writer, group in groupby(ordered, key=lambda r: describe_last_writer(r, self._ledger)):
-            items = list(group)
-            last = get_last_writer(items[0], self._ledger)
-            if last is not None and last.source != self._source and not self._detail:
-                self._count_deletes(writer, items)
-            else:
-                self._list_deletes(writer, items)
+        ordered = sorted(deletes, key=lambda r: (describe_delete(r, self._saved), r.kind, self._sort_key(r)))
+        for heading, group in groupby(ordered, key=lambda r: describe_delete(r, self._saved)):
+            self._list_deletes(heading, list(group))
         self._page.add_blank()
 
-    def _count_deletes(self, writer: str, deletes: Sequence[Resource]) -> None:
-        kinds = Counter(resource.kind for resource in deletes)
-        totals = ", ".join(f"{format_name(kind)} {count:,}" for kind, count in kinds.items())
-        line = Text.assemble((writer, "bold"), f": {totals}", ("; --detail lists them", "dim"))
-        self._page.add_line(line, 2)
-
-    def _list_deletes(self, writer: str, deletes: Sequence[Resource]) -> None:
-        self._page.add_line(Text(writer, style="bold"), 2)
+    def _list_deletes(self, heading: str, deletes: Sequence[Resource]) -> None:
+        self._page.add_line(Text(heading, style="bold"), 2)
         visible = deletes if self._detail else deletes[:SUMMARY_LIMIT]
         for resource in visible:
             name = format_object(resource.kind, resource.identity, secrets=self._secrets)
@@ -130,13 +111,9 @@ class ResourceLists:
         reason = resource.line.reason if resource.line is not None else None
         if reason:
             line.append(f"  {shorten_text(reason)}", style="italic")
-        writer = get_other_writer(resource, self._ledger, self._source)
-        if writer is not None and not self._detail:
-            line.append(f"  last written by {format_name(writer.source)}", style="yellow")
+        if resource.line is not None and resource.line.shared_with:
+            line.append(f"  shared with {shorten_text(', '.join(resource.line.shared_with))}", style="dim")
         self._page.add_line(line, 2)
-        if writer is not None and self._detail:
-            where = f"run {format_name(writer.run_id)}, position {writer.position:,}"
-            self._page.add_line(Text(f"last written by {format_name(writer.source)}, {where}", style="yellow"), 6)
 
     def _print_fields(self, resource: Resource, *, origin: bool) -> None:
         for change in get_field_changes(resource):

@@ -1,10 +1,9 @@
-"""The summary sections of a terminal review: header, problems, overlaps, counts and notes."""
+"""The summary sections of a terminal review: header, problems, counts and notes."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from rich.table import Table
 from rich.text import Text
@@ -13,14 +12,12 @@ from ledger.core.errors import Finding
 from ledger.core.text import shorten_text
 from ledger.plan.artifact.saved_plan import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.plan.format.coverage import COVERAGE_ACTIONS, CoverageAction
-from ledger.plan.format.describe import format_name, format_object
+from ledger.plan.format.describe import format_name
 from ledger.plan.format.model import APPLICABLE_FORMATS
 from ledger.review.lineage import describe_lineage
 from ledger.review.origin import PlanOrigin
+from ledger.review.ownership import describe_claims
 from ledger.review.page import Page
-
-if TYPE_CHECKING:
-    from ledger.events.catalog import Overlap
 
 SIGNS: Mapping[CoverageAction, str] = {"create": "+", "update": "~", "remove": "-", "none": "=", "skip": "!"}
 STYLES: Mapping[CoverageAction, str] = {
@@ -47,6 +44,7 @@ def print_header(page: Page, saved: SavedPlan, origin: PlanOrigin | None) -> Non
         "checksum": manifest.plan_checksum,
         "format": f"{manifest.format_version}{_format_note(manifest.format_version)}",
         "operations": _describe_operations(summary),
+        "claims": describe_claims(saved),
     }
     grid = Table.grid(padding=(0, 2))
     grid.add_column(style="bold", no_wrap=True)
@@ -83,28 +81,12 @@ def print_problems(page: Page, saved: SavedPlan) -> None:
 
 
 def print_stale(page: Page, findings: Sequence[Finding]) -> None:
-    """Print a warning if the same source has since applied a newer plan."""
+    """Print a warning if the ledger has changed so that the writer would refuse the plan."""
     if not findings:
         return
     page.add_line(Text("This plan is stale: `apply` refuses it (exit code 6)", style="bold yellow"))
     for finding in findings:
         page.add_line(Text(f"!! {finding}", style="yellow"), 2)
-    page.add_blank()
-
-
-def print_overlaps(page: Page, overlaps: Sequence[Overlap], kind: str | None) -> None:
-    """Print the objects that other sources have written since the plan was made."""
-    matching = [overlap for overlap in overlaps if kind is None or overlap.kind == kind]
-    if not matching:
-        return
-    title = f"Also written by other sources since this plan was made ({len(matching):,})"
-    page.add_line(Text(title, style="bold yellow"))
-    for overlap in matching:
-        label = format_object(overlap.kind, overlap.identity)
-        by = f"by {format_name(overlap.source)}, run {format_name(overlap.run_id)}, position {overlap.position:,}"
-        fields = shorten_text(", ".join(overlap.fields))
-        differ = f"the values differ in {fields}" if fields else "no value differs"
-        page.add_line(Text(f"* {label} {by}: {differ}"), 2)
     page.add_blank()
 
 
@@ -143,11 +125,14 @@ def print_notes(page: Page, saved: SavedPlan, resources: Sequence[Resource], kin
             "so objects that exist only at the destination are not listed."
         )
     elif not summary.counts["remove"]:
-        notes.append("Deletes were computed: no object exists only at the destination.")
+        found = "there are none" if saved.manifest.claims else "no object exists only at the destination"
+        notes.append(f"Deletes were computed: {found}.")
     if not summary.coverage_recorded:
         notes.append("Coverage not recorded: the numbers of unchanged and skipped resources are unknown.")
     if summary.in_sync:
         notes.append("Nothing to write: this plan has no creates or updates.")
+        if saved.claims:
+            notes.append("Applying it records the changed claims of this source.")
     if kind is not None:
         notes.append(_describe_filter(saved, resources, kind))
     for note in notes:

@@ -117,6 +117,7 @@ class SyncConfiguration(Table):
     schema_mapping: list[EntryTable] = Field(min_length=1)
     adapters_path: list[str] | None = None
     diffsync_flags: list[str] = Field(default_factory=list)
+    ignore_unclaimed: bool = False
     incremental: dict[str, Any] | None = None
 
     @field_validator("order", "diffsync_flags", mode="before")

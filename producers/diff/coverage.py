@@ -35,7 +35,7 @@ class CoverageBuilder:
         self._kind_tiers = kind_tiers
         self._selected: dict[int, dict[str, Any]] = {}
 
-    def cover_change(self, draft: Draft) -> CoverageLine:
+    def cover_change(self, draft: Draft, shared_with: list[str]) -> CoverageLine:
         """Return the line of a create or update, with observed and desired values of changed fields (H7, H8, H16)."""
         operation, differences = draft.operation, {}
         if draft.observed is not None:
@@ -50,20 +50,23 @@ class CoverageBuilder:
             operation_id=operation.operation_id,
             destination_id=operation.destination_id,
             differences=differences,
-            reason="; ".join(draft.desired.unwritable) or None,
+            reason=_explain_remainder(draft.desired),
+            conflicts=list(draft.record.conflicts),
+            shared_with=shared_with,
             **self._describe_entry(draft.record.entry),
         )
 
     def cover_unchanged(self, item: DesiredObject) -> CoverageLine:
         """Return the line of an object without a write: unchanged (H6, H11), or skipped if a difference remains."""
-        record = item.record
+        record, reason = item.record, _explain_remainder(item)
         return _build_line(
             kind=record.kind,
             identity=record.identity,
-            action="skip" if item.unwritable else "none",
+            action="skip" if reason else "none",
             tier=self._kind_tiers[record.kind],
             destination_id=item.handle,
-            reason="; ".join(item.unwritable) or None,
+            reason=reason,
+            conflicts=list(record.conflicts),
             **self._describe_entry(record.entry),
         )
 
@@ -77,10 +80,13 @@ class CoverageBuilder:
             tier=self._kind_tiers[record.kind],
             destination_id=None if node is None else node.id,
             reason=record.reason,
+            conflicts=[conflict for conflict in record.conflicts if conflict.is_lost],
             **self._describe_entry(record.entry),
         )
 
-    def cover_delete(self, observed: ObservedRecord, operation: PlannedOperation) -> CoverageLine:
+    def cover_delete(
+        self, observed: ObservedRecord, operation: PlannedOperation, orphan_of: str | None
+    ) -> CoverageLine:
         """Return the line of a recorded delete, with the object's current values (H9)."""
         plan = self._mapping.kinds[observed.kind]
         values = get_observed_values(observed, plan.fields, self._destination)
@@ -94,6 +100,7 @@ class CoverageBuilder:
             operation_id=operation.operation_id,
             destination_id=observed.id,
             differences={name: Difference(observed=value, desired=None) for name, value in values.items()},
+            orphan_of=orphan_of,
             **selected,
         )
 
@@ -150,6 +157,16 @@ class CoverageBuilder:
                     {"id" if isinstance(item, LocalId) else "unique_id": item.text} for item in record.tokens[name]
                 ]
         return {**known, SOURCE_ID: record.local_id if record.local_id is not None else f"row {record.row}"}
+
+
+def _explain_remainder(item: DesiredObject) -> str | None:
+    """Return why an object will still differ from its row after the plan, if it will."""
+    lost = [
+        f"{conflict.field}{' of a peer' if conflict.peer else ''} is owned by {conflict.owner}"
+        for conflict in item.record.conflicts
+        if conflict.is_lost
+    ]
+    return "; ".join([*item.unwritable, *dict.fromkeys(lost)]) or None
 
 
 def _build_line(**values: Any) -> CoverageLine:

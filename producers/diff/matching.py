@@ -37,6 +37,10 @@ class Matches:
         self._nodes[record.kind][record.identity_text] = node
         self._rows.setdefault(node.id, record)
 
+    def add_alias(self, peer: Peer, node: ObservedRecord) -> None:
+        """Record another name by which the plan refers to a node."""
+        self._nodes[peer.kind][peer.text] = node
+
     def get_node(self, record: SourceRecord) -> ObservedRecord | None:
         """Return the node of a row, or None if the row has no match."""
         return self._nodes[record.kind].get(record.identity_text)

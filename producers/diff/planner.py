@@ -1,7 +1,7 @@
 """Computation of operations and coverage from the objects of both sides, without I/O.
 
-The stages are: resolve references, match rows to nodes, build the desired state, compare it with the observed state,
-check the drafts, and order them.
+The stages are: resolve references, match rows to nodes, build the desired state, yield to other sources, compare with
+the observed state, check the drafts, and order them.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from diffsync.enum import DiffSyncFlags
 
 from ledger.core.errors import Finding
 from ledger.ownership.model import Ownership
+from ledger.plan.format.claims import ClaimChange
 from ledger.plan.format.coverage import CoverageLine, Providers
 from ledger.plan.format.model import PlannedOperation
 from producers.diff.compare import Side, compare
@@ -36,6 +37,11 @@ from producers.errors import PlanRefusedError, SkippedPeerError
 from producers.extract.destination import DestinationSide
 from producers.extract.mapping import CompiledMapping
 from producers.extract.records import ObservedRecord, SourceRecord
+from producers.ownership.claims import ClaimChanges, find_skipped_nodes
+from producers.ownership.conflicts import ConflictResolver
+from producers.ownership.index import OwnershipIndex
+from producers.ownership.keys import keep_owned_keys
+from producers.ownership.peer_sets import PeerSets
 
 _MISSING_PEER = "{field} refers to {other}, which is left out and not at the destination"
 _MISSING_RELEASE = "{field} must first be released by {other}, which is left out"
@@ -50,6 +56,7 @@ class ComputedPlan:
     findings: list[Finding] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     delete_operations_computed: bool = True
+    claims: Iterable[ClaimChange] | None = None
 
 
 class Planner:
@@ -65,6 +72,8 @@ class Planner:
         providers: The names of both adapters.
         progress: Called with a phase, the number done and the total.
         ownership: The claims of all sources, or None if they are unknown.
+        force_conflicts: Take over the fields of open conflicts.
+        ignore_unclaimed: Record deletes only for the objects that this source has dropped.
     """
 
     def __init__(
@@ -79,6 +88,8 @@ class Planner:
         providers: Providers,
         progress: Callable[[str, int, int], None],
         ownership: Ownership | None = None,
+        force_conflicts: bool = False,
+        ignore_unclaimed: bool = False,
     ) -> None:
         self._name = name
         self._mapping = mapping
@@ -88,6 +99,9 @@ class Planner:
         self._continue_on_error = continue_on_error
         self._progress = progress
         self._ownership = ownership
+        self._owners = OwnershipIndex(name, ownership, mapping.schema, destination)
+        self._force_conflicts = force_conflicts
+        self._ignore_unclaimed = ignore_unclaimed
         self._kind_tiers = compute_kind_tiers(mapping)
         self._lines = CoverageBuilder(mapping, destination, providers, self._kind_tiers)
         self._index = PeerIndex(records, mapping, destination)
@@ -108,7 +122,10 @@ class Planner:
         check_ambiguous(self._records, self._destination)
         check_values_without_identity(self._records, self._mapping.schema)
         matches = match_records(self._records, self._mapping, self._destination, self._index)
-        objects = build_desired_objects(self._records, matches, self._mapping.schema)
+        resolver = ConflictResolver(self._owners, matches, force=self._force_conflicts)
+        keep_owned_keys(self._records, matches, resolver)
+        stated = build_desired_objects(self._records, matches, self._mapping.schema)
+        objects = self._yield_to_other_sources(stated, resolver, matches)
         self._compare(objects, matches)
         self._report_phase("checking operations", 0)
         check_drafts(self._drafts, self._mapping.schema)
@@ -116,12 +133,26 @@ class Planner:
         tiers = self._order(Dependencies(self._drafts, objects, matches, self._mapping, self._destination), matches)
         self._raise_for_errors()
         self._report_phase("ordering operations", len(self._drafts))
+        skipped = find_skipped_nodes(self._records, matches, self._owners, self._mapping)
+        self._deletes = [(node, operation) for node, operation in self._deletes if node.id not in skipped]
         self._emit(tiers, matches)
+        if self._ownership is not None:
+            self._result.claims = ClaimChanges(
+                stated, skipped, index=self._owners, resolver=resolver, matches=matches, mapping=self._mapping
+            )
         self._result.warnings += _warn_about_unwritable(objects.values())
         return self._result
 
     def _report_phase(self, name: str, done: int) -> None:
         self._progress(name, done, len(self._records))
+
+    def _yield_to_other_sources(
+        self, stated: Mapping[Handle, DesiredObject], resolver: ConflictResolver, matches: Matches
+    ) -> dict[Handle, DesiredObject]:
+        """Return the objects without the values that other sources own, and with the peers that they claim."""
+        resolved = [resolver.resolve(item) for item in stated.values()]
+        peer_sets = PeerSets(self._owners, resolver, matches, self._mapping, self._destination)
+        return {item.handle: peer_sets.complete(item) for item in resolved}
 
     def _compare(self, objects: Mapping[Handle, DesiredObject], matches: Matches) -> None:
         """Sort the objects into drafts, unchanged objects and deletes."""
@@ -139,7 +170,7 @@ class Planner:
             else:
                 desired[record.kind][handle] = {}
         for node in self._iter_unmatched_nodes(matches):
-            if self._is_removable(node):
+            if not self._is_ignored(node) and self._is_removable(node):
                 observed[node.kind][node.id] = {}
         diffs = compare(
             Side("source", desired),
@@ -163,6 +194,12 @@ class Planner:
                 # An invalid row with this identity still means that the object should exist.
                 if matches.get_row(node.id) is None and not self._index.find_by_identity(kind, node.identity_text):
                     yield node
+
+    def _is_ignored(self, node: ObservedRecord) -> bool:
+        """Return whether an unmatched node is no concern of this source."""
+        if self._owners.is_claimed_by_others(node.id):
+            return True
+        return self._ignore_unclaimed and self._owners.get_last_claimant(node.id) != self._name
 
     def _is_removable(self, node: ObservedRecord) -> bool:
         return (
@@ -231,10 +268,12 @@ class Planner:
                 draft.operation = self._add_operation(draft.operation, tiers)
                 if draft.step is not None:
                     self._add_operation(draft.step, tiers)
-                coverage.append(self._lines.cover_change(draft))
+                shared_with = self._owners.list_other_claimants(draft.desired.handle)
+                coverage.append(self._lines.cover_change(draft, shared_with))
         coverage += [self._lines.cover_unchanged(item) for item in self._unchanged if not item.record.is_skipped]
         for observed, operation in self._deletes:
-            coverage.append(self._lines.cover_delete(observed, self._add_operation(operation, tiers)))
+            orphan_of = self._owners.get_last_claimant(observed.id)
+            coverage.append(self._lines.cover_delete(observed, self._add_operation(operation, tiers), orphan_of))
         coverage += self._cover_skipped_rows(matches)
         if self._result.delete_operations_computed:
             coverage += self._cover_unmatched_nodes(matches)
@@ -254,6 +293,8 @@ class Planner:
     def _cover_unmatched_nodes(self, matches: Matches) -> Iterable[CoverageLine]:
         """Yield coverage for destination objects that are neither matched nor deleted."""
         for node in self._iter_unmatched_nodes(matches):
+            if self._is_ignored(node):
+                continue
             if node.identity is None:
                 yield self._lines.cover_unmatched(node, f"cannot be matched: {node.unidentified}")
             elif len(self._destination.find_by_identity(node.kind, node.identity_text)) > 1:

@@ -10,6 +10,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
 from ledger.destination import PeerPointer
 from ledger.plan.format.canonical import Identity, canonical_json_text
+from ledger.plan.format.coverage import FieldConflict
 from ledger.plan.format.describe import format_object, format_value
 from producers.errors import InvalidRowError
 from producers.extract.mapping import EntryMapping
@@ -121,6 +122,11 @@ class Peer:
     identity: Identity
     text: str
 
+    @classmethod
+    def from_pair(cls, pair: Mapping[str, Any]) -> Peer:
+        """Return the peer that an ``{identity, peer_kind}`` object represents."""
+        return cls(pair["peer_kind"], pair["identity"], canonical_json_text(pair["identity"]))
+
     def to_pair(self) -> dict[str, Any]:
         """Return the ``{identity, peer_kind}`` object that represents the peer inside an identity."""
         return {"identity": self.identity, "peer_kind": self.kind}
@@ -141,9 +147,11 @@ class SourceRecord:
         defaulted: Optional attributes that are null in the row, and have their default in ``values``.
         tokens: Unresolved references. Null references are in ``null_references`` instead.
         original_values: Descriptions of the values that normalisation changed.
+        stated_identity: The row's own identity, if ``identity`` differs because another source owns the key.
         peers: Resolved references.
         dependencies: The records of the peers, each with the field that refers to it.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
+        conflicts: The values that differ from those of their owners.
         skip_reason: Why a record without errors is skipped.
     """
 
@@ -158,11 +166,13 @@ class SourceRecord:
     original_values: dict[str, str] = field(default_factory=dict)
     identity: Identity | None = None
     identity_text: str = ""
+    stated_identity: Identity | None = None
     unidentifiable: bool = False
     peers: dict[str, tuple[Peer, ...]] = field(default_factory=dict)
     dependencies: list[tuple[str, SourceRecord]] = field(default_factory=list)
     errors: list[ApplyLedgerError] = field(default_factory=list)
     invalid_fields: set[str] = field(default_factory=set)
+    conflicts: tuple[FieldConflict, ...] = ()
     skip_reason: str = ""
     kind: str = field(init=False)
 

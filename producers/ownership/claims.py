@@ -130,7 +130,6 @@ class ClaimChanges:
             return Claim(links=links) if links else None
         return Claim(
             identity=item.record.stated_identity or item.record.identity,
-            rows=self._matches.get_row_ids(item.record),
             values={name: value for name, value in item.values.items() if value is not None},
             links=links,
             peers={name: sorted(peers) for name, peers in self._peers.get(handle, {}).items()},

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.plan.format.canonical import same_bytes
-from ledger.plan.format.coverage import ConflictStatus, CoverageLine, FieldConflict
+from ledger.plan.format.coverage import ConflictPeer, ConflictStatus, CoverageLine, FieldConflict
 from ledger.plan.format.describe import format_object
 from producers.diff.desired import DesiredObject
 from producers.diff.matching import Handle, Matches
@@ -21,14 +21,12 @@ class ConflictResolver:
     """Decides which values of a source are written. ``force`` takes over the fields that precedence leaves open.
 
     Attributes:
-        conflicts: The conflicts to show for each object.
         forced: The fields that are taken over, by node.
         lost_links: For each object, field and peer that lost a conflict, the ends on which it lost.
         moved: The peer that this source gives to each shared end of cardinality one.
     """
 
     def __init__(self, index: OwnershipIndex, matches: Matches, *, force: bool) -> None:
-        self.conflicts: dict[Handle, list[FieldConflict]] = defaultdict(list)
         self.forced: dict[Handle, set[str]] = defaultdict(set)
         self.lost_links: dict[tuple[Handle, str, Handle], set[End]] = {}
         self.moved: dict[End, Handle] = {}
@@ -46,7 +44,7 @@ class ConflictResolver:
         return any(conflict is not None and conflict.is_lost for conflict in conflicts)
 
     def resolve(self, item: DesiredObject) -> DesiredObject:
-        """Return the object without the values that yield to other sources."""
+        """Return the object without the values that yield to other sources, and add the conflicts to its row."""
         if not self._index.shared:
             return item
         lost = [name for name in item.values if item.handle in self._index.shared and not self._may_set(item, name)]
@@ -70,7 +68,7 @@ class ConflictResolver:
         conflict = self._find_conflict((item.handle, name), item.values[name])
         if conflict is None:
             return True
-        self.conflicts[item.handle].append(conflict)
+        item.record.conflicts += (conflict,)
         if conflict.status == "forced":
             self.forced[item.handle].add(name)
         return not conflict.is_lost
@@ -124,8 +122,11 @@ class ConflictResolver:
             row = self._matches.get_row(end[0])
             if row is not None and row.peers.get(end[1]):
                 return  # The peer's own row reports it.
-            names |= {"peer": peer.to_pair(), "value": {"identity": item.record.identity, "peer_kind": item.kind.kind}}
-        self.conflicts[item.handle].append(conflict.model_copy(update=names))
+            names |= {
+                "peer": ConflictPeer(**peer.to_pair()),
+                "value": {"identity": item.record.identity, "peer_kind": item.kind.kind},
+            }
+        item.record.conflicts += (conflict.model_copy(update=names),)
 
     def _leave_out(self, item: DesiredObject, name: str) -> None:
         """Leave a field as it is. An operation must carry its identity, so a key field gets its current value."""

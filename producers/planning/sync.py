@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import hashlib
 import os
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
@@ -22,7 +23,7 @@ from ledger.destination import DestinationReader
 from ledger.ownership.model import Ownership
 from ledger.plan.artifact.writer import write_plan_artifact
 from ledger.plan.format.canonical import canonical_json_bytes
-from ledger.plan.format.coverage import CoverageLine, Providers, count_by_action, encode_coverage
+from ledger.plan.format.coverage import OnConflict, Providers, count_by_action, encode_coverage
 from ledger.plan.format.describe import format_object
 from ledger.plan.format.layout import COVERAGE_FILE, OPERATIONS_FILE
 from ledger.plan.format.model import PlanManifest
@@ -37,6 +38,7 @@ from producers.extract.mapping import CompiledMapping, compile_mapping
 from producers.extract.progress import PlanProgress, ProgressReporter
 from producers.extract.snapshots import SnapshotSet
 from producers.extract.source import SourceSide
+from producers.ownership.conflicts import require_no_conflicts
 from producers.planning.lineage import mark_protected, resolve_lineage
 from producers.runs.guards import require_no_rowcount_drop
 from producers.runs.run_directory import (
@@ -88,6 +90,8 @@ class PlanOptions:
         baseline: Rows per kind in the source's last applied plan. None reads them from the sync directory.
         ledger_position: The binding's position before the destination was read. None without a ledger.
         ownership: The claims of all sources, read before the destination. None plans as if this were the only source.
+        on_conflict: Whether an open conflict is left out of the plan or refuses it.
+        force_conflicts: Take over the fields of open conflicts.
     """
 
     continue_on_error: bool = False
@@ -97,6 +101,8 @@ class PlanOptions:
     baseline: Mapping[str, int] | None = None
     ledger_position: int | None = None
     ownership: Ownership | None = None
+    on_conflict: OnConflict = "skip"
+    force_conflicts: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +111,7 @@ class PlannedRun:
 
     Attributes:
         counts: The number of objects per coverage action.
+        conflicts: The number of conflicts per status.
         findings: The errors of skipped rows.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
@@ -114,6 +121,7 @@ class PlannedRun:
     run_id: str
     manifest: PlanManifest
     counts: Mapping[str, int]
+    conflicts: Mapping[str, int]
     findings: tuple[Finding, ...]
     warnings: tuple[str, ...]
     filtered_rows: Mapping[str, int]
@@ -220,6 +228,8 @@ class _Run:
             self._rows = desired.rows
             self._check_row_counts(desired.count_rows(mapping.kinds))
             computed = await self._reporter.run_in_thread(self._compute, mapping, desired, observed)
+            if self._options.on_conflict == "fail":
+                require_no_conflicts(self._config.name, computed.coverage)
             computed.coverage = await mark_protected(computed.coverage, self._reader, observed, lineage)
             self._reporter.report("writing", 0, len(computed.operations))
             source_snapshot = await self._reporter.run_in_thread(snapshots.close)
@@ -239,6 +249,7 @@ class _Run:
             source_snapshot=source_snapshot,
             delete_operations_computed=computed.delete_operations_computed,
             partial_updates=True,
+            claims=computed.claims,
         )
         # This table is only for queries (C40) and is derived from the plan files.
         files = (self._run_dir / OPERATIONS_FILE, self._run_dir / COVERAGE_FILE)
@@ -253,6 +264,7 @@ class _Run:
             run_id=self._run_dir.name,
             manifest=manifest,
             counts=action_counts,
+            conflicts=Counter(conflict.status for line in computed.coverage for conflict in line.conflicts),
             findings=tuple(computed.findings),
             warnings=tuple(self.warnings),
             filtered_rows=self._filtered,
@@ -284,6 +296,8 @@ class _Run:
             providers=Providers(source=self._config.source.name, destination=self._config.destination.name),
             progress=self._reporter.report,
             ownership=self._options.ownership,
+            force_conflicts=self._options.force_conflicts,
+            ignore_unclaimed=self._config.ignore_unclaimed,
         ).compute()
 
     def _write_sidecars(self, mapping: CompiledMapping) -> None:
@@ -312,7 +326,7 @@ class _Run:
     @staticmethod
     def _log_skips(computed: ComputedPlan) -> None:
         for line in computed.coverage:
-            if isinstance(line, CoverageLine) and line.action == "skip":
+            if line.action == "skip" and not line.conflicts:  # The review lists conflicts.
                 label = format_object(line.kind, line.identity)
                 _log.warning("left out of the plan", object=label, reason=line.reason)
 

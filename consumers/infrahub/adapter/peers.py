@@ -24,6 +24,7 @@ from consumers.infrahub.client.responses import parse_body
 from ledger.core.schema import Attribute, DestinationSchema, KeyPath, Kind
 from ledger.plan.format.canonical import Identity, canonical_json_bytes
 from ledger.plan.format.describe import SecretFields, format_object, is_reference, quote_name
+from ledger.plan.format.model import get_node_id
 from ledger.plan.validation.attribute_values import check_type
 from ledger.plan.validation.keying import is_unique_by, is_usable
 from ledger.plan.validation.normal_form import normalise_peer_identity
@@ -57,6 +58,8 @@ class InfrahubPeerResolver:
             PeerAmbiguousError: More than one object matches.
             PeerLookupFailedError: The lookup request failed. The write was not sent.
         """
+        if node_id := get_node_id(identity):
+            return node_id
         normalized = normalise_peer_identity(self._schema, peer_kind, identity)
         peer = _Peer(peer_kind, normalized, referring_operation_id, self._schema)
         ids: list[str] = []

@@ -16,7 +16,9 @@ from ledger.cli.terminal.options import (
     ConfigFileOption,
     ContinueOnErrorOption,
     DirectoryOption,
+    ForceConflictsOption,
     NameOption,
+    OnConflictOption,
     OutputOption,
     RunArgument,
     SourceSettingOption,
@@ -60,6 +62,8 @@ def plan(
     allow_rowcount_drop: AllowDropOption = False,
     allow_rowcount_drop_of: AllowDropOfOption = None,
     concurrent_load: ConcurrentLoadOption = True,
+    on_conflict: OnConflictOption = "skip",
+    force_conflicts: ForceConflictsOption = False,
     detailed_exitcode: Annotated[
         bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan contains a create or an update.")
     ] = False,
@@ -76,6 +80,8 @@ def plan(
             allow_rowcount_drop=allow_rowcount_drop,
             allow_rowcount_drop_of=allow_rowcount_drop_of or (),
             concurrent_load=concurrent_load,
+            on_conflict=on_conflict,
+            force_conflicts=force_conflicts,
         )
         if output is OutputFormat.TABLE:
             print_summary(await app.plans.review(saved.run), get_stdout_console())
@@ -84,7 +90,7 @@ def plan(
     saved = call_app(context, create)
     write_result(saved.model_dump(mode="json"), output, stream="planned-run")
     print_next(f"apply-ledger show {saved.run} --detail")
-    if saved.has_changes:
+    if saved.has_changes or saved.claims_count:
         print_next(f"apply-ledger apply {saved.run} --expected-checksum {saved.plan_checksum}")
     return ExitCode.CHANGES_PRESENT if detailed_exitcode and saved.has_changes else ExitCode.DONE
 
@@ -96,7 +102,7 @@ def show(
     kind: Annotated[str | None, typer.Option("--kind", help="Show only resources of this kind.")] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Show what a saved plan would change, which source last wrote each object, and whether the plan is stale."""
+    """Show what a saved plan would change, its conflicts with other sources, and whether the plan is stale."""
     review = call_app(context, lambda app: app.plans.review(run))
     saved = review.plan
     require_kind(kind, saved.kinds)
@@ -106,7 +112,7 @@ def show(
             print_next(f"apply-ledger runs show {review.run}")
         elif review.needs_replan:
             print_next(review.replan_command)
-        elif not saved.summary.in_sync:
+        elif saved.claims or not saved.summary.in_sync:
             print_next(f"apply-ledger apply {review.run} --expected-checksum {saved.manifest.plan_checksum}")
     else:
         document = build_review_document(saved, kind=kind, ledger=review.ledger, origin=review.origin)

@@ -54,6 +54,8 @@ def sync(
     allow_rowcount_drop: options.AllowDropOption = False,
     allow_rowcount_drop_of: options.AllowDropOfOption = None,
     concurrent_load: options.ConcurrentLoadOption = True,
+    on_conflict: options.OnConflictOption = "skip",
+    force_conflicts: options.ForceConflictsOption = False,
     reason: options.ReasonOption = "",
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
@@ -88,6 +90,8 @@ def sync(
             allow_rowcount_drop=allow_rowcount_drop,
             allow_rowcount_drop_of=allow_rowcount_drop_of or (),
             concurrent_load=concurrent_load,
+            on_conflict=on_conflict,
+            force_conflicts=force_conflicts,
             reason=reason,
             actor=actor,
             policy=Policy(on_unknown=on_unknown, on_crash=on_crash, on_overlap=on_overlap),
@@ -151,4 +155,7 @@ def _print_result(app: Application, result: SyncResult, output: OutputFormat) ->
         labels = {"none": "unchanged", "skip": "skipped", "remove": "already recorded for deletion"}
         counts = [f"{plan.counts[action]:,} {label}" for action, label in labels.items() if plan.counts.get(action)]
         print_line(f"Nothing to apply: {', '.join(counts) or 'the source has no matching rows'}.")
+        if count := plan.conflicts.get("open"):
+            print_line(f"{count:,} conflict{' is' if count == 1 else 's are'} still open.")
+            print_next(f"apply-ledger show {plan.run}")
     return ExitCode.DONE

@@ -43,6 +43,13 @@ SourceSettingOption = Annotated[
 ContinueOnErrorOption = Annotated[
     bool, typer.Option("--continue-on-error", help="Skip and report invalid rows instead of failing.")
 ]
+OnConflictOption = Annotated[
+    Literal["skip", "fail"],
+    typer.Option("--on-conflict", help="If another source owns a field with another value: leave it out, or refuse."),
+]
+ForceConflictsOption = Annotated[
+    bool, typer.Option("--force-conflicts", help="Take over conflicting fields, unless their owner has precedence.")
+]
 AllowDropOption = Annotated[
     bool, typer.Option("--allow-rowcount-drop", help="Plan even if a kind lost more than half of its rows.")
 ]

@@ -22,7 +22,7 @@ from pydantic import (
 
 from ledger.plan.format.canonical import Identity, canonical_identity, canonical_json_bytes, canonical_operation_id
 from ledger.plan.format.decode import decode_canonical_line, format_validation_error, strip_newline
-from ledger.plan.format.describe import format_object
+from ledger.plan.format.describe import SecretFields, format_field, format_object
 from ledger.plan.format.errors import CoverageInvalidError
 from ledger.plan.format.layout import REPLAN
 from ledger.plan.format.model import DECODED, OperationId, limit_keys
@@ -34,7 +34,11 @@ COVERAGE_ACTIONS: tuple[CoverageAction, ...] = get_args(CoverageAction)
 _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update": "update", "remove": "delete"}
 MAX_DIFFERENCES = 10_000
 """The maximum number of changed fields in one resource."""
-_OPTIONAL_FIELDS = ("operation_id", "destination_id", "differences", "entry", "filters", "reason", "protected")
+_COLLECTIONS = ("differences", "filters", "protected", "conflicts", "shared_with")
+_OPTIONAL_FIELDS = ("operation_id", "destination_id", "entry", "reason", "orphan_of", *_COLLECTIONS)
+
+ConflictStatus = Literal["open", "overruled", "prevails", "forced"]
+OnConflict = Literal["skip", "fail"]
 
 
 class _StrictModel(BaseModel):
@@ -46,6 +50,43 @@ class Difference(_StrictModel):
 
     observed: Any
     desired: Any
+
+
+class ConflictPeer(_StrictModel):
+    """The peer at whose end a link is in conflict."""
+
+    peer_kind: str
+    identity: Identity
+
+
+class FieldConflict(_StrictModel):
+    """A source's value that differs from that of the field's owner. Peers are given by kind and identity.
+
+    Attributes:
+        status: ``open`` and ``overruled`` (by precedence) leave the value out of the plan. ``prevails`` (by
+            precedence) and ``forced`` take the field over.
+        peer: The object that has ``field``, if the conflict is at the other end of a link.
+    """
+
+    field: str
+    value: Any
+    owner: str
+    owner_value: Any
+    status: ConflictStatus
+    peer: Annotated[ConflictPeer, BeforeValidator(limit_keys)] | None = None
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the value is left out of the plan."""
+        return self.status in ("open", "overruled")
+
+    def locate(self, kind: str, identity: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
+        """Return the kind and identity of the object that has the field, given those of the coverage line."""
+        return (kind, identity) if self.peer is None else (self.peer.peer_kind, self.peer.identity)
+
+    def format_values(self, kind: str, secrets: SecretFields | None = None) -> list[str]:
+        """Format the source's value and the owner's, masking secrets."""
+        return [format_field(kind, self.field, value, secrets=secrets) for value in (self.value, self.owner_value)]
 
 
 class MappingEntry(_StrictModel):
@@ -78,6 +119,9 @@ class CoverageLine(_StrictModel):
         destination_id: The object's id, if it exists at the destination.
         differences: The changed fields of an update, or the observed values of a remove.
         protected: The changed fields that another owner has protected, with the owners' names if known.
+        conflicts: The values that differ from those of their owners.
+        shared_with: The other sources that map the object of an update.
+        orphan_of: The last source that mapped the object of a remove.
         entry: The mapping entry. A remove has one only if its kind has a single entry.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
@@ -95,6 +139,9 @@ class CoverageLine(_StrictModel):
     protected: Annotated[
         dict[str, Annotated[list[str], Field(fail_fast=True)]], BeforeValidator(_limit_differences)
     ] = Field(default_factory=dict)
+    conflicts: list[Annotated[FieldConflict, BeforeValidator(limit_keys)]] = Field(default_factory=list, fail_fast=True)
+    shared_with: list[str] = Field(default_factory=list, fail_fast=True)
+    orphan_of: str | None = None
     entry: Annotated[MappingEntry, BeforeValidator(limit_keys)] | None = None
     filters: Annotated[list[dict[str, Any]], Field(fail_fast=True)] = Field(default_factory=list)
     providers: Annotated[Providers, BeforeValidator(limit_keys)]
@@ -162,13 +209,15 @@ class CoverageLine(_StrictModel):
         record: dict[str, Any] = {
             name: value
             for name, value in vars(self).items()
-            if value is not None and (name not in ("differences", "filters", "protected") or value)
+            if value is not None and (name not in _COLLECTIONS or value)
         }
         record["providers"] = dict(self.providers)
         if self.entry is not None:
             record["entry"] = dict(self.entry)
         if self.differences:
             record["differences"] = {name: dict(difference) for name, difference in self.differences.items()}
+        if self.conflicts:
+            record["conflicts"] = [conflict.model_dump(exclude_defaults=True) for conflict in self.conflicts]
         return record
 
     def line(self) -> bytes:

@@ -54,8 +54,17 @@ Sha256Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 ConfigVersion = Annotated[str, Field(pattern=r"^[\x20-\x7e]+$")]
 NonEmptyText = Annotated[str, Field(min_length=1)]
 
+NODE_ID: Final = "id"
+"""The only key in the identity of a peer that is named by its node id. Infrahub allows no field of this name."""
+
 MAX_KEYS: Final = 64
 """The maximum number of keys in a record. It bounds the memory needed to report unknown keys."""
+
+
+def get_node_id(identity: Mapping[str, Any]) -> str | None:
+    """Return the node id by which a peer is named, or None if it is named by its fields."""
+    node_id = identity.get(NODE_ID)
+    return node_id if len(identity) == 1 and isinstance(node_id, str) else None
 
 
 def limit_keys(value: Any) -> Any:
@@ -84,7 +93,7 @@ class RelationshipReference(BaseModel):
     relationship (A32). With cardinality one, that needs format 4.
 
     In format 4, peers may have different kinds. ``peer_kinds`` then has the kind of each, ``peer_kind`` is their
-    generic, and the peers are sorted by kind first.
+    generic, and the peers are sorted by kind first. A peer without a usable key has the identity ``{"id": <node id>}``.
     """
 
     model_config = _STRICT
@@ -173,8 +182,10 @@ class PlannedOperation(BaseModel):
 
     @property
     def needs_extended_format(self) -> bool:
-        """Whether the operation is a step, has a clear or has peers of different kinds."""
-        return self.step is not None or any(item.is_clear or item.peer_kinds for item in self.relationships or ())
+        """Whether the operation is a step, or has a clear, peers of different kinds or a peer named by node id."""
+        return self.step is not None or any(
+            item.is_clear or item.peer_kinds or any(map(get_node_id, item.peers)) for item in self.relationships or ()
+        )
 
     @property
     def target(self) -> str:

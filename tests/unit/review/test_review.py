@@ -105,7 +105,7 @@ def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None
     assert "Deletes (2): recorded, not executed" in text
     block = text[text.index("Deletes (2)") :]
     assert '- BuiltinTag(name="old")' in block
-    assert "last writer not looked up" in block
+    assert "ownership unknown" in block
     assert '- name="old"' not in text
 
 
