@@ -16,6 +16,7 @@ from consumers.service.topics import TopicState, create_topics
 from consumers.writer.balancing import LoadBalancer
 from ledger.app.apply import create_writer
 from ledger.app.context import Context, get_embedded_server
+from ledger.app.ownership.projector import OwnershipProjector
 from ledger.audit.checkpoints.keys import KeyFolder
 from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import remove_abandoned
@@ -57,9 +58,13 @@ class ServiceRunner:
             self._settings.require_destinations()
         if not isinstance(self._settings.artifact_root, Path):
             await asyncio.to_thread(remove_abandoned, get_temp_folder())
-        service = await self._build_service(intake=intake, writers=writers, relay=relay)
+        projector = OwnershipProjector()
+        service = await self._build_service(projector, intake=intake, writers=writers, relay=relay)
         components = service.build_components()
         auxiliary = []
+        if writers:
+            dsns = await self._context.get_dsns()
+            auxiliary.append(Component("ownership", partial(projector.run_until, dsns.projector)))
         if self._settings.dsn is None:
             auxiliary.append(Component("database", partial(keep_running, get_embedded_server(self._settings))))
         async with LedgerSampler(service.dsn) as sampler:
@@ -87,7 +92,9 @@ class ServiceRunner:
         )
         return await create_topics(settings)
 
-    async def _build_service(self, *, intake: bool, writers: bool, relay: bool) -> Service:
+    async def _build_service(
+        self, projector: OwnershipProjector, *, intake: bool, writers: bool, relay: bool
+    ) -> Service:
         dsns = await self._context.get_dsns()
         kafka = self._settings.kafka
         bindings = [destination.binding for destination in self._settings.destination]
@@ -103,7 +110,7 @@ class ServiceRunner:
                     balancer=balancer,
                     listener=listener,
                     observe=metrics.create_progress_observer(binding),
-                    on_append=metrics.create_append_observer(binding),
+                    on_append=projector.watch(metrics.create_append_observer(binding)),
                 )
                 for binding in bindings
                 if writers

@@ -135,6 +135,8 @@ where projection = $1 and version = $2 and slot = 'live' and binding_id = $3;
 -- The numbers of operation and coverage rows, and of rows whose ordinal differs from their rank. Pagination alone would
 -- miss a renumbered row, or a duplicate at a page boundary.
 select o.stored as operations, o.misplaced as operations_misplaced,
+       (select coalesce(sum(octet_length(lines) - octet_length(replace(lines, E'\n', ''))), 0)
+        from ledger.plan_claims where plan_checksum = $1) as claims,
        c.stored as coverage, c.misplaced as coverage_misplaced
 from (select count(*) as stored, count(*) filter (where r.ordinal is distinct from r.row_number) as misplaced
       from (select ordinal, row_number() over (order by ordinal) - 1 as row_number

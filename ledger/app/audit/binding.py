@@ -68,7 +68,7 @@ class BindingAudit:
         """Raise ``CheckpointBindingError`` if a checkpoint belongs to another binding."""
         require_known_bindings(evidence.checkpoints, [self.row])
 
-    async def verify(self, evidence: Evidence) -> VerifyReport:
+    async def verify(self, evidence: Evidence, *, ownership: bool = False) -> VerifyReport:
         """Verify the binding against those checkpoints that belong to it."""
         start = evidence.resume_from
         return await verify_binding(
@@ -78,6 +78,7 @@ class BindingAudit:
             checkpoints=evidence.checkpoints,
             resume_from=start if start and start.belongs_to(self.row.url, self.row.branch) else None,
             keys=evidence.keys,
+            ownership=ownership,
         )
 
     async def list_checkpoints(self, *, before: int | None, limit: int) -> list[RecordedCheckpoint]:

@@ -76,11 +76,13 @@ class Audit:
         checkpoints: Sequence[Path] = (),
         resume_from: Path | None = None,
         keys: Sequence[str] = (),
+        ownership: bool = False,
     ) -> Verification:
         """Verify the hash chain, stored plans, outcomes and projections.
 
         The ledger must extend each of ``checkpoints``. With ``resume_from``, the events up to that checkpoint are
-        trusted, and only bindings with a given checkpoint are verified.
+        trusted, and only bindings with a given checkpoint are verified. Beyond 100,000 events, the ownership
+        projection is checked only with ``ownership``.
 
         Raises:
             NothingToVerifyError: The ledger is empty.
@@ -105,7 +107,7 @@ class Audit:
         for row in rows:
             if resume_from is None or any(note.belongs_to(row.url, row.branch) for note in evidence.checkpoints):
                 with self._track("verifying") as progress:
-                    reports.append(await BindingAudit(ledger, row, progress).verify(evidence))
+                    reports.append(await BindingAudit(ledger, row, progress).verify(evidence, ownership=ownership))
         return Verification(reports, info)
 
     async def verify_export(

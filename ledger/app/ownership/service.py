@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ledger.app.context import Context
+from ledger.app.ownership.projector import update_ownership
 from ledger.core.binding import DestinationBinding
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
@@ -22,4 +23,7 @@ class OwnershipService:
         """
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(binding)
-        return Ownership({}, Precedence(), 0 if row is None else row.head_position)
+        if row is None:
+            return Ownership({}, Precedence(), 0)
+        await update_ownership((await self._context.get_dsns()).projector)
+        return await ledger.read_ownership(row.id)

@@ -27,7 +27,8 @@ CHECKPOINT = "checkpoint.note"
 PLANS = "plans"
 DETAILS = "details"
 PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE = "body.json", "operations.jsonl", "coverage.jsonl"
-PLAN_FILES = (PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE, "plan.parquet")
+PLAN_CLAIMS = "claims.jsonl"
+PLAN_FILES = (PLAN_BODY, PLAN_OPERATIONS, PLAN_COVERAGE, PLAN_CLAIMS, "plan.parquet")
 FORMAT, VERSION = "apply-ledger-export", 1
 EVENT_ROW_GROUP_SIZE = 50_000
 """The default number of events per Parquet row group."""

@@ -165,6 +165,16 @@ class ExportedLedger:
         for line in iter_plan_lines(self.root, checksum, layout.PLAN_COVERAGE):
             yield line
 
+    async def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        """Yield the operation lines of a plan."""
+        for line in iter_plan_lines(self.root, checksum, layout.PLAN_OPERATIONS):
+            yield line
+
+    async def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        """Yield the lines of a plan's claims file."""
+        for line in iter_plan_lines(self.root, checksum, layout.PLAN_CLAIMS):
+            yield line
+
     async def count_plan_rows(self, checksum: str) -> PlanRows | None:
         """Return None, because plan files have no ordinal column."""
         return None

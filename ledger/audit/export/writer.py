@@ -211,6 +211,8 @@ async def _write_plan(ledger: Ledger, root: Path, checksum: str, on_progress: Ca
     await _write_lines(folder / layout.PLAN_OPERATIONS, ledger.iter_plan_lines(checksum))
     if plan.coverage_count is not None:
         await _write_lines(folder / layout.PLAN_COVERAGE, ledger.iter_coverage_lines(checksum))
+    if (try_parse_object(plan.body) or {}).get("claims") is not None:
+        await _write_lines(folder / layout.PLAN_CLAIMS, ledger.iter_claim_lines(checksum))
     on_progress()
     write_plan_table(folder, folder / layout.PLAN_OPERATIONS, folder / layout.PLAN_COVERAGE, on_progress=on_progress)
 

@@ -40,6 +40,7 @@ class Level(StrEnum):
     GUARDS = "guards"
     CHECKPOINTS = "checkpoints"
     PROJECTIONS = "projections"
+    OWNERSHIP = "ownership"
     FILES = "files"
     TABLES = "tables"
 
@@ -60,6 +61,7 @@ LEVEL_DESCRIPTIONS: Mapping[Level, str] = {
     Level.GUARDS: "the database's triggers, unique keys and functions are enabled and match the migrations",
     Level.CHECKPOINTS: "the log matches each checkpoint that was stored outside this database",
     Level.PROJECTIONS: "each stored projection equals one rebuilt from the events",
+    Level.OWNERSHIP: "the stored ownership equals one rebuilt from the events and plans",
     Level.FILES: "every file belongs to the export and has the size and digest listed in the manifest",
     Level.TABLES: "the query tables and the manifest match the events and plans, row for row",
 }
@@ -75,6 +77,7 @@ LEVEL_UNITS: Mapping[Level, str] = {
     Level.GUARDS: "databases",
     Level.CHECKPOINTS: "checkpoints",
     Level.PROJECTIONS: "documents",
+    Level.OWNERSHIP: "documents",
     Level.FILES: "files",
     Level.TABLES: "rows",
 }

@@ -62,6 +62,14 @@ class AuditSource(Protocol):
         """Yield the coverage lines of a plan."""
         ...
 
+    def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        """Yield the operation lines of a plan."""
+        ...
+
+    def iter_claim_lines(self, checksum: str) -> AsyncIterator[bytes]:
+        """Yield the lines of a plan's claims file."""
+        ...
+
     async def count_plan_rows(self, checksum: str) -> PlanRows | None:
         """Return the row counts of a plan, or None for an export."""
         ...

@@ -71,7 +71,8 @@ class RunAudit:
         self._compare("the number of plan lines", str(stored.operations_count), str(count))
         self._compare("the number of seals", "1", str(stored.seals))
         covered = await self._check_coverage(artifact.checksum, document, stored)
-        await self._check_ordinals(artifact.checksum, count, covered)
+        claims = await self._check_claims(artifact.checksum, document)
+        await self._check_ordinals(artifact.checksum, count, covered, claims)
         if self.trace.commit is not None:
             self._check_commit(artifact, count)
 
@@ -145,11 +146,24 @@ class RunAudit:
         self._compare("the number of coverage lines", str(count), str(seen))
         return seen
 
-    async def _check_ordinals(self, checksum: str, lines: int, coverage: int) -> None:
+    async def _check_claims(self, checksum: str, document: dict[str, Any]) -> int:
+        """Check the digest of the claims and return their number."""
+        digest, count = hashlib.sha256(), 0
+        async for line in self.ledger.iter_claim_lines(checksum):
+            digest.update(line)
+            count += 1
+        recorded = document.get("claims")
+        if recorded is not None or count:
+            expected = recorded.get("digest") if isinstance(recorded, dict) else "no claims"
+            self._compare("the claims digest", str(expected), digest.hexdigest())
+        return count
+
+    async def _check_ordinals(self, checksum: str, lines: int, coverage: int, claims: int) -> None:
         """Check that ordinals are consecutive and that paging skipped no row. Outcomes find their lines by ordinal."""
         rows = await self.ledger.count_plan_rows(checksum)
         if rows is None:
             return
+        self._compare("the number of stored claims", str(claims), str(rows.claims))
         self._compare("the number of operation rows", str(lines), str(rows.operations))
         self._compare("the number of misplaced operation rows", "0", str(rows.operations_misplaced))
         self._compare("the number of coverage rows", str(coverage), str(rows.coverage))

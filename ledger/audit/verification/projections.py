@@ -177,13 +177,13 @@ class ProjectionCheck:
 
 
 async def load_projections(ledger: AuditSource, row: BindingRow) -> list[ProjectionCheck]:
-    """Compute the digest of each stored projection of a binding, including those without a cursor."""
-    key = token_bytes(32)
-    return [await _load_projection(ledger, row, projection, key) for projection in PROJECTIONS if projection.folds]
+    """Compute the digest of each projection that the event pass rebuilds, including those without a cursor."""
+    return [await load_projection(ledger, row, projection) for projection in PROJECTIONS if projection.folds]
 
 
-async def _load_projection(ledger: AuditSource, row: BindingRow, projection: Projection, key: bytes) -> ProjectionCheck:
+async def load_projection(ledger: AuditSource, row: BindingRow, projection: Projection) -> ProjectionCheck:
     """Read one projection, and retry if its cursor moved in the meantime."""
+    key = token_bytes(32)
     selector = (projection.name, projection.version, row.id)
     for _ in range(_MAX_READ_ATTEMPTS):
         cursor = await ledger.get_live_cursor(*selector)

@@ -15,6 +15,7 @@ from ledger.audit.model.report import EXPORT_LEVELS, Level, LevelReport, VerifyR
 from ledger.audit.model.source import AuditSource, Progress
 from ledger.audit.verification.events import EventPass
 from ledger.audit.verification.inbox import check_commands, report_missing_commands
+from ledger.audit.verification.ownership import check_ownership
 from ledger.audit.verification.projections import load_projections, report_projections
 from ledger.audit.verification.run_audits import RunAudits
 from ledger.core.binding import DestinationBinding
@@ -36,6 +37,7 @@ async def verify_binding(
     checkpoints: Sequence[TrustedCheckpoint] = (),
     resume_from: TrustedCheckpoint | None = None,
     keys: Sequence[VerifyingKey] = (),
+    ownership: bool = False,
 ) -> VerifyReport:
     """Verify a binding's events, plans, outcomes, commands and projections.
 
@@ -46,6 +48,7 @@ async def verify_binding(
         checkpoints: External checkpoints. The log must extend each one that belongs to this binding.
         resume_from: A checkpoint up to which events are trusted without being read.
         keys: Known public keys, used to identify the signers of recorded checkpoints.
+        ownership: Check the ownership projection even if the log is long.
 
     Returns:
         The report. Call :meth:`VerifyReport.require_intact` to turn its findings into an error.
@@ -63,10 +66,10 @@ async def verify_binding(
     row = await _require_binding(ledger, binding)
     reports = {level: LevelReport(level) for level in Level if level not in EXPORT_LEVELS}
     external = [checkpoint for checkpoint in checkpoints if checkpoint.belongs_to(row.url, row.branch)]
-    if not external and resume_from is None:
-        reports[Level.CHECKPOINTS].unchecked.append(_NO_CHECKPOINT)
     if resume_from is not None:
         _report_skipped(resume_from, reports)
+    elif not external:
+        reports[Level.CHECKPOINTS].unchecked.append(_NO_CHECKPOINT)
     with ExitStack() as stack:
         for projection in projections:
             stack.enter_context(projection.documents)
@@ -82,6 +85,7 @@ async def verify_binding(
     await runs.finish(resumed=resume_from is not None)
     await check_commands(ledger.iter_audited_commands(row.id), reports[Level.COMMANDS])
     report_missing_commands(await ledger.find_unmatched_events(row.id), reports[Level.COMMANDS])
+    await check_ownership(ledger, row, reports, progress, requested=ownership, resumed=resume_from is not None)
     await _check_guards(ledger, reports[Level.GUARDS])
     return VerifyReport(
         url=row.url,

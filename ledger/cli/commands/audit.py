@@ -44,6 +44,9 @@ def verify(
         Path | None,
         typer.Option("--against", help="Instead of verifying, list the events that differ from this export."),
     ] = None,
+    ownership: Annotated[
+        bool, typer.Option("--ownership", help="Check the stored ownership even beyond 100,000 events.")
+    ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Check the hash chain, the stored plans and the outcomes. Exit with code 9 if anything was altered."""
@@ -51,6 +54,7 @@ def verify(
     allow_only(context, "--proof", "--key")
     allow_only(context, "--against", "--export", "--url", "--branch")
     allow_only(context, "--export", "--key", "--checkpoint", "--against")
+    allow_only(context, "--ownership", "--url", "--branch", "--key", "--checkpoint")
     keys, checkpoints = key or [], checkpoint or []
     if from_kafka:
         topic = call_app(context, lambda app: app.audit.verify_topic(url=url, branch=branch))
@@ -71,7 +75,12 @@ def verify(
             result = call_app(
                 context,
                 lambda app: app.audit.verify(
-                    url=url, branch=branch, checkpoints=checkpoints, resume_from=resume_from, keys=keys
+                    url=url,
+                    branch=branch,
+                    checkpoints=checkpoints,
+                    resume_from=resume_from,
+                    keys=keys,
+                    ownership=ownership,
                 ),
             )
         write_verification(result, output)

@@ -196,6 +196,7 @@ class PlanRows:
 
     operations: int
     operations_misplaced: int
+    claims: int
     coverage: int
     coverage_misplaced: int
 

@@ -1,0 +1,64 @@
+"""Keeping the stored ownership current, so that its readers have little left to fold in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+import structlog
+
+from consumers.writer.state.progress import AppendObserver
+from ledger.core.errors import ApplyLedgerError
+from ledger.events.catalog import NewEvent
+from ledger.projections.ownership.fold import FOLDED_KINDS
+from ledger.store.db.errors import LedgerPermissionError
+from ledger.store.projections import ProjectionStore
+
+_log = structlog.get_logger(__name__)
+_MIN_INTERVAL = 2.0
+
+
+async def update_ownership(dsn: str) -> bool:
+    """Bring the ownership projection up to date. Return False if the login may not update projections."""
+    try:
+        async with await ProjectionStore.open(dsn) as projections:
+            await projections.catch_up_ownership()
+    except LedgerPermissionError:
+        return False
+    return True
+
+
+class OwnershipProjector:
+    """Updates the ownership projection when a service starts, and after its writers have ended a run."""
+
+    def __init__(self) -> None:
+        self._due = asyncio.Event()
+
+    def watch(self, observer: AppendObserver) -> AppendObserver:
+        """Return an observer that calls ``observer`` and schedules an update if one is needed."""
+
+        def on_append(events: Sequence[NewEvent]) -> None:
+            observer(events)
+            if any(event.kind in FOLDED_KINDS for event in events):
+                self._due.set()
+
+        return on_append
+
+    async def run_until(self, dsn: str, stop: asyncio.Event) -> None:
+        """Run until ``stop`` is set. An update in progress is then rolled back."""
+        async with asyncio.TaskGroup() as tasks:
+            following = tasks.create_task(self._follow(dsn))
+            await stop.wait()
+            following.cancel()
+
+    async def _follow(self, dsn: str) -> None:
+        while True:
+            self._due.clear()
+            try:
+                if not await update_ownership(dsn):
+                    _log.warning("this login lacks the role ledger_projector, so another process must update ownership")
+                    return
+            except ApplyLedgerError as exc:
+                _log.warning("projection update failed", error=str(exc))
+            await asyncio.sleep(_MIN_INTERVAL)
+            await self._due.wait()
