@@ -135,9 +135,7 @@ async def _record_run(ledger: Ledger, writer: WriterStore, admin: Any, lease: Le
     )
     run_event = partial(new_event, url=lease.url, branch=lease.branch, run_id=commit.run_id, n=0)
     count = len(plan.lines)
-    started = RunStarted(
-        plan_checksum=commit.plan_checksum, operations_count=count, policy=Policy(), source=SOURCE, overlaps=[]
-    )
+    started = RunStarted(plan_checksum=commit.plan_checksum, operations_count=count, policy=Policy(), source=SOURCE)
     head = await writer.append(lease, [run_event("run.started", started)])
     await _copy_outcomes(admin, lease, plan, head)
     ended = RunEnded(

@@ -12,6 +12,7 @@ from typing import Literal, cast
 from consumers.writer.admission.admit import Admission, AdmittedPlan, read_committed_plan, validate_location
 from consumers.writer.apply import ApplyLoop, Ending
 from consumers.writer.opening import ShutdownRequested, open_unless_stopped
+from consumers.writer.policy import record_policy
 from consumers.writer.state.control import RunControl
 from consumers.writer.state.errors import (
     AdmissionInternalError,
@@ -32,6 +33,7 @@ from consumers.writer.state.settings import WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, get_error_code
 from ledger.core.exit_codes import ExitCode
+from ledger.core.schema import DestinationSchema
 from ledger.destination import DestinationOpener, DestinationUnavailableError, OpenDestination
 from ledger.events.catalog import BY_WRITER, PlanRefused, RunResumed, RunStarted
 from ledger.events.commit import PlanCommit, Policy
@@ -123,6 +125,18 @@ class CommandExecutor:
             if outcome.ending != "run.applied":
                 run_span.set_error(outcome.ending)
             return outcome
+
+    async def publish_policy(self) -> None:
+        """Record changed settings without waiting for a run, because planners on other hosts read them from the log.
+
+        Raises:
+            ApplyLedgerError: The schema cannot be read, or the settings do not match it.
+        """
+        schema = DestinationSchema({})
+        if self.settings.precedence.needs_schema:
+            async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as opened:
+                schema = opened.schema
+        await record_policy(self.ledger, self.keeper, self.settings, schema)
 
     async def read_outcome(self, run_id: str) -> RunOutcome:
         """Return the recorded outcome of a run that has no open command.
@@ -242,6 +256,7 @@ class _Execution:
         opened = await open_unless_stopped(
             self._open_once, command=self._command, control=self._control, settings=self._executor.settings
         )
+        await record_policy(self._executor.ledger, self._executor.keeper, self._executor.settings, opened.schema)
         admission = Admission(
             ledger=self._executor.ledger,
             binding_id=self._executor.keeper.lease.binding_id,
@@ -302,22 +317,19 @@ class _Execution:
             body = (
                 self._build_resumed(admitted, policy)
                 if self._history.started
-                else await self._build_started(admitted, policy)
+                else self._build_started(admitted, policy)
             )
             kind = "run.resumed" if self._history.started else "run.started"
             self._recorder.pending.append(self._recorder.build_run_event(kind, body))
             await self._recorder.commit(in_flight=None)
         await self._executor.failpoints.reached(Failpoint.AFTER_RUN_STARTED)
 
-    async def _build_started(self, admitted: AdmittedPlan, policy: Policy) -> RunStarted:
-        overlaps, truncation = await truncate_list(self._executor.ledger, admitted.overlaps)
+    def _build_started(self, admitted: AdmittedPlan, policy: Policy) -> RunStarted:
         return RunStarted(
             plan_checksum=admitted.artifact.manifest.plan_checksum,
             operations_count=len(admitted.artifact.operations),
             policy=policy,
             source=self._commit.source,
-            overlaps=overlaps,
-            cut=truncation,
             **_get_attribution(self._command),
         )
 

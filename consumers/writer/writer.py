@@ -35,6 +35,7 @@ from consumers.writer.state.progress import (
 from consumers.writer.state.settings import WriterSettings
 from consumers.writer.takeover import record_interrupted_operation
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ApplyLedgerError
 from ledger.destination import DestinationOpener
 from ledger.store.db.errors import EpochMovedError, FencedWriterError, LeaseHeldError, TransientStoreError
 from ledger.store.db.notifications import CommandListener
@@ -261,7 +262,16 @@ class BindingWriter:
         await record_interrupted_operation(ledger, keeper, marker)
         await self._failpoints.reached(Failpoint.AFTER_TAKEOVER)
 
+    async def _publish_policy(self, executor: CommandExecutor) -> None:
+        try:
+            await executor.publish_policy()
+        except _RECLAIM_ERRORS:
+            raise
+        except ApplyLedgerError as exc:  # The next run tries again.
+            _log.error("policy not recorded", url=self.binding.url, branch=self.binding.branch, error=str(exc))
+
     async def _serve(self, executor: CommandExecutor, stop: asyncio.Event) -> None:
+        await self._publish_policy(executor)
         last_logged = ""
         notified = (
             asyncio.Event() if self._listener is None else self._listener.subscribe(executor.keeper.lease.binding_id)

@@ -146,7 +146,11 @@ def create_writer(
             lambda target: build_infrahub_settings(settings, context.get_destination(target)),
             schema_cache=get_schema_cache(),
         ),
-        WriterSettings(artifact_root=settings.artifact_root, **settings.writer.model_dump()),
+        WriterSettings(
+            artifact_root=settings.artifact_root,
+            precedence=context.get_destination(binding).precedence,
+            **settings.writer.model_dump(),
+        ),
         aliases=context.get_destination(binding).alias_bindings,
         observe=report,
         on_append=on_append,

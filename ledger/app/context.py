@@ -117,6 +117,14 @@ class Context:
         """Return the shared ledger, connecting on first use. This creates the embedded database if there is none."""
         async with self._lock:
             if self._ledger is None:
+                if self.settings.ledger_url is not None and not ledger_exists(self.settings):
+                    raise LedgerMissingError(
+                        "This command needs the ledger's database, but ledger_url only allows planning.",
+                        checked="access to the ledger",
+                        expected="a connection string",
+                        found="only ledger_url",
+                        next_action="set APPLY_LEDGER_DSN, or commit the plan through Kafka or the HTTP API",
+                    )
                 self._ledger = await ApiLedger.open((await self.get_dsns()).writer)
             return self._ledger
 

@@ -137,6 +137,7 @@ class Plans:
         concurrent_load: bool = True,
         on_conflict: OnConflict = "skip",
         force_conflicts: bool = False,
+        apply_here: bool = False,
     ) -> Plan:
         """Compare a source with its destination and save the differences as a plan.
 
@@ -148,6 +149,7 @@ class Plans:
             allow_rowcount_drop: Plan even if a kind lost more than half of its rows.
             allow_rowcount_drop_of: Allow such a drop for these kinds only.
             concurrent_load: Read source and destination at the same time.
+            apply_here: This process will apply the plan, so a precedence that only the ledger has no longer counts.
             on_conflict: ``skip`` leaves a field that another source owns out of the plan. ``fail`` refuses the plan.
             force_conflicts: Take such fields over, unless their owner has precedence.
 
@@ -176,6 +178,7 @@ class Plans:
         ):
             # Take the position first, so that writes during the read count as newer than the plan.
             position, baseline = await self._read_baseline(reader.binding, loaded.config.name)
+            ownership = await self._read_ownership(reader.binding, loaded.config.name, apply_here=apply_here)
             options = PlanOptions(
                 continue_on_error=continue_on_error,
                 allow_rowcount_drop=allow_rowcount_drop,
@@ -184,8 +187,8 @@ class Plans:
                 on_conflict=on_conflict,
                 force_conflicts=force_conflicts,
                 baseline=baseline,
-                ledger_position=position,
-                ownership=await self._read_ownership(reader.binding),
+                ledger_position=ownership.position if position is None and ownership else position,
+                ownership=ownership,
             )
             with self._reporter.progress("objects") as report:
                 planned = await make_plan(
@@ -233,6 +236,8 @@ class Plans:
         self, binding: DestinationBinding, source: str
     ) -> tuple[int | None, dict[str, int] | None]:
         """Return the binding's position and the rows per kind in the source's last applied plan."""
+        if self._settings.ledger_url is not None:
+            return None, None
         try:
             ledger = await self._context.get_ledger()
             row = await ledger.get_binding(binding)
@@ -246,15 +251,20 @@ class Plans:
             return row.head_position, None
         return row.head_position, count_snapshot_rows(parse_manifest(decode_manifest(manifest)).source_snapshot)
 
-    async def _read_ownership(self, binding: DestinationBinding) -> Ownership | None:
+    async def _read_ownership(self, binding: DestinationBinding, source: str, *, apply_here: bool) -> Ownership | None:
+        service = OwnershipService(self._context)
         try:
-            return await OwnershipService(self._context).read(binding)
-        except LedgerUnavailableError:
+            ownership = await service.read(binding, apply_here=apply_here)
+        except LedgerUnavailableError as exc:
+            if self._settings.ledger_url is not None:
+                self._reporter.warning(exc.message)
             self._reporter.warning(
                 "Planning without ownership: conflicts and renames are not detected, and the writer will refuse the "
                 "plan if it changes what another source owns."
             )
             return None
+        service.warn_about_misspelt_source(source, ownership)
+        return ownership
 
     async def _load_review_context(self, plan: SavedPlan) -> ReviewContext:
         binding = plan.manifest.destination_binding

@@ -75,7 +75,7 @@ class Submitter:
             expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
             reason: Why the plan is applied.
             actor: Who applies it.
-            policy: How the writer handles unknown outcomes, crashes, overlaps and a stale plan.
+            policy: How the writer handles unknown outcomes, crashes and a stale plan.
             url: The destination to write to. Defaults to ``INFRAHUB_ADDRESS``, then to the plan's destination.
             branch: The branch to write to. Defaults to the plan's branch.
             config_file: The sync's configuration file, if it has moved since planning.

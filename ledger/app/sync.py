@@ -10,6 +10,7 @@ from typing import Literal
 from pydantic import BaseModel, ConfigDict
 
 from ledger.app.context import Context
+from ledger.app.ownership.service import OwnershipService
 from ledger.app.plans import Plan, Plans, Review
 from ledger.app.queries.run_models import Run
 from ledger.app.runs import Runs
@@ -92,6 +93,7 @@ class Syncs:
             allow_rowcount_drop=allow_rowcount_drop,
             allow_rowcount_drop_of=allow_rowcount_drop_of,
             concurrent_load=concurrent_load,
+            apply_here=True,
             on_conflict=on_conflict,
             force_conflicts=force_conflicts,
         )
@@ -114,6 +116,8 @@ class Syncs:
         """
         ledger = await self._context.get_ledger()
         binding, source = plan.manifest.destination_binding, plan.manifest.source
+        if binding and await OwnershipService(self._context).has_unrecorded_precedence(binding):
+            return False
         row = await ledger.get_binding(binding) if binding else None
         stored = await ledger.get_last_applied_manifest(row.id, source) if row and source else None
         if row is None or stored is None:

@@ -89,7 +89,7 @@ def _contains_secret(text: str, secrets: set[str]) -> bool:
 def _find_secrets(settings: Settings, config_file: Path | None) -> Iterator[str]:
     """Yield every credential available to this process. Unreadable ones are reported where they are needed."""
     yield from _extract_secrets(os.environ)
-    yield from _extract_secrets({"dsn": settings.dsn, "admin_dsn": settings.admin_dsn})
+    yield from _extract_secrets({"dsn": settings.dsn, "admin_dsn": settings.admin_dsn, "token": settings.ledger_token})
     yield from _read_credential_files()
     for name in ("OTEL_EXPORTER_OTLP_HEADERS", "OTEL_EXPORTER_OTLP_TRACES_HEADERS"):
         headers = unquote(os.environ.get(name, ""))

@@ -70,7 +70,7 @@ class PlanRefused(Body):
 
 
 class Overlap(BaseModel):
-    """An object that another source has written since planning, with the conflicting fields."""
+    """An object that another source wrote between plan and run. Only version 0.1.0 recorded these."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -90,7 +90,7 @@ class RunStarted(Body):
     operations_count: int
     policy: Policy
     source: str
-    overlaps: list[Overlap]
+    overlaps: list[Overlap] = []
     cut: Truncation | None = None
     by: str | None = None
     reason: str | None = None

@@ -23,6 +23,11 @@ SourceName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")
 LedgerPosition = Annotated[int, Field(ge=0, lt=2**63)]
 """A position in a binding's log. 0 precedes the first event."""
 
+_OnOverlap = Annotated[
+    Literal["warn", "refuse"] | None,
+    Field(exclude_if=lambda value: value is None, description="Ignored. Commits of version 0.1.0 have this key."),
+]
+
 
 class Policy(BaseModel):
     """How the writer handles situations that would otherwise need a decision by a person."""
@@ -31,7 +36,7 @@ class Policy(BaseModel):
 
     on_unknown: Literal["stop", "converge"] = "stop"
     on_crash: Literal["resume", "stop"] = "resume"
-    on_overlap: Literal["warn", "refuse"] = "warn"
+    on_overlap: _OnOverlap = None
     allow_destination_change: bool = False
     allow_stale: bool = False
 
@@ -43,7 +48,7 @@ class PolicyChanges(BaseModel):
 
     on_unknown: Literal["stop", "converge"] | None = None
     on_crash: Literal["resume", "stop"] | None = None
-    on_overlap: Literal["warn", "refuse"] | None = None
+    on_overlap: _OnOverlap = None
     allow_destination_change: bool | None = None
     allow_stale: bool | None = None
 

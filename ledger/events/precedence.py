@@ -38,6 +38,11 @@ class Precedence(BaseModel):
         return joined
 
     @property
+    def needs_schema(self) -> bool:
+        """Whether any list names a kind or a field."""
+        return bool(self.kinds or self.fields)
+
+    @property
     def source_names(self) -> set[str]:
         """The sources that any list names."""
         return set(self.sources).union(*self.kinds.values(), *self.fields.values())

@@ -33,7 +33,7 @@ from pydantic_settings import (
 )
 
 from consumers.writer.state.settings import WriterTimes
-from ledger.core.binding import DestinationBinding
+from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.errors import ConfigurationError
 from ledger.core.text import with_close_match
 from ledger.events.precedence import Precedence
@@ -123,7 +123,7 @@ def _build_token_error(found: str, next_action: str) -> ConfigurationError:
 class Settings(BaseSettings):
     """The settings of an installation. Use :func:`load_settings` to include the settings file.
 
-    ``APPLY_LEDGER_<KEY>`` sets a key, and ``APPLY_LEDGER_WRITER__LEASE_TTL`` a nested one. The two connection strings
+    ``APPLY_LEDGER_<KEY>`` sets a key, and ``APPLY_LEDGER_WRITER__LEASE_TTL`` a nested one. A secret
     can also be read from the file that ``APPLY_LEDGER_<KEY>_FILE`` names.
     """
 
@@ -133,6 +133,8 @@ class Settings(BaseSettings):
 
     dsn: SecretStr | None = None
     admin_dsn: SecretStr | None = None
+    ledger_url: str | None = None
+    ledger_token: SecretStr | None = None
     data_dir: Path | None = None
     cache_dir: Path = Field(
         default=Path(".infrahub-sync-cache"), validation_alias=AliasChoices("INFRAHUB_SYNC_CACHE_DIR", "cache_dir")
@@ -156,6 +158,14 @@ class Settings(BaseSettings):
         from producers.runs.run_directory import CACHE_VARIABLE, get_cache_root
 
         return get_cache_root({CACHE_VARIABLE: str(path)})
+
+    @field_validator("ledger_url")
+    @classmethod
+    def _normalise_ledger_url(cls, url: str | None) -> str | None:
+        try:
+            return None if url is None else normalise_url(url)
+        except ConfigurationError as exc:
+            raise ValueError(f"expected {exc.expected}") from None
 
     @field_validator("artifact_store")
     @classmethod
@@ -204,6 +214,10 @@ class Settings(BaseSettings):
         """Return the binding under which the ledger records a destination. An undeclared one is only normalised."""
         bindings = (destination.binding for destination in self.destination if destination.matches(binding))
         return next(bindings, binding.normalised())
+
+    def get_precedence(self, binding: DestinationBinding) -> Precedence:
+        """Return the precedence that is declared for a destination. It is empty if there is none."""
+        return next((item.precedence for item in self.destination if item.matches(binding)), Precedence())
 
     def get_destination(self, binding: DestinationBinding) -> DestinationSettings:
         """Return the declared destination for ``binding``, or raise ``ConfigurationError`` if there is none."""
@@ -326,11 +340,11 @@ def _get_config_folder() -> Path:
     return Unix("apply-ledger").user_config_path  # Also on macOS, so that existing signing keys are found.
 
 
-_SECRET_KEYS = ("dsn", "admin_dsn")
+_SECRET_KEYS = ("dsn", "admin_dsn", "ledger_token")
 
 
 class _SecretFileSource(PydanticBaseSettingsSource):
-    """Reads ``APPLY_LEDGER_DSN_FILE`` and ``APPLY_LEDGER_ADMIN_DSN_FILE``."""
+    """Reads ``APPLY_LEDGER_<KEY>_FILE`` for the settings that are secrets."""
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
         name = f"{PREFIX}{field_name.upper()}_FILE"

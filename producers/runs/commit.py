@@ -44,7 +44,7 @@ def build_commit(
         run_dir: ``<root>/<sync-name>/<run_id>``.
         actor: Who requests the apply. This is not authenticated.
         reason: Why the plan is applied, at most 64 KiB.
-        policy: How the writer handles overlaps and unknown outcomes.
+        policy: How the writer handles crashes and unknown outcomes.
         clock: Returns the current time as an aware datetime.
         expected_checksum: The checksum that was reviewed. None accepts any.
         configuration: The configuration file. Defaults to the path in ``run.json``.

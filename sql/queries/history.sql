@@ -2,36 +2,6 @@
 -- therefore forces one index by sorting in that index's order. Lookups are written as ranges because the planner drops
 -- a sort column that is compared with "=".
 
--- name: foreign_writes
--- Writes to the objects in $4 after position $3 by sources other than $2.
-with foreign_run as materialized (
-    select i.run_id, i.plan_checksum, i.source
-    from ledger.inbox i
-    cross join lateral (
-        select e.position from ledger.event e
-        where e.binding_id = $1 and e.run_id between i.run_id and i.run_id and e.kind = 'operation.applied'
-          and e.position > $3
-        order by e.run_id desc, e.position desc limit 1
-    ) last
-    where i.binding_id = $1 and i.kind = 'commit' and i.source <> $2
-)
-select k.object_key, r.source, r.run_id, e.position, o.operation_id, o.line
-from foreign_run r
-cross join unnest($4::bytea[]) k (object_key)
-cross join lateral (
-    select o.operation_id, o.line from ledger.plan_operation o
-    where (o.object_key, o.plan_checksum) >= (k.object_key, r.plan_checksum)
-      and (o.object_key, o.plan_checksum) <= (k.object_key, r.plan_checksum) offset 0
-) o
-cross join lateral (
-    select e.position, e.kind, e.operation_id from ledger.event e
-    where e.binding_id = $1 and e.run_id between r.run_id and r.run_id and e.operation_id >= o.operation_id
-      and e.kind in ('operation.applied', 'operation.skipped')
-    order by e.run_id, e.operation_id limit 1
-) e
-where e.operation_id = o.operation_id and e.kind = 'operation.applied' and e.position > $3
-order by e.position;
-
 -- name: last_writers
 -- The last write to each object in $2.
 select distinct on (k.object_key) k.object_key, i.source, i.run_id, e.position
@@ -69,15 +39,38 @@ cross join lateral (
 where i.binding_id = $1 and i.kind = 'commit'
 order by o.object_key, e.position desc;
 
+-- name: has_other_sources
+-- Whether a source other than $2 has had a plan admitted, or may have received claims.
+select exists (select from ledger.artifact where binding_id = $1 and source <> $2)
+    or exists (select from ledger.event
+               where binding_id = $1 and kind = 'ownership.transferred'
+                 and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped');
+
+-- name: last_transfer
+-- The latest release or transfer of claims from or to source $2.
+select position from ledger.event
+where binding_id = $1 and kind between 'ownership.transferred' and 'ownership.transferred'
+  and kind !~~ 'operation.applied' and kind !~~ 'operation.skipped'
+  and $2::text in (body::jsonb ->> 'source', body::jsonb ->> 'to')
+order by kind desc, position desc limit 1;
+
 -- name: newer_apply
--- The latest write after position $4 by a run of source $2 other than $3.
+-- The latest write or change of claims after position $4 by a run of source $2 other than $3.
 select last.position
 from ledger.inbox i
 cross join lateral (
-    select e.position from ledger.event e
-    where e.binding_id = $1 and e.run_id between i.run_id and i.run_id and e.kind = 'operation.applied'
-      and e.position > $4
-    order by e.run_id desc, e.position desc limit 1
+    (select e.position from ledger.event e
+     where e.binding_id = $1 and e.run_id between i.run_id and i.run_id and e.kind = 'operation.applied'
+       and e.position > $4
+     order by e.run_id desc, e.position desc limit 1)
+    union all
+    (select e.position from ledger.event e
+     where e.binding_id = $1 and e.run_id between i.run_id and i.run_id
+       and e.kind in ('plan.committed', 'plan.refused', 'run.started', 'run.resumed', 'run.stopped', 'run.applied',
+                      'run.failed', 'run.interrupted')
+       and e.kind = 'run.applied' and e.position > $4
+       and exists (select from ledger.plan_claims c where c.plan_checksum = i.plan_checksum and c.ordinal = 0)
+     order by e.run_id desc, e.position desc limit 1)
 ) last
 where i.binding_id = $1 and i.kind = 'commit' and i.source = $2 and i.run_id <> $3
 order by last.position desc limit 1;

@@ -7,12 +7,13 @@ affect the run. All failures are reported together. Admission writes nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-from consumers.writer.admission.overlaps import ForeignOverlap, build_create_notes, check_overlaps, find_overlaps
-from consumers.writer.admission.plan_checks import PlanChecks, collect_findings
+from consumers.writer.admission.ownership import OwnershipResult, check_ownership
+from consumers.writer.admission.plan_checks import PlanChecks
 from consumers.writer.admission.staleness import check_staleness
 from consumers.writer.state.errors import ArtifactLocationError, RunRefusedError
 from consumers.writer.state.history import RunHistory
@@ -21,7 +22,6 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.schema import DestinationSchema
 from ledger.destination import OpenDestination, PlannedWriteDestination
-from ledger.events.catalog import Overlap
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.notes import add_omitted_fields
 from ledger.plan.artifact.reader import (
@@ -39,13 +39,12 @@ from ledger.plan.validation.validate import find_unsent_nulls
 
 @dataclass(frozen=True, slots=True)
 class AdmittedPlan:
-    """A plan that passed admission, with its destination and the writes that it overlaps."""
+    """A plan that passed admission, with its destination."""
 
     artifact: PlanArtifact
     destination: PlannedWriteDestination
     waits_for_guard: bool
     """Whether the destination's requests wait for the guard, so that an operation can be prepared early."""
-    overlaps: tuple[Overlap, ...]
     notes: Mapping[str, str]
     """Notes for the outcomes of creates whose object already exists, by operation id."""
     schema: DestinationSchema
@@ -127,11 +126,12 @@ class Admission:
         findings, artifact = await asyncio.to_thread(
             checks.run, raw, opened.schema, write_surface_missing_on=missing_on
         )
-        overlaps: list[ForeignOverlap] = []
+        ownership = OwnershipResult()
+        if artifact is not None and not findings:
+            ownership = await self._check_ownership(artifact, opened)
         if artifact is not None:
             findings += await self._check_staleness(artifact.manifest)
-            overlaps = await self._find_overlaps(artifact)
-            findings += self._check_overlaps(overlaps, opened.schema)
+            findings += ownership.findings
         if findings or artifact is None or surface is None:
             raise RunRefusedError(run_id=self.commit.run_id, findings=findings)
         lineage = artifact.manifest.lineage
@@ -139,8 +139,7 @@ class Admission:
             artifact=artifact,
             destination=opened.with_lineage(lineage) if lineage and opened.with_lineage else surface,
             waits_for_guard=opened.waits_for_guard,
-            overlaps=tuple(match.overlap for match in overlaps),
-            notes=build_create_notes(overlaps),
+            notes=ownership.notes,
             schema=opened.schema,
             observed=await asyncio.to_thread(artifact.read_observed),
         )
@@ -159,21 +158,12 @@ class Admission:
         )
         return [] if stale is None else list(stale.findings)
 
-    async def _find_overlaps(self, artifact: PlanArtifact) -> list[ForeignOverlap]:
-        """Return the writes to this plan's objects since it was created.
-
-        Writes of the same source normally make the plan stale. With ``allow_stale`` they count as overlaps instead.
-        """
-        matches = await find_overlaps(
-            self.ledger,
-            self.binding_id,
-            source="" if self.policy.allow_stale else self.commit.source,
-            after_position=self.commit.ledger_position or 0,
-            operations=artifact.operations,
-            is_done=self.history.has_success,
+    async def _check_ownership(self, artifact: PlanArtifact, opened: OpenDestination) -> OwnershipResult:
+        source = self.commit.source
+        # A stale plan can repeat the creates of its own source.
+        if not self.policy.allow_stale and not await self.ledger.has_other_sources(self.binding_id, source):
+            return OwnershipResult()
+        read = partial(self.ledger.read_ownership, self.binding_id)
+        return await check_ownership(
+            artifact, opened.schema, opened.reader, source=source, history=self.history, read=read
         )
-        return [match for match in matches if match.overlap.run_id != self.commit.run_id]
-
-    def _check_overlaps(self, overlaps: Sequence[ForeignOverlap], schema: DestinationSchema) -> list[Finding]:
-        refuse_all = self.policy.on_overlap == "refuse"
-        return collect_findings(check_overlaps(overlaps, schema, own_source=self.commit.source, refuse_all=refuse_all))

@@ -1,6 +1,6 @@
 """Detection of stale plans, shared by admission and review.
 
-A plan is stale if another plan of the same source was applied after it was created.
+A plan is stale if another plan of the same source was applied, or its claims were transferred, after it was created.
 """
 
 from __future__ import annotations
@@ -27,12 +27,20 @@ async def check_staleness(
     """
     if ledger_position is None:
         return await _check_by_time(ledger, binding_id, source, run_id, created_at)
+    transfer = await ledger.find_last_transfer(binding_id, source)
+    if transfer is not None and transfer > ledger_position:
+        return _stale_error(
+            source,
+            message=f"Claims of source '{source}' were released or transferred after this plan was created.",
+            expected=f"no release or transfer after ledger position {ledger_position}",
+            found=f"one at position {transfer}",
+        )
     newer = await ledger.find_newer_apply(binding_id, source=source, run_id=run_id, after_position=ledger_position)
     if newer is None:
         return None
     return _stale_error(
         source,
-        expected=f"no operation of this source applied by another run after ledger position {ledger_position}",
+        expected=f"no operation or claim of this source applied by another run after ledger position {ledger_position}",
         found=f"one at position {newer}",
     )
 
@@ -54,9 +62,9 @@ async def _check_by_time(
     )
 
 
-def _stale_error(source: str, *, expected: str, found: str) -> StalePlanError:
+def _stale_error(source: str, *, expected: str, found: str, message: str = "") -> StalePlanError:
     return StalePlanError(
-        f"Another plan of source '{source}' was applied after this one was created.",
+        message or f"Another plan of source '{source}' was applied after this one was created.",
         checked=f"whether the plan of source {source} is still the newest",
         expected=expected,
         found=found,

@@ -46,19 +46,35 @@ class OperationCountError(AdmissionError):
 
 
 class StalePlanError(AdmissionError):
-    """Another plan of the same source was applied after this one was created."""
+    """The source applied another plan, or its claims were transferred, after this plan was created."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
 
-class OverlapRefusedError(AdmissionError):
-    """Another source wrote the same object after this plan was created."""
+class OwnershipConflictError(AdmissionError):
+    """The plan would overwrite a value or remove a link of another source."""
 
     exit_code: ClassVar[ExitCode] = ExitCode.STALE
 
 
-class OverlappingCreateError(AdmissionError):
-    """Another source has already created an object that this plan would create."""
+class OwnershipChangedError(AdmissionError):
+    """Ownership has changed since the plan was created, so its conflicts are not the reviewed ones."""
+
+    exit_code: ClassVar[ExitCode] = ExitCode.STALE
+
+
+class DuplicateCreateError(AdmissionError):
+    """The plan would create an object that already exists and cannot be upserted."""
+
+    exit_code: ClassVar[ExitCode] = ExitCode.STALE
+
+
+_OWNERSHIP_CODES = (
+    OwnershipConflictError.code,
+    OwnershipChangedError.code,
+    DuplicateCreateError.code,
+    "OverlapRefusedError",  # Recorded by version 0.1.0.
+)
 
 
 class AdmissionInternalError(AdmissionError):
@@ -158,6 +174,6 @@ def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     codes = {finding.name for finding in findings}
     if codes == {StoppedBeforeStartError.code}:
         return ExitCode.INTERRUPTED
-    if codes and codes <= {StalePlanError.code, OverlapRefusedError.code}:
+    if codes and codes <= {StalePlanError.code, *_OWNERSHIP_CODES}:
         return ExitCode.STALE
     return ExitCode.REFUSED

@@ -17,7 +17,6 @@ from ledger.store.queries.records import (
     AppendResult,
     BindingRow,
     CommandState,
-    ForeignWrite,
     InFlight,
     Lease,
     RunCommand,
@@ -65,9 +64,9 @@ class LedgerPort(Protocol):
 
     def iter_plan_lines(self, checksum: str) -> AsyncIterator[bytes]: ...  # noqa: D102
 
-    async def find_foreign_writes(  # noqa: D102
-        self, binding_id: int, *, source: str, after_position: int, object_keys: Sequence[bytes]
-    ) -> list[ForeignWrite]: ...
+    async def has_other_sources(self, binding_id: int, source: str) -> bool: ...  # noqa: D102
+
+    async def find_last_transfer(self, binding_id: int, source: str) -> int | None: ...  # noqa: D102
 
     async def find_newer_apply(  # noqa: D102
         self, binding_id: int, *, source: str, run_id: str, after_position: int

@@ -7,6 +7,7 @@ from typing import Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
+from ledger.events.precedence import Precedence
 from ledger.plan.artifact.object_store import ObjectStore
 
 MAX_SECONDS = 86_400.0
@@ -58,6 +59,8 @@ class WriterSettings(WriterTimes):
 
     Attributes:
         artifact_root: The directory or object store that contains the run directories. The writer only reads it.
+        precedence: The destination's precedence of sources, as declared.
     """
 
     artifact_root: Path | ObjectStore
+    precedence: Precedence = Precedence()

@@ -44,6 +44,7 @@ PERMISSIONS: Permissions = {
     ("GET", f"{BASE}/refused-messages"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/history"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/objects/{{object_key}}/blame"): _AUDITOR,
+    ("GET", f"{BASE}/bindings/{{binding_id}}/ownership"): _AUDITOR,
     # Checkpoints, proofs and exports.
     ("GET", f"{BASE}/checkpoint-keys"): _AUDITOR,
     ("GET", f"{BASE}/bindings/{{binding_id}}/checkpoints"): _AUDITOR,

@@ -140,6 +140,18 @@ async def get_diff(jobs: Jobs, binding_id: BindingId, query: Annotated[DiffQuery
     )
 
 
+@router.get(
+    "/bindings/{binding_id}/ownership",
+    response_class=Response,
+    responses=_describe_stream("ownership", '{"position":42,"precedence":{"sources":[],"kinds":{},"fields":{}}}'),
+    summary="Get the claims and owners of all objects",
+)
+async def get_ownership(jobs: Jobs, binding_id: BindingId) -> Response:
+    """Stream the position and the precedence, then the `node_id`, `kind`, `claims` and `owners` of each object."""
+    audit = await _get_audit(jobs.service, binding_id)
+    return await jobs.stream_records(audit, BindingAudit.iter_ownership, "ownership", {"Cache-Control": "no-store"})
+
+
 @router.post("/bindings/{binding_id}/verify", response_model=VerifyView, summary="Verify a binding")
 async def verify(jobs: Jobs, binding_id: BindingId, body: VerifyRequest = _EMPTY_BODY) -> Response:
     """Return the same report as `verify`. If you do not trust this server, verify an export instead."""

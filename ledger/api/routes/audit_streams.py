@@ -37,7 +37,7 @@ from ledger.plan.storage.private_copy import get_temp_folder
 from ledger.plan.storage.private_folder import private_folder
 
 T = TypeVar("T")
-RecordQuery = Callable[[BindingAudit], AsyncGenerator[StateRecord | ChangeRecord, None]]
+RecordQuery = Callable[[BindingAudit], AsyncGenerator[StateRecord | ChangeRecord | dict[str, Any], None]]
 
 NDJSON = "application/x-ndjson"
 TAR = "application/x-tar"
@@ -75,7 +75,7 @@ class JobRunner:
             buffer, count = bytearray(format_stream_header(stream).encode()), 0
             async with job.connect(audit) as connected, aclosing(query(connected)) as records:
                 async for record in records:
-                    buffer += format_record(record.to_dict()).encode()
+                    buffer += format_record(record if isinstance(record, dict) else record.to_dict()).encode()
                     count += 1
                     if len(buffer) >= CHUNK_SIZE:
                         job.write(bytes(buffer))

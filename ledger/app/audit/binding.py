@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from ledger.app.audit.models import ChangeRecord, Evidence, Proof, StateRecord
 from ledger.audit.checkpoints.proof import encode_proof, prove_operation
@@ -63,6 +64,13 @@ class BindingAudit:
         async with aclosing(changes):
             async for change in changes:
                 yield ChangeRecord(self.row.url, self.row.branch, start, end, change)
+
+    async def iter_ownership(self) -> AsyncGenerator[dict[str, Any], None]:
+        """Yield the current position and precedence, and then the claims and owners of each object."""
+        ownership = await self.ledger.read_ownership(self.row.id)
+        yield {"position": ownership.position, "precedence": ownership.precedence.model_dump()}
+        for node_id, item in ownership.objects.items():
+            yield {"node_id": node_id, **item.model_dump(exclude_defaults=True)}
 
     def require_own_checkpoints(self, evidence: Evidence) -> None:
         """Raise ``CheckpointBindingError`` if a checkpoint belongs to another binding."""

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from ledger.app.context import Context
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from difflib import get_close_matches
+
+from ledger.app.context import Context, build_infrahub_settings, get_schema_cache
+from ledger.app.lookup import select_binding
 from ledger.app.ownership.projector import update_ownership
+from ledger.app.ownership.transfer import Transfer, build_transfer_event, transfer_ownership
 from ledger.core.binding import DestinationBinding
 from ledger.events.precedence import Precedence
 from ledger.ownership.model import Ownership
+from ledger.ownership.precedence import resolve_precedence
 
 
 class OwnershipService:
@@ -14,16 +22,94 @@ class OwnershipService:
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        self._settings = context.settings
 
-    async def read(self, binding: DestinationBinding) -> Ownership:
+    async def read(self, binding: DestinationBinding, *, apply_here: bool = False) -> Ownership:
         """Return the current ownership of a destination's objects, with the precedence that its writer will use.
+
+        That is the precedence in the settings, or else the recorded one. With ``apply_here``, this process will be
+        the writer unless one is running, so even settings without a precedence count.
 
         Raises:
             LedgerUnavailableError: The ledger cannot be reached.
+            ConfigurationError: The server at ``ledger_url`` rejects the request.
         """
+        if self._settings.ledger_url is not None:
+            from ledger.app.ownership.remote import fetch_ownership  # httpx is slow to import
+
+            ownership, apply_here = await fetch_ownership(self._settings, binding), False
+        else:
+            ledger = await self._context.get_ledger()
+            row = await ledger.get_binding(binding)
+            if row is not None:
+                await update_ownership((await self._context.get_dsns()).projector)
+            ownership = Ownership({}, Precedence(), 0) if row is None else await ledger.read_ownership(row.id)
+            apply_here = apply_here and not (row and row.has_live_lease)
+        declared = self._settings.get_precedence(binding)
+        return replace(ownership, precedence=declared) if apply_here or declared.source_names else ownership
+
+    async def has_unrecorded_precedence(self, binding: DestinationBinding) -> bool:
+        """Return whether this process would be the writer, and its precedence differs from the recorded one."""
+        from consumers.infrahub.adapter.connection import open_reader
+
         ledger = await self._context.get_ledger()
         row = await ledger.get_binding(binding)
-        if row is None:
-            return Ownership({}, Precedence(), 0)
-        await update_ownership((await self._context.get_dsns()).projector)
-        return await ledger.read_ownership(row.id)
+        if row is None or row.has_live_lease:
+            return False
+        declared = self._settings.get_precedence(binding)
+        recorded = (await ledger.read_ownership(row.id, node_ids=())).precedence
+        if declared != recorded and declared.needs_schema:
+            connection = build_infrahub_settings(self._settings, self._context.get_destination(binding))
+            async with open_reader(connection, schema_cache=get_schema_cache()) as reader:
+                declared = resolve_precedence(declared, await reader.schema())
+        return declared != recorded
+
+    def warn_about_misspelt_source(self, source: str, ownership: Ownership) -> None:
+        """Warn if the precedence lacks ``source`` but has a similar name that claims nothing."""
+        names = ownership.precedence.source_names
+        for name in () if source in names else get_close_matches(source, sorted(names), n=1, cutoff=0.6):
+            if not any(name in item.claims for item in ownership.objects.values()):
+                self._context.reporter.warning(
+                    f"The precedence names '{name}', which claims nothing. Did you mean this sync, '{source}'?"
+                )
+
+    async def release(
+        self,
+        source: str,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        confirm: Callable[[Transfer], bool] | None = None,
+    ) -> Transfer:
+        """Release all claims of a retired source. See :meth:`transfer` for the arguments and errors."""
+        return await self.transfer(source, None, reason=reason, actor=actor, url=url, branch=branch, confirm=confirm)
+
+    async def transfer(
+        self,
+        source: str,
+        to: str | None,
+        *,
+        reason: str = "",
+        actor: str | None = None,
+        url: str | None = None,
+        branch: str | None = None,
+        confirm: Callable[[Transfer], bool] | None = None,
+    ) -> Transfer:
+        """Give all claims of a source to another one. Earlier plans of both become stale.
+
+        ``url`` and ``branch`` select the destination if the ledger has several. If ``confirm`` returns False, nothing
+        is recorded and the result has no position.
+
+        Raises:
+            UsageError: The source claims nothing, or a name or the reason is invalid.
+            DestinationBusyError: A run is queued or in progress.
+        """
+        from ledger.app.submit import get_current_user
+        from ledger.app.validation import validate_command
+
+        await asyncio.to_thread(validate_command, self._settings, reason=reason, actor=actor)
+        body = build_transfer_event(source, to, by=actor or get_current_user(), reason=reason)
+        ledger = await self._context.get_existing_ledger()
+        return await transfer_ownership(ledger, await select_binding(ledger, url, branch), body, confirm)

@@ -196,7 +196,7 @@ class RunDetail(RunView):
     happened: list[RunStep] = Field(description="The timeline, oldest first.")
     attempts: list[OperationAttempts] = Field(description="The operations whose first attempt did not succeed.")
     unsettled: list[UnsettledView] = Field(description="The last entry is the operation that stopped the run.")
-    overlaps: list[Overlap]
+    overlaps: list[Overlap] = Field(description="Recorded only by version 0.1.0.")
     overlaps_total: int
     events: int = Field(description="The number of events that belong to the run.")
     unrecognised_events: int

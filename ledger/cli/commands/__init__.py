@@ -26,6 +26,7 @@ SECTIONS = {
         ("runs", "runs", "List runs, or show one."),
         ("stop", "commit", "Stop a run after the current operation."),
         ("resume", "commit", "Continue a run that stopped, failed or was refused."),
+        ("ownership", "transfer", "Release or transfer everything that a source claims."),
     ),
     "Audit": (
         ("history", "history", "Show every recorded change to an object."),

@@ -40,7 +40,7 @@ def commit(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
-    on_overlap: options.OnOverlapOption = "warn",
+    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_destination_change: options.AllowChangeOption = False,
     url: options.TargetUrlOption = None,
@@ -52,7 +52,6 @@ def commit(
     policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
-        on_overlap=on_overlap,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
@@ -80,7 +79,7 @@ def apply(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
-    on_overlap: options.OnOverlapOption = "warn",
+    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOption = False,
     allow_destination_change: options.AllowChangeOption = False,
     url: options.TargetUrlOption = None,
@@ -98,7 +97,6 @@ def apply(
     policy = Policy(
         on_unknown=on_unknown,
         on_crash=on_crash,
-        on_overlap=on_overlap,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )
@@ -140,7 +138,7 @@ def resume(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOverride = None,
     on_crash: options.OnCrashOverride = None,
-    on_overlap: options.OnOverlapOverride = None,
+    _on_overlap: options.OnOverlapOption = None,
     allow_stale: options.AllowStaleOverride = None,
     allow_destination_change: options.AllowChangeOverride = None,
     url: options.UrlOption = None,
@@ -158,7 +156,6 @@ def resume(
     policy = PolicyChanges(
         on_unknown=on_unknown,
         on_crash=on_crash,
-        on_overlap=on_overlap,
         allow_stale=allow_stale,
         allow_destination_change=allow_destination_change,
     )

@@ -81,7 +81,7 @@ def list_runs(
 
 @runs.command("show", short_help="Show the result of a run.")
 def show_run(context: typer.Context, run: RunArgument, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Show a run with its outcome counts, timeline, errors and overlaps with other sources."""
+    """Show a run with its outcome counts, timeline and errors."""
     result = call_app(context, lambda app: app.runs.get(run))
     if output is OutputFormat.JSON:
         write_document(result.model_dump(mode="json"))

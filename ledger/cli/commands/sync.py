@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import shlex
 import signal
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -25,7 +24,7 @@ from ledger.cli.terminal.output import (
     write_result,
 )
 from ledger.cli.terminal.runs import show_result
-from ledger.core.errors import UsageError
+from ledger.cli.terminal.usage import ask, require_terminal
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 
@@ -60,19 +59,19 @@ def sync(
     actor: options.ActorOption = None,
     on_unknown: options.OnUnknownOption = "stop",
     on_crash: options.OnCrashOption = "resume",
-    on_overlap: options.OnOverlapOption = "warn",
+    _on_overlap: options.OnOverlapOption = None,
     wait_timeout: options.WaitTimeoutOption = None,
     output: options.OutputOption = OutputFormat.TABLE,
 ) -> int:
     """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or recorded."""
     if not yes:
-        _require_terminal()
+        require_terminal("the plan", "add --yes to apply without asking, or review first with `apply-ledger plan`")
     stop, detach = asyncio.Event(), asyncio.Event()
 
     def confirm(review: Review) -> bool:
         if output is OutputFormat.TABLE or detail or not yes:
             print_summary(review, get_stdout_console() if output is OutputFormat.TABLE else stderr, detail=detail)
-        if not (yes or _ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
+        if not (yes or ask(f"Apply this plan to {review.plan.manifest.destination_binding}?")):
             return False
         stderr.print(f"Using {describe_ledger(get_settings(context))}", style="dim")
         # From here on, signals act as they do for `apply`.
@@ -94,7 +93,7 @@ def sync(
             force_conflicts=force_conflicts,
             reason=reason,
             actor=actor,
-            policy=Policy(on_unknown=on_unknown, on_crash=on_crash, on_overlap=on_overlap),
+            policy=Policy(on_unknown=on_unknown, on_crash=on_crash),
             wait_timeout=wait_timeout,
             stop=stop,
             detach=detach,
@@ -115,29 +114,6 @@ def init(
     call_app(context, lambda app: asyncio.to_thread(app.syncs.init, config_file, source=source))
     print_line(f"Created {config_file}. Edit its URLs, and set {source.upper()}_TOKEN and INFRAHUB_API_TOKEN.")
     print_next(f"apply-ledger sync --config-file {shlex.quote(str(config_file))}")
-
-
-def _require_terminal() -> None:
-    if not sys.stdin.isatty():
-        raise UsageError(
-            "There is no terminal in which to confirm the plan.",
-            checked="standard input",
-            expected="a terminal, or --yes",
-            found="neither",
-            next_action="add --yes to apply without asking, or review first with `apply-ledger plan`",
-        )
-
-
-def _ask(question: str) -> bool:
-    # The SIGINT handler of asyncio would not interrupt the prompt.
-    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
-    try:
-        stderr.print(f"{question} [y/N] ", end="", markup=False)
-        return sys.stdin.readline().strip().lower() in ("y", "yes")
-    except KeyboardInterrupt:
-        raise typer.Abort from None
-    finally:
-        signal.signal(signal.SIGINT, previous)
 
 
 def _print_result(app: Application, result: SyncResult, output: OutputFormat) -> int:

@@ -8,13 +8,18 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from ledger.cli.terminal.output import OutputFormat
+from ledger.cli.terminal.output import OutputFormat, print_warning
 from ledger.core.errors import UsageError
 
 if TYPE_CHECKING:
     from ledger.app import Application
 
 _AS_COMMITTED = "See `apply`. Default: as committed."
+
+
+def _warn_about_on_overlap(value: str | None) -> None:
+    if value is not None:
+        print_warning("--on-overlap is ignored: a plan that overwrites another source is always refused.")
 
 
 def _require_finite(seconds: float | None) -> float | None:
@@ -90,7 +95,6 @@ WaitTimeoutOption = Annotated[
 # The policy of a commit
 OnUnknown = Literal["stop", "converge"]
 OnCrash = Literal["resume", "stop"]
-OnOverlap = Literal["warn", "refuse"]
 OnUnknownOption = Annotated[
     OnUnknown,
     typer.Option("--on-unknown", help="If it is unclear whether an operation was written: stop, or send it again."),
@@ -98,10 +102,7 @@ OnUnknownOption = Annotated[
 OnCrashOption = Annotated[
     OnCrash, typer.Option("--on-crash", help="If the writer dies during the run: resume it, or stop it.")
 ]
-OnOverlapOption = Annotated[
-    OnOverlap,
-    typer.Option("--on-overlap", help="If another source has since written the same objects: warn, or refuse."),
-]
+OnOverlapOption = Annotated[str | None, typer.Option("--on-overlap", hidden=True, callback=_warn_about_on_overlap)]
 AllowStaleOption = Annotated[
     bool, typer.Option("--allow-stale", help="Apply even if this source has since applied a newer plan.")
 ]
@@ -113,7 +114,6 @@ AllowChangeOption = Annotated[
 # Changes to that policy when resuming
 OnUnknownOverride = Annotated[OnUnknown | None, typer.Option("--on-unknown", help=_AS_COMMITTED)]
 OnCrashOverride = Annotated[OnCrash | None, typer.Option("--on-crash", help=_AS_COMMITTED)]
-OnOverlapOverride = Annotated[OnOverlap | None, typer.Option("--on-overlap", help=_AS_COMMITTED)]
 AllowStaleOverride = Annotated[bool | None, typer.Option("--allow-stale/--no-allow-stale", help=_AS_COMMITTED)]
 AllowChangeOverride = Annotated[
     bool | None, typer.Option("--allow-destination-change/--no-allow-destination-change", help=_AS_COMMITTED)

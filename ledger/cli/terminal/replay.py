@@ -57,6 +57,8 @@ def summarize_event(kind: str, body: object) -> str:
         return ""
     if kind == "writer.opened":
         return _format_values(body, ("host", "process_id", "role"))
+    if kind == "ownership.transferred":
+        return _format_values(body, ("source", "to", "by", "reason"))
     if kind == "plan.refused":
         findings = body.get("findings")
         codes = [_get_text(finding, "name") for finding in findings[:3]] if isinstance(findings, list) else []

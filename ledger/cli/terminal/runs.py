@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 
 from ledger.cli.terminal.output import get_stdout_console, print_next, stderr
+from ledger.core.exit_codes import ExitCode
 from ledger.core.text import shorten_text
-from ledger.plan.format.describe import format_object
 
 if TYPE_CHECKING:
     from ledger.app.queries.models import BindingHead
@@ -28,20 +28,19 @@ STATUS_STYLES = {
 }
 OVERRIDE_OPTIONS = {
     "StalePlanError": "--allow-stale",
-    "OverlapRefusedError": "--on-overlap warn",
     "DestinationBindingMismatchError": "--allow-destination-change",
 }
 """The option of ``resume`` that overrides a finding, by error code."""
 
 COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
 MAX_ITEMS = 20
-"""Maximum number of steps, retried operations or overlaps to print."""
+"""Maximum number of steps or retried operations to print."""
 
 
 def print_run(run: Run) -> None:
     """Print a run to stdout."""
     console = get_stdout_console()
-    for section in (_format_header, _format_activity, _format_timeline, _format_problems, _format_overlaps):
+    for section in (_format_header, _format_activity, _format_timeline, _format_problems):
         for line in section(run):
             console.print(line, soft_wrap=True)
 
@@ -118,18 +117,6 @@ def _format_problems(run: Run) -> Iterator[Text]:
         yield Text(f"  warning: {run.skipped:,} recorded deletes were not executed", style="yellow")
 
 
-def _format_overlaps(run: Run) -> Iterator[Text]:
-    if not run.overlaps:
-        return
-    yield Text(f"  objects that other sources have written since the plan was made: {run.overlaps_total:,}", "yellow")
-    for overlap in run.overlaps[:MAX_ITEMS]:
-        fields = shorten_text(", ".join(overlap.fields))
-        difference = f"the values differ in {fields}" if fields else "no value differs"
-        name = format_object(overlap.kind, overlap.identity)
-        yield Text(f"    {name}: {difference}  ({overlap.source}, position {overlap.position})")
-    yield from _format_omitted(run.overlaps_total)
-
-
 def _format_omitted(total: int) -> Iterator[Text]:
     if total > MAX_ITEMS:
         yield Text(f"  … {total - MAX_ITEMS:,} more; see --output json", style="dim")
@@ -180,6 +167,8 @@ def suggest_commands(run: Run, name: str, plan_command: str) -> list[str]:
     if codes and codes <= OVERRIDE_OPTIONS.keys():
         options = " ".join(OVERRIDE_OPTIONS[code] for code in sorted(codes))
         return [f"{plan_command}   (to create a new plan)", f"{resume} {options}   (to apply this plan anyway)"]
+    if run.exit_code == ExitCode.STALE:
+        return [f"{plan_command}   (to create a new plan)"]
     commands = [f"{resume}   (if the cause was fixed outside the plan)", f"{plan_command}   (if the plan is the cause)"]
     return commands[::-1] if run.new_plan_advice else commands
 

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import signal
+import sys
+
 import typer
 
+from ledger.cli.terminal.output import stderr
 from ledger.core.errors import UsageError
 
 
@@ -40,3 +44,28 @@ def _list_given_options(context: typer.Context) -> list[str]:
     return [
         name for name, source in sources.items() if name.startswith("--") and source and source.name == "COMMANDLINE"
     ]
+
+
+def require_terminal(subject: str, next_action: str) -> None:
+    """Raise ``UsageError`` if nobody can be asked to confirm ``subject``."""
+    if not sys.stdin.isatty():
+        raise UsageError(
+            f"There is no terminal in which to confirm {subject}.",
+            checked="standard input",
+            expected="a terminal, or --yes",
+            found="neither",
+            next_action=next_action,
+        )
+
+
+def ask(question: str) -> bool:
+    """Ask a question on the terminal. The default answer is no."""
+    # The SIGINT handler of asyncio would not interrupt the prompt.
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        stderr.print(f"{question} [y/N] ", end="", markup=False)
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+    except KeyboardInterrupt:
+        raise typer.Abort from None
+    finally:
+        signal.signal(signal.SIGINT, previous)

@@ -46,7 +46,6 @@ class PolicyForm(BaseModel):
 
     on_unknown: str = Policy().on_unknown
     on_crash: str = Policy().on_crash
-    on_overlap: str = Policy().on_overlap
     allow_destination_change: str = ""
     allow_stale: str = ""
 

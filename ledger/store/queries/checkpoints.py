@@ -32,12 +32,14 @@ class CheckpointQueries:
 
     _session: Session
 
-    async def append_control(self, binding_id: int, events: Sequence[NewEvent]) -> AppendResult:
+    async def append_control(
+        self, binding_id: int, events: Sequence[NewEvent], *, expected_head: bytes | None = None
+    ) -> AppendResult:
         """Append control events without a lease. Retrying with the same content is safe.
 
         Raises:
             EventConflictError: An event ID exists with different content.
-            InvalidCallError: An event kind requires a lease.
+            InvalidCallError: An event kind requires a lease, or the head of the chain is not ``expected_head``.
             LedgerPermissionError: The role is read-only.
         """
         row = await self._session.fetch_one(
@@ -48,7 +50,7 @@ class CheckpointQueries:
             [event.schema_version for event in events],
             [event.run_id for event in events],
             [event.body.decode() for event in events],
-            None,
+            expected_head,
         )
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 

@@ -321,7 +321,7 @@ def parse_commit(body: str, run_id: str) -> PlanCommit:
 
 
 def _check_position(commit: PlanCommit, head: int) -> None:
-    """Reject a position beyond the head, which would bypass the staleness and overlap checks."""
+    """Reject a position beyond the head, which would bypass the staleness check."""
     if commit.ledger_position is not None and commit.ledger_position > head:
         raise UnknownPositionError(
             f"Run {commit.run_id} was planned at position {commit.ledger_position}, but this ledger ends at {head}.",

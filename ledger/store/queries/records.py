@@ -146,18 +146,6 @@ class RunSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class ForeignWrite:
-    """A write by another source. ``line`` is its plan line, including the newline."""
-
-    object_key: bytes
-    source: str
-    run_id: str
-    position: int
-    operation_id: str
-    line: bytes
-
-
-@dataclass(frozen=True, slots=True)
 class LastWrite:
     """The most recent write to an object."""
 

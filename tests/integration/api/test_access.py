@@ -56,6 +56,7 @@ TABLE: dict[Endpoint, str] = {
     ("GET", "/api/v1/bindings/{binding_id}/checkpoints/{checkpoint}"): "auditor operator",
     ("POST", "/api/v1/bindings/{binding_id}/verify"): "auditor operator",
     ("GET", "/api/v1/bindings/{binding_id}/state"): "auditor operator",
+    ("GET", "/api/v1/bindings/{binding_id}/ownership"): "auditor operator",
     ("GET", "/api/v1/bindings/{binding_id}/state/diff"): "auditor operator",
     ("GET", "/api/v1/bindings/{binding_id}/export"): "auditor operator",
     ("GET", "/api/v1/bindings/{binding_id}/runs/{run_id}/proofs/{operation_id}"): "auditor operator",

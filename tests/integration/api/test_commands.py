@@ -78,7 +78,7 @@ async def test_g07_reused_idempotency_key_is_rejected(writable_api: Served) -> N
 @pytest.mark.rules("G1")
 async def test_g01_resume_inherits_commit_policy(writable_api: Served, recording: Recorder) -> None:
     plan = make_plan("run-careful", creates=1, deletes=0)
-    await recording.commit(plan, policy=Policy(on_overlap="refuse", on_crash="stop", allow_stale=True))
+    await recording.commit(plan, policy=Policy(on_crash="stop", allow_stale=True))
     await recording.refused(plan)
     chosen = {"on_unknown": "converge", "allow_stale": False}
     path = f"{BASE}/bindings/1/runs/run-careful/resume"
@@ -87,7 +87,7 @@ async def test_g01_resume_inherits_commit_policy(writable_api: Served, recording
     (command,) = [
         command for command in await recording.ledger.list_open_commands(1) if command.run_id == "run-careful"
     ]
-    expected = Policy(on_overlap="refuse", on_crash="stop", on_unknown="converge", allow_stale=False)
+    expected = Policy(on_crash="stop", on_unknown="converge", allow_stale=False)
     assert command.body["policy"] == expected.model_dump()
 
 

@@ -105,7 +105,7 @@ async def test_g01_plan_modified_after_commit_is_refused(commit_path: CommitPath
     assert writer.sent() == []
 
 
-async def test_sources_apply_in_commit_order_and_report_overlap(commit_path: CommitPath, writer: RealWriter) -> None:
+async def test_sources_apply_in_commit_order_and_share_objects(commit_path: CommitPath, writer: RealWriter) -> None:
     first = save_and_build_commit(writer, RUN, "a", "b")
     second = save_and_build_commit(writer, OTHER, "b", "c", source="from-library")
     assert [await commit_path.commit(first), await commit_path.commit(second)] == ["taken", "taken"]
@@ -113,8 +113,8 @@ async def test_sources_apply_in_commit_order_and_report_overlap(commit_path: Com
     await writer.writer().drain(OTHER, by="grace")
 
     assert [event.run_id for event in await writer.events() if event.kind == "run.started"] == [RUN, OTHER]
-    overlaps = (await writer.body(OTHER, "run.started"))["overlaps"]
-    assert [(overlap["identity"], overlap["source"]) for overlap in overlaps] == [({"name": "b"}, "from-netbox")]
+    ownership = await writer.ledger.read_ownership(await writer.binding_id())
+    assert [item.owners["name"] for item in ownership.objects.values() if len(item.claimants) == 2] == ["from-netbox"]
 
 
 @pytest.mark.rules("G3")

@@ -166,11 +166,11 @@ async def test_g07_resubmitted_resume_or_stop_is_one_command(operator: Visitor, 
 @pytest.mark.rules("G1")
 async def test_g01_resume_form_defaults_to_commit_policy(operator: Visitor, recording: Recorder) -> None:
     plan = make_plan("run-careful", creates=1, deletes=0)
-    await recording.commit(plan, policy=Policy(on_overlap="refuse", allow_stale=True))
+    await recording.commit(plan, policy=Policy(on_crash="stop", allow_stale=True))
     await recording.refused(plan)
     page = (await operator.get("/bindings/1/runs/run-careful/resume")).text
     chosen = re.findall(r'name="(\w+)" value="(\w+)" checked', page)
-    assert dict(chosen) == {"on_unknown": "stop", "on_crash": "resume", "on_overlap": "refuse", "allow_stale": "yes"}
+    assert dict(chosen) == {"on_unknown": "stop", "on_crash": "stop", "allow_stale": "yes"}
 
 
 def _make_outage_error() -> LedgerUnavailableError:

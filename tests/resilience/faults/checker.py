@@ -356,7 +356,8 @@ def at_rest(facts: Facts) -> Violations:
         ended = kind in ("run.failed", "run.interrupted")
         at_doomed = ended and run.doomed is not None and facts.body(ends[-1])["failed_operation"] == run.doomed
         stale = kind == "plan.refused" and all(
-            finding["name"] in ("StalePlanError", "OverlapRefusedError") for finding in facts.body(ends[-1])["findings"]
+            finding["name"] in ("StalePlanError", "OwnershipConflictError")
+            for finding in facts.body(ends[-1])["findings"]
         )
         if not (kind == "run.applied" or at_doomed or stale):
             reported = json.dumps(facts.body(ends[-1]))[:400] if ends else ""

@@ -47,7 +47,7 @@ _ENDED = RunEnded(
 )
 _LIFECYCLE_BODIES: dict[str, Body] = {
     "run.started": RunStarted(
-        plan_checksum="c" * 64, operations_count=len(OPERATIONS), policy=Policy(), source="netbox", overlaps=[]
+        plan_checksum="c" * 64, operations_count=len(OPERATIONS), policy=Policy(), source="netbox"
     ),
     "run.resumed": RunResumed(by="somebody", reason="again", from_ordinal=0, policy=Policy()),
     "run.stopped": RunStopped(by="somebody", reason="lunch", last_ordinal=None),

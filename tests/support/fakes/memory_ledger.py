@@ -36,7 +36,6 @@ from ledger.store.queries.records import (
     BindingRow,
     CommandKind,
     CommandState,
-    ForeignWrite,
     InFlight,
     Lease,
     RunCommand,
@@ -88,7 +87,6 @@ class MemoryLedger:
     bodies: dict[str, bytes] = field(default_factory=dict)
     artifacts: dict[str, bytes] = field(default_factory=dict)
     details: dict[str, bytes] = field(default_factory=dict)
-    foreign: list[ForeignWrite] = field(default_factory=list)
     newer: int | None = None
     last_manifest: bytes | None = None
     last_manifest_of: tuple[int, str] = (1, "from-netbox")
@@ -189,14 +187,14 @@ class MemoryLedger:
         for line in self.plans[checksum]:
             yield line
 
-    async def find_foreign_writes(
-        self, binding_id: int, *, source: str, after_position: int, object_keys: Sequence[bytes]
-    ) -> list[ForeignWrite]:
-        return [
-            write
-            for write in self.foreign
-            if write.source != source and write.position > after_position and write.object_key in object_keys
-        ]
+    async def has_other_sources(self, binding_id: int, source: str) -> bool:
+        return any(command.kind == "commit" and command.body.get("source") != source for command in self.commands)
+
+    async def find_last_transfer(self, binding_id: int, source: str) -> int | None:
+        transfers = (
+            (item.position, json.loads(item.body)) for item in self.log if item.kind == "ownership.transferred"
+        )
+        return max((position for position, body in transfers if source in (body["source"], body["to"])), default=None)
 
     async def find_newer_apply(self, binding_id: int, *, source: str, run_id: str, after_position: int) -> int | None:
         return self.newer if self.newer is not None and self.newer > after_position else None

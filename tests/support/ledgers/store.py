@@ -94,7 +94,7 @@ def unknown(lease: Lease, ordinal: int, *, run_id: str = RUN, attempt: int = 1) 
 
 def run_started(lease: Lease, *, run_id: str = RUN, n: int = 0) -> NewEvent:
     """Build ``run.started``."""
-    body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox", overlaps=[])
+    body = RunStarted(plan_checksum="c" * 64, operations_count=3, policy=Policy(), source="netbox")
     return new_event("run.started", body, url=lease.url, branch=lease.branch, run_id=run_id, n=n)
 
 

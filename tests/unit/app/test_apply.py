@@ -163,7 +163,7 @@ def test_g11_suggestions_depend_on_state(
     ("name", "advice", "expected"),
     [
         ("StalePlanError", "…", ["fresh", "resume tags/r --reason TEXT --allow-stale"]),
-        ("OverlapRefusedError", "…", ["fresh", "resume tags/r --reason TEXT --on-overlap warn"]),
+        ("OwnershipConflictError", "…", ["fresh"]),
         ("DestinationBindingMismatchError", "…", ["fresh", "resume tags/r --reason TEXT --allow-destination-change"]),
         ("DestinationReadError", "give a valid token", ["resume tags/r --reason TEXT", "fresh"]),
         ("ArtifactLocationError", "make a fresh plan", ["fresh", "resume tags/r --reason TEXT"]),

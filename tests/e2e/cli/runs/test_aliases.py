@@ -28,7 +28,7 @@ def test_g02_plan_for_alias_uses_declared_binding(cli: CommandLine) -> None:
     assert result.returncode == 0, result.stderr
     (listed,) = [run for run in json.loads(cli.run("runs", "-o", "json").stdout) if run["run"] == planned["run_id"]]
     assert listed["destination"] == f"{cli.sandbox.url} [{cli.branch}]"
-    assert "overlap" not in cli.run("show", planned["run"]).stderr
+    assert "not checked" not in cli.run("show", planned["run"]).stderr
 
 
 @pytest.mark.rules("G2")

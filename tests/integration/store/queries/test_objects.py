@@ -10,7 +10,7 @@ import pytest
 
 from ledger.store.db.sql_files import get_query
 from ledger.store.ledger import Ledger
-from ledger.store.queries.records import ForeignWrite, LastWrite, Lease
+from ledger.store.queries.records import LastWrite, Lease
 from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import (
     BINDING,
@@ -65,40 +65,9 @@ def history(ledger: Ledger, writer: WriterStore, lease: Lease) -> History:
 
 
 @pytest.mark.rules("G3")
-async def test_foreign_writes_filter_by_source_object_and_position(
-    history: History, ledger: Ledger, lease: Lease
-) -> None:
-    ours, theirs = TinyPlan.of(["a", "b", "c"]), TinyPlan.of(["b", "c", "x"], note="theirs")
-    await history.run("ours-1", "ours", ours)
-    seen = await history.run("theirs-1", "theirs", theirs, applied=[0])
-    before = seen[0]
-    later = await history.run("theirs-2", "theirs", TinyPlan.of(["c", "b"], note="later"), applied=[0])
-    keys = ours.object_keys
-
-    async def foreign(source: str, after: int) -> list[ForeignWrite]:
-        return await ledger.find_foreign_writes(lease.binding_id, source=source, after_position=after, object_keys=keys)
-
-    assert [(w.object_key, w.run_id, w.position) for w in await foreign("ours", 0)] == [
-        (keys[1], "theirs-1", seen[0]),
-        (keys[2], "theirs-2", later[0]),
-    ]
-    (write,) = await foreign("ours", before)
-    assert (write.source, write.operation_id) == ("theirs", theirs.operation_ids[1])
-    assert json.loads(write.line)["identity"] == {"name": "c"}
-    assert write.line.endswith(b"\n")
-    assert await foreign("ours", later[0]) == []
-    assert {w.source for w in await foreign("theirs", 0)} == {"ours"}
-    assert await ledger.find_foreign_writes(lease.binding_id, source="ours", after_position=0, object_keys=[]) == []
-
-
-@pytest.mark.rules("G3")
 async def test_unapplied_operations_are_not_writes(history: History, ledger: Ledger, lease: Lease) -> None:
     plan = TinyPlan.of(["a", "b"])
     await history.run("theirs", "theirs", plan, applied=[1], ended=False)
-    writes = await ledger.find_foreign_writes(
-        lease.binding_id, source="ours", after_position=0, object_keys=plan.object_keys
-    )
-    assert [write.object_key for write in writes] == [plan.object_keys[1]]
     assert set(await ledger.get_last_writers(lease.binding_id, plan.object_keys)) == {plan.object_keys[1]}
 
 
@@ -160,13 +129,13 @@ async def test_history_queries_use_index_lookups(
         await admin.execute("analyze")
     keys = list(TinyPlan.of(names[:50]).object_keys)
     queries: dict[str, tuple[Any, ...]] = {
-        "foreign_writes": (lease.binding_id, "source-0", 0, keys),
         "last_writers": (lease.binding_id, keys),
         "object_history": (lease.binding_id, keys[0]),
         "node_keys": (lease.binding_id, "no such node"),
         "recent_outcomes": (lease.binding_id, 4),
         "resumptions": (lease.binding_id, "run-0"),
         "newer_apply": (lease.binding_id, "source-0", "run-0", 0),
+        "last_transfer": (lease.binding_id, "source-0"),
         "last_applied_manifest": (lease.binding_id, "source-0"),
     }
     await admin.execute("set enable_seqscan = off")  # as in every session of the store

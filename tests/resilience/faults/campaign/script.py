@@ -150,7 +150,6 @@ def _draw_run(rng: random.Random, number: int, place: int, branches: int, source
         policy=Policy(
             on_unknown=rng.choice(("stop", "converge", "converge")),
             on_crash=rng.choice(("resume", "resume", "stop")),
-            on_overlap="refuse" if rng.random() < 0.1 else "warn",
             allow_stale=rng.random() < 0.8,
         ),
         doom=rng.choice(("stale id", "missing peer")) if rng.random() < 0.12 else None,

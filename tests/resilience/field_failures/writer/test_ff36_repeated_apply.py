@@ -1,4 +1,4 @@
-"""FF36: a plan is applied once. A stale plan needs an override, and its overlaps are recorded."""
+"""FF36: a plan is applied once. A stale plan needs an override, and existing objects are noted."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_ff36_second_apply_sends_nothing_and_reports_time(cli: CommandLine) -> N
 
 
 @pytest.mark.rules("G7", "P36", "P37", "H27")
-async def test_ff36_stale_plan_needs_override_and_records_overlap(
+async def test_ff36_stale_plan_needs_override_and_notes_existing_object(
     real: RealWriter,
 ) -> None:
     """Both plans were made against an empty destination."""
@@ -79,23 +79,21 @@ async def test_ff36_stale_plan_needs_override_and_records_overlap(
         for operation, note in zip(operations(older), await read_notes(real, older.run_id), strict=True)
     }
     assert run_notes["b"] is None
-    assert newer.run_id in str(run_notes["a"])
+    assert "source small" in str(run_notes["a"])
     assert "already existed" in str(run_notes["a"])
-    [overlap] = (await real.body(older.run_id, "run.started"))["overlaps"]
-    assert (overlap["identity"], overlap["fields"], overlap["run_id"]) == ({"name": "a"}, ["description"], newer.run_id)
 
 
 @pytest.mark.rules("P36", "H27")
 async def test_ff36_second_source_notes_existing_object(real: RealWriter) -> None:
     first, second = SyncHarness(real, TAGS, "first"), SyncHarness(real, TAGS, "second")
-    first_run, second_run = await first.plan(tags(a="one")), await second.plan(tags(a="two", b="two"))
+    first_run, second_run = await first.plan(tags(a="one")), await second.plan(tags(a="one", b="two"))
     assert (await first.apply(first_run)).ending == "run.applied"
     assert (await second.apply(second_run)).ending == "run.applied"
     run_notes = [note for note in await read_notes(real, second_run.run_id) if note is not None]
     assert len(run_notes) == 1
-    assert first_run.run_id in run_notes[0]
+    assert "source first" in run_notes[0]
     assert real.sandbox.store.count(KIND, branch=real.branch) == 2
-    assert operations(await second.plan(tags(a="two", b="two"))) == ()
+    assert operations(await second.plan(tags(a="one", b="two"))) == ()
 
 
 @pytest.mark.rules("G7", "H27")
@@ -113,7 +111,7 @@ async def test_ff36_identical_plans_create_no_duplicates(real: RealWriter) -> No
 
 
 @pytest.mark.rules("P59", "P60", "H27")
-async def test_ff36_overlapping_constraint_keyed_create_is_rejected_despite_override(
+async def test_ff36_repeated_constraint_keyed_create_is_rejected_despite_override(
     real: RealWriter,
 ) -> None:
     """The create cannot match the existing object, so the server would reject it in mid-run."""
@@ -123,8 +121,8 @@ async def test_ff36_overlapping_constraint_keyed_create_is_rejected_despite_over
     for run_id in ("run-1", "run-2"):
         await real.commit(run_id, [interface_template("M", "T", "xe-0")], policy=Policy(allow_stale=True))
     outcome = await real.writer().drain("run-2", by="ada")
-    assert outcome.exit_code is ExitCode.REFUSED
-    assert [finding.name for finding in outcome.findings] == ["OverlappingCreateError"]
+    assert outcome.exit_code is ExitCode.STALE
+    assert [finding.name for finding in outcome.findings] == ["DuplicateCreateError"]
     assert len(real.sent()) == 1
 
 

@@ -1,0 +1,34 @@
+"""The record of the writer's settings in the log, so that ownership can be rebuilt without them."""
+
+from __future__ import annotations
+
+from consumers.writer.state.errors import WriterConfigurationError
+from consumers.writer.state.lease import LeaseKeeper, run_to_completion
+from consumers.writer.state.ports import LedgerPort
+from consumers.writer.state.settings import WriterSettings
+from ledger.core.errors import ConfigurationError
+from ledger.core.schema import DestinationSchema
+from ledger.events.catalog import PolicyChanged, new_event
+from ledger.ownership.precedence import resolve_precedence
+
+
+async def record_policy(
+    ledger: LedgerPort, keeper: LeaseKeeper, settings: WriterSettings, schema: DestinationSchema
+) -> None:
+    """Append ``policy.changed`` if the settings differ from the last recorded ones.
+
+    Raises:
+        WriterConfigurationError: The precedence does not match the schema.
+    """
+    try:
+        precedence = resolve_precedence(settings.precedence, schema)
+    except ConfigurationError as exc:
+        raise WriterConfigurationError(
+            exc.message, checked=exc.checked, expected=exc.expected, found=exc.found, next_action=exc.next_action
+        ) from exc
+    lease = keeper.lease
+    recorded = await ledger.read_ownership(lease.binding_id, node_ids=())
+    if recorded.precedence != precedence:
+        body = PolicyChanged(precedence=precedence)
+        event = new_event("policy.changed", body, url=lease.url, branch=lease.branch, n=recorded.position)
+        await run_to_completion(keeper.append([event]))

@@ -1,0 +1,71 @@
+"""A client that reads ownership from the HTTP API, for a planner without database access."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import httpx
+
+from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError
+from ledger.events.precedence import Precedence
+from ledger.ownership.model import ObjectOwnership, Ownership
+from ledger.runtime.tls import create_tls_context
+from ledger.settings.installation import Settings
+from ledger.store.db.errors import LedgerUnavailableError
+
+_TIMEOUT = httpx.Timeout(120.0, connect=10.0)
+
+
+async def fetch_ownership(settings: Settings, binding: DestinationBinding) -> Ownership:
+    """Read a destination's ownership from the server at ``ledger_url``.
+
+    Raises:
+        LedgerUnavailableError: The server is unreachable or busy, or its response is incomplete.
+        ConfigurationError: The server rejects the token or is not apply-ledger.
+    """
+    token = settings.ledger_token
+    try:
+        async with httpx.AsyncClient(
+            base_url=f"{settings.ledger_url}/api/v1",
+            headers={"Authorization": f"Bearer {token.get_secret_value().strip()}"} if token else {},
+            verify=create_tls_context(None),
+            timeout=_TIMEOUT,
+        ) as client:
+            rows = (await client.get("/bindings")).raise_for_status().json()
+            ids = [row["id"] for row in rows if (row["url"], row["branch"]) == (binding.url, binding.branch)]
+            if not ids:
+                return Ownership({}, Precedence(), 0)
+            async with client.stream("GET", f"/bindings/{ids[0]}/ownership") as response:
+                return await _parse_stream(response.raise_for_status().aiter_lines())
+    except httpx.HTTPStatusError as exc:
+        status = exc.response.status_code
+        found, transient = f"HTTP status {status}", exc.response.is_server_error or status == 429
+    except (httpx.HTTPError, EOFError) as exc:  # The text of the exception can contain the token.
+        found, transient = f"no complete response ({type(exc).__name__})", True
+    except (ValueError, KeyError, TypeError):
+        found, transient = "an invalid response", False
+    raise (LedgerUnavailableError if transient else ConfigurationError)(
+        f"Cannot read ownership from {settings.ledger_url}: {found}.",
+        checked="ledger_url and ledger_token",
+        expected="a response of `apply-ledger serve`",
+        found=found,
+        next_action="check the address, and that APPLY_LEDGER_LEDGER_TOKEN is an auditor's or an operator's token",
+    )
+
+
+async def _parse_stream(lines: AsyncIterator[str]) -> Ownership:
+    head: dict[str, Any] = {}
+    objects: dict[str, ObjectOwnership] = {}
+    async for line in lines:
+        record = json.loads(line)
+        if "node_id" in record:
+            node_id = record.pop("node_id")
+            objects[node_id] = ObjectOwnership.model_validate(record)
+        elif "precedence" in record:
+            head = record
+        elif record.get("complete"):
+            return Ownership(objects, Precedence.model_validate(head["precedence"]), head["position"])
+    raise EOFError
